@@ -34,6 +34,7 @@ from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreUnavailable
 from sprawl.objects.streaming import list_all
 from sprawl.quorum.image import BrokerImage, TopicIdPartition
+from sprawl_protocol.batches import headers
 from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.dataclass import dataclass
 
@@ -288,6 +289,8 @@ class LeftRecords:
     leader_epoch: int
     stored_ms: int
     """Time at which the store got the last of them."""
+    undecided: Mapping[int, range] = field(default_factory=dict)
+    """Offsets of the transactions without a marker, by producer id. Empty if only headers were read."""
 
 
 async def find_left_records(
@@ -320,10 +323,10 @@ async def find_left_records(
 async def _left_in(
     store: ObjectStore, journal: str, numbers: range, listed: ListedJournal, damages: list[str], *, deep: bool
 ) -> list[tuple[TopicIdPartition, LeftRecords]]:
-    async def parts_in(number: int) -> Iterable[JournalPart]:
+    async def parts_in(number: int) -> Loaded:
         if deep:
-            return [part for part, _ in await load(store, journal, number, None)]
-        return (await _header_of(store, journal, number, None)).parts
+            return await load(store, journal, number, None)
+        return [(part, memoryview(b"")) for part in (await _header_of(store, journal, number, None)).parts]
 
     sections: dict[int, tuple[TopicIdPartition, LeftRecords]] = {}
     for at in range(0, len(numbers), _AT_ONCE):
@@ -337,7 +340,7 @@ async def _left_in(
                 return list(sections.values())
             if isinstance(parts, BaseException):
                 raise parts
-            for part in parts:
+            for part, data in parts:
                 _, known = sections.get(part.section, (None, None))
                 base = part.base_offset if known is None or known.end_offset != part.base_offset else known.base_offset
                 left = LeftRecords(
@@ -349,9 +352,22 @@ async def _left_in(
                     part.end_offset,
                     part.leader_epoch,
                     listed.keys[key_of(journal, number)],
+                    _undecided({} if known is None else known.undecided, data),
                 )
                 sections[part.section] = ((part.topic_id, part.partition), left)
     return list(sections.values())
+
+
+def _undecided(before: Mapping[int, range], batches: memoryview) -> dict[int, range]:
+    """Returns the transactions that are open after the batches."""
+    found = dict(before)
+    for _, header in headers(batches):
+        if header.is_control:
+            found.pop(header.producer_id, None)
+        elif header.is_transactional:
+            first = found[header.producer_id].start if header.producer_id in found else header.base_offset
+            found[header.producer_id] = range(first, header.next_offset)
+    return found
 
 
 _SEAL_MS: Final = 30 * 86_400_000

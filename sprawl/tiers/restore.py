@@ -179,6 +179,7 @@ def _partition(
         start, end = max(known_start, kept[0].segment.base_offset if kept else left.base_offset), left.end_offset
         if tier_end < left.base_offset:
             losses.append(Loss(tier_end, left.base_offset, "is in no segment and in no journal", expected=False))
+        losses += _undecided(left, start)
     elif kept:
         start, end, left = max(known_start, kept[0].segment.base_offset), tier_end, None
     else:
@@ -194,6 +195,19 @@ def _partition(
     return RestoredPartition(
         key[1], start, end, newest + _EPOCHS_SKIPPED, tuple(kept), claimed, tuple(losses), tuple(damages), left
     )
+
+
+def _undecided(left: LeftRecords, start: int) -> Iterable[Loss]:
+    """Names the transactions that the first leader will abort.
+
+    A coordinator acknowledges a commit before it writes the markers, and the bucket does not have its decision."""
+    for producer_id, offsets in left.undecided.items():
+        if offsets.stop > start:
+            why = (
+                f"the transaction of producer {producer_id} is aborted, though its commit may have been acknowledged; "
+                "read_uncommitted consumers get its records"
+            )
+            yield Loss(max(offsets.start, start), offsets.stop, why)
 
 
 def _newest(sections: Iterable[LeftRecords]) -> LeftRecords | None:

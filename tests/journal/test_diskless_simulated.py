@@ -443,7 +443,7 @@ def test_a_copy_in_a_second_region_is_known_to_lack_the_newest_records() -> None
     tell(28, story, settings=SETTINGS | {"sprawl.tier.backup.interval.ms": "3000"})
 
 
-def test_transactions_that_were_open_when_the_cluster_was_lost_are_aborted() -> None:
+def test_transactions_that_were_open_when_the_cluster_was_lost_are_named_and_aborted() -> None:
     """No coordinator knows them any more. Otherwise `read_committed` consumers would wait for them for ever."""
 
     async def story(it: TieredWorld) -> None:
@@ -453,9 +453,12 @@ def test_transactions_that_were_open_when_the_cluster_was_lost_are_aborted() -> 
         await writer.start()
         await writer.write(0, b"committed")
         await writer.end(commit=True)
-        await writer.write(0, b"open")
+        first = await writer.write(0, b"open")
+        await writer.write(0, b"open, too")
         await asyncio.sleep(3)  # for a backup
-        await restore_from_bucket(it)
+        assert await holes(it) == []
+        (named,) = (await restore_from_bucket(it))["missing"]
+        assert named.startswith(f"{first} to {first + 1}: the transaction of producer {writer.producer_id} is aborted")
         successor = TransactionWriter(runtime, names, "mover", version=2)
         await successor.start()
         await successor.write(0, b"new")

@@ -14,6 +14,7 @@ from sprawl.journal.writer import raise_start
 from sprawl.objects.store import Store
 from sprawl.quorum.image import BrokerImage
 from sprawl_protocol.checksum import crc32c
+from sprawl_protocol.records import Record, build_batch
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulated_runtime import Simulation
 
@@ -21,6 +22,7 @@ JOURNAL = "1-7-aa"
 TOPIC = UUID(int=9)
 ALIVE = BrokerImage(1, (), None, 7, fenced=False, incarnation=TOPIC)
 FENCED = replace(ALIVE, fenced=True)
+BATCH = bytes(build_batch([Record(0, 0, None, b"x")]))
 
 
 def stored(number: int, sections: dict[int, bytes], until: int = 0) -> bytes:
@@ -58,12 +60,12 @@ def test_a_header_survives_and_damage_is_found() -> None:
 def test_a_seal_takes_the_first_free_number() -> None:
     async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
         for number in (0, 1, 2, 4):  # 3 was under way when its owner died, so 4 counts for nothing
-            await store.put(key_of(JOURNAL, number), stored(number, {1: b"x"}))
+            await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}))
         assert await seal(store, JOURNAL) == 3
         assert await seal(store, JOURNAL) == 3, "a second leader finds the same end"
         found = [data.tobytes() async for loaded in parts_of(store, JOURNAL, 3, {1}) for _, data in loaded]
-        assert found == [b"x"] * 3
-        await store.put(key_of(JOURNAL, 5), stored(5, {1: b"x"}))
+        assert found == [BATCH] * 3
+        await store.put(key_of(JOURNAL, 5), stored(5, {1: BATCH}))
         assert await seal(store, JOURNAL) == 3, "also if more objects of the dead owner arrive"
         assert len(bucket.objects) == 6
 
@@ -73,7 +75,7 @@ def test_a_seal_takes_the_first_free_number() -> None:
 def test_no_record_is_lost_silently_with_its_object() -> None:
     async def story(store: Store, _: Bucket, __: StoreFaults) -> None:
         for number in (0, 1, 3, 4):  # 2 was deleted by hand, and 4 began after it was stored
-            await store.put(key_of(JOURNAL, number), stored(number, {1: b"x"}, until=max(number - 1, 0)))
+            await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}, until=max(number - 1, 0)))
         for _ in range(2):
             found, damages = await find_left_records(store)
             assert [left.end_offset for (left,) in found.values()] == [2]
@@ -88,7 +90,7 @@ def test_a_seal_at_a_deleted_number_counts_for_nothing() -> None:
     """The sealer has read `start`, and sleeps while the owner deletes that object."""
 
     async def story(store: Store, _: Bucket, __: StoreFaults) -> None:
-        await store.put(key_of(JOURNAL, 7), stored(7, {1: b"x"}))
+        await store.put(key_of(JOURNAL, 7), stored(7, {1: BATCH}))
         put, slept = store.put, False
 
         async def sleeping(key: str, *arguments: object, **named: object) -> object:
@@ -106,7 +108,7 @@ def test_a_seal_at_a_deleted_number_counts_for_nothing() -> None:
 
 def test_a_missing_object_is_reported() -> None:
     async def story(store: Store, _: Bucket, __: StoreFaults) -> None:
-        await store.put(key_of(JOURNAL, 1), stored(1, {1: b"x"}))
+        await store.put(key_of(JOURNAL, 1), stored(1, {1: BATCH}))
         with pytest.raises(BadJournalObject, match="000000000000 in .* is missing"):
             _ = [loaded async for loaded in parts_of(store, JOURNAL, 2, {1})]
         await store.put(start_key(JOURNAL), b"1")
@@ -130,7 +132,7 @@ def test_a_journal_without_partitions_is_deleted_and_its_seal_a_month_later() ->
     async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
         await store.put("journal/notes.txt", b"of a user")
         for number in range(3):
-            await store.put(key_of(JOURNAL, number), stored(number, {1: b"x"}))
+            await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}))
         now_ms = bucket.objects[key_of(JOURNAL, 2)][1].modified_ms
         hour = 3_600_000
         assert await swept(store, {JOURNAL}, None, now_ms + 2 * hour, hour) == 0, "a partition needs it"
@@ -152,10 +154,10 @@ def test_a_journal_without_partitions_is_deleted_and_its_seal_a_month_later() ->
 def test_an_object_that_was_under_way_is_deleted_behind_the_seal() -> None:
     async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
         for number in range(3):
-            await store.put(key_of(JOURNAL, number), stored(number, {1: b"x"}))
+            await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}))
         later = bucket.objects[key_of(JOURNAL, 2)][1].modified_ms + 7_200_000
         assert await swept(store, (), None, later, 3_600_000) == 3
-        await store.put(key_of(JOURNAL, 4), stored(4, {1: b"x"}, until=3))  # its owner slept
+        await store.put(key_of(JOURNAL, 4), stored(4, {1: BATCH}, until=3))  # its owner slept
         assert await swept(store, (), None, later, 3_600_000) == 1
         assert bucket.names() == [key_of(JOURNAL, 3), start_key(JOURNAL)]
 
@@ -167,7 +169,7 @@ def test_an_owner_that_slept_does_not_lower_the_start() -> None:
 
     async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
         for number in range(5):
-            await store.put(key_of(JOURNAL, number), stored(number, {1: b"x"}))
+            await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}))
         later = bucket.objects[key_of(JOURNAL, 4)][1].modified_ms + 7_200_000
         assert await swept(store, (), None, later, 3_600_000) == 5
         await raise_start(store, JOURNAL, 2)
@@ -181,8 +183,8 @@ def test_a_damaged_journal_keeps_no_other_from_being_deleted_or_restored() -> No
 
     async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
         for number in range(3):
-            await store.put(key_of(JOURNAL, number), stored(number, {1: b"x"}))
-            await store.put(key_of(other, number), stored(number, {2: b"x"}))
+            await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}))
+            await store.put(key_of(other, number), stored(number, {2: BATCH}))
         await store.put(key_of(JOURNAL, 1), bytes(1000))
         found, damages = await find_left_records(store)
         assert {index: left.end_offset for (_, index), (left,) in found.items()} == {1: 1, 2: 3}
@@ -201,7 +203,7 @@ def test_a_restore_reads_the_records_of_a_journal_and_not_only_its_headers() -> 
 
     async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
         for number in range(3):
-            data = stored(number, {1: b"x" * 100})
+            data = stored(number, {1: BATCH})
             broken = data[:-1] + b"y" if number == 1 else data
             await store.put(key_of(JOURNAL, number), broken)
         found, damages = await find_left_records(store)
@@ -218,8 +220,8 @@ def test_objects_of_users_among_the_journals_stop_no_node() -> None:
         for name in theirs:
             await store.put(name, b"x")
         await store.put(start_key("2-8-bb"), b"no number")
-        await store.put(key_of("2-8-bb", 0), stored(0, {1: b"x"}))
-        await store.put(key_of(JOURNAL, 0), stored(0, {1: b"x"}))
+        await store.put(key_of("2-8-bb", 0), stored(0, {1: BATCH}))
+        await store.put(key_of(JOURNAL, 0), stored(0, {1: BATCH}))
         later = bucket.objects[key_of(JOURNAL, 0)][1].modified_ms + 7_200_000
 
         def no_owner(journal: str) -> None:
@@ -238,7 +240,7 @@ def test_a_seal_below_the_start_hides_no_records_and_ends_no_live_journal() -> N
         await store.put(key_of(JOURNAL, 4), seal_of(JOURNAL))  # 4 was deleted while its sealer slept
         await store.put(start_key(JOURNAL), b"5")
         for number in (5, 6):
-            await store.put(key_of(JOURNAL, number), stored(number, {1: b"x"}))
+            await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}))
         found, damages = await find_left_records(store)
         assert [(left.first, left.base_offset, left.end_offset) for (left,) in found.values()] == [(5, 5, 7)]
         assert not damages
@@ -251,9 +253,9 @@ def test_a_seal_below_the_start_hides_no_records_and_ends_no_live_journal() -> N
 
 def test_a_journal_that_grew_after_the_list_was_read_is_kept() -> None:
     async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
-        await store.put(key_of(JOURNAL, 0), stored(0, {1: b"x"}))
+        await store.put(key_of(JOURNAL, 0), stored(0, {1: BATCH}))
         listed = await list_journals(store)
-        await store.put(key_of(JOURNAL, 1), stored(1, {1: b"x"}))
+        await store.put(key_of(JOURNAL, 1), stored(1, {1: BATCH}))
         later = bucket.objects[key_of(JOURNAL, 1)][1].modified_ms + 7_200_000
         assert await sweep(store, listed, (), lambda _: FENCED, later, 3_600_000) == 0
         found, _damages = await find_left_records(store)

@@ -67,8 +67,9 @@ def check_restored(partition: dict[str, Any], seen: Seen, found: list[tuple[int,
 
     Raises `HistoryError`."""
     start, end, there = partition["start"], partition["next_offset"], dict(found)
+    named = [each for each in partition["missing"] if "transaction" not in each]  # aborted records are still there
     for value, offset in seen.acknowledged.items():
         if start <= offset < end and there.get(offset) != value:
             raise HistoryError(f"{partition['id']}: restored up to {end}, but record {value} is not at offset {offset}")
-        if not start <= offset < end and not partition["missing"]:
+        if not start <= offset < end and not named:
             raise HistoryError(f"{partition['id']}: record {value} at offset {offset} is missing without a word")
