@@ -96,6 +96,31 @@ def test_a_node_alone_keeps_its_records_when_its_clock_jumps() -> None:
         world.run(story(), limit=300)
 
 
+@pytest.mark.parametrize(
+    ("days", "running", "left"), [(400, True, "7 days"), (3, True, "3 days"), (400, False, "60 minutes")]
+)
+def test_a_node_alone_tells_when_it_will_believe_a_jump(
+    days: int, running: bool, left: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def story() -> None:
+        cluster.start()
+        (only,) = cluster.members.values()
+        await create(ClientLinks(world.driver.runtime, [only.name]), partitions=1, replicas=1, min_isr=1)
+        if not running:
+            only.kill()
+        only.machine.jump_clock(days * DAY_MS)
+        if not running:
+            only.start()
+        while f"is {days} days later" not in caplog.text:
+            await asyncio.sleep(0.1)
+        assert f"set it within {left}" in caplog.text
+        cluster.stop()
+
+    with Simulation(3, strict=False) as world:
+        cluster = SimulatedCluster(world, 1, SETTINGS)
+        world.run(story(), limit=60)
+
+
 def test_of_two_clocks_that_differ_neither_deletes_anything() -> None:
     async def story() -> None:
         cluster.start()

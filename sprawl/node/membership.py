@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Final
 from sprawl.gossip.digest import Digest
 from sprawl.gossip.lifeguard import SwimSettings
 from sprawl.gossip.members import GossipMember, MemberChange, MemberEvent, State
+from sprawl.observability.conditions import rough_duration
 from sprawl.quorum.addresses import peer_address
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import MetadataImage
@@ -46,6 +47,7 @@ log = logging.getLogger(__name__)
 SETTINGS: Final = SwimSettings(probe_interval=0.5, probe_timeout=0.2)
 """Twice as fast as Lifeguard's usual settings; docs/inside/gossip.md has the cost."""
 DIGEST_SECONDS: Final = 5.0
+_REMEMBER_SECONDS: Final = 3600.0
 _COMPARE_SECONDS: Final = 2.0
 _FIRST_NEWS_PAUSE: Final = 0.2
 """A node that begins with a wrong clock must know it before producers send timestamps."""
@@ -80,9 +82,11 @@ class Membership:
         controller: Controller,
         links: PeerLinks,
         load: Callable[[], Awaitable[Digest]],
-        clock_jumped: Callable[[], None] = lambda: None,
+        remember_clock: Callable[[], None] = lambda: None,
     ) -> None:
-        """`clock_jumped` is called when this node's clock jumps, and when it is right again."""
+        """`remember_clock` is called at the start, each hour, when this node's clock jumps, and when it is right again.
+
+        So the process after a crash or a power failure can notice a jump, too."""
         self._runtime = runtime
         self._me = me
         self._cluster_id = cluster_id
@@ -93,8 +97,9 @@ class Membership:
         self._controller = controller
         self._links = links
         self._load = load
-        self._clock_jumped = clock_jumped
+        self._remember_clock = remember_clock
         self._was_in_doubt = False
+        self._remember_at = -math.inf
         self._gossip: Gossip | None = None
         self._wanted = asyncio.Event()
         self._doubts = asyncio.Event()
@@ -248,8 +253,16 @@ class Membership:
     def _compare_clock(self, others: Collection[int]) -> int | None:
         clock, before = self._runtime.clock, self._was_in_doubt
         majority, self._was_in_doubt = clock.compare(others), clock.in_doubt
-        if self._was_in_doubt != before:
-            self._clock_jumped()
+        if self._was_in_doubt != before or clock.monotonic() >= self._remember_at:
+            self._remember_at = clock.monotonic() + _REMEMBER_SECONDS
+            self._remember_clock()
+            if not before and clock.past is not None and clock.past.doubted_ms:
+                log.warning(
+                    "the clock is %s later than at this node's last look. If it is wrong, set it within %s: "
+                    "the node then believes it, and deletes records by age",
+                    rough_duration(clock.past.doubted_ms / 1000),
+                    rough_duration(clock.past.doubt_seconds),
+                )
         return majority
 
     def _others_are_down(self) -> bool:

@@ -115,13 +115,13 @@ def clock_wrong(readings: Readings) -> Iterator[ActiveCondition]:
         )
     elif readings.clock_alone:
         text = (
-            f"this node's clock has jumped {_duration(ahead / 1000)} ahead. In case it is wrong, the node deletes no "
-            "records by age for as long a time, at most a week"
+            f"this node's clock has jumped {rough_duration(ahead / 1000)} ahead. After as long a time, at most a "
+            "week, the node believes the clock and deletes records by age"
         )
     else:
         text = (
-            f"this node's clock is {_duration(abs(ahead) / 1000)} {'ahead' if ahead > 0 else 'behind'}: it deletes "
-            "no records by age, and other replicas lead its partitions"
+            f"this node's clock is {rough_duration(abs(ahead) / 1000)} {'ahead' if ahead > 0 else 'behind'}: it "
+            "deletes no records by age, and other replicas lead its partitions"
         )
     yield ActiveCondition(NODE, (ahead or 0) / 1000, f"{text}; set the clock, and let NTP keep it")
 
@@ -410,7 +410,7 @@ def built_in() -> list[AlertRule]:
     ]
 
 
-def _duration(seconds: float) -> str:
+def rough_duration(seconds: float) -> str:
     if seconds >= 2 * DAY:
         return f"{seconds / DAY:.0f} days"
     return f"{seconds / 3600:.1f} hours" if seconds >= 7200 else f"{seconds / 60:.0f} minutes"

@@ -70,6 +70,11 @@ class ComparedClock(ABC):
         return self._past is not None and self._disputed
 
     @property
+    def past(self) -> OwnPast | None:
+        """The judge of this clock while the node is alone."""
+        return self._past
+
+    @property
     def memory(self) -> ClockMemory | None:
         """The state for the next process; None if other nodes know the time."""
         return None if self._past is None else self._past.memory(self.wall_ms())

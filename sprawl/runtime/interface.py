@@ -10,7 +10,7 @@ from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Iterator, MutableMapping, Sequence
 from typing import Any, Final, Protocol, TypeVar
 
-from sprawl.runtime.own_past import ClockMemory
+from sprawl.runtime.own_past import ClockMemory, OwnPast
 
 Buffer = bytes | bytearray | memoryview
 P = TypeVar("P", bound=asyncio.BaseProtocol)
@@ -51,6 +51,9 @@ class Clock(Protocol):
 
     @property
     def jumped_likely(self) -> bool: ...
+
+    @property
+    def past(self) -> OwnPast | None: ...
 
     @property
     def memory(self) -> ClockMemory | None: ...

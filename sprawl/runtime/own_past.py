@@ -8,7 +8,8 @@ has jumped, at most `_WEEK`. A clock that goes back is believed at once, because
     farther                                   a week                 yes
     since the last run, after a start         an hour                no
 
-Machines begin with a wrong clock if its battery is empty, and NTP corrects it within minutes.
+The node logs a warning for each jump. A machine with an empty battery starts with a wrong clock, and NTP corrects the
+clock within minutes.
 """
 
 from __future__ import annotations
@@ -59,6 +60,11 @@ class OwnPast:
         return 0 if self._jump is None else self._jump[0] - self._newest_ms
 
     @property
+    def doubt_seconds(self) -> float:
+        """The time from the present jump until the clock is believed."""
+        return min(self.doubted_ms / 1000, self._most)
+
+    @property
     def is_likely(self) -> bool:
         """True if the present jump has a usual reason."""
         return self._most == _HOUR or self.doubted_ms <= _PAUSE_MS
@@ -74,7 +80,7 @@ class OwnPast:
         if ahead_ms > AGREEMENT_MS:
             if self._jump is None or abs(offset_ms - self._jump[0]) > AGREEMENT_MS:
                 self._jump = offset_ms, now
-            if now - self._jump[1] < min(ahead_ms / 1000, self._most):
+            if now - self._jump[1] < self.doubt_seconds:
                 return self._newest_ms
         self._jump = None
         if ahead_ms >= -AGREEMENT_MS:
