@@ -52,8 +52,6 @@ BEFORE = {
         *_a_stopped_kafka("clicks"),
         f"{_CLUSTER} --set authorizer.class.name=StandardAuthorizer --set super.users=User:ANONYMOUS",
         "sprawl-admin topic create copy --partitions 12",
-        "sprawl-admin topic create dlq.orders --partitions 1",
-        "seq 20 | sprawl-admin topic produce dlq.orders",
         "echo bootstrap.servers=127.0.0.1:9092 > client.properties",
     ],
     ("docs/admin.md", "sprawl-admin group describe"): [_BILLING],
