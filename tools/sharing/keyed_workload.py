@@ -6,6 +6,7 @@ import random
 import subprocess
 import sys
 import threading
+import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -24,7 +25,8 @@ _TOPIC: Final = "ordered"
 _GROUP: Final = "ordered-workers"
 _PARTITIONS: Final = 4
 _KEYS: Final = 10_000
-_RECORDS_PER_SECOND: Final = 600
+_RECORDS_PER_SECOND: Final = 2500
+"""Seven minutes have more than 1,000,000 records."""
 _DELIVERY_LIMIT: Final = 5
 _SOURCES: Final = Path(__file__).parent / "workers"
 _WORKERS: Final = {"java": 4, "librdkafka": 6, "franz": 6}
@@ -69,7 +71,10 @@ class KeyedSharing(Workload):
 
     def _feed(self) -> None:
         producer = Producer({"bootstrap.servers": self.place.bootstrap, "enable.idempotence": True, "linger.ms": 20})
-        for _ in range(int(_RECORDS_PER_SECOND * self.place.seconds)):
+        began = time.monotonic()
+        for number in range(int(_RECORDS_PER_SECOND * self.place.seconds)):
+            while time.monotonic() < began + number / _RECORDS_PER_SECOND:  # so that each fault meets records
+                producer.poll(0.05)
             while True:
                 try:
                     producer.produce(_TOPIC, b"x" * 100, str(random.randrange(_KEYS)), on_delivery=self._delivered)
