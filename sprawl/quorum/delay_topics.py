@@ -16,6 +16,8 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 _FIXED: Final = {"retention.ms": "-1", "retention.bytes": "-1", "message.timestamp.type": "CreateTime"}
 """Settings of all delay topics. Older versions obey them, too, and so delete no waiting record."""
+_POLICY: Final = "cleanup.policy"
+"""Decides whether records replace each other. So each delay topic has its own, whatever the brokers' default is."""
 _SEGMENT_MS: Final = str(6 * 3_600_000)
 """Only closed segments are deleted, and copied records should not stay for long."""
 
@@ -28,7 +30,7 @@ def new_delay_topic(image: MetadataImage, name: str, given: Mapping[str, str]) -
         return dict(given)
     check_target(image, name, given)
     _check_fixed({**_FIXED, **given})
-    return {"segment.ms": _SEGMENT_MS, **_FIXED, **given}
+    return {"segment.ms": _SEGMENT_MS, _POLICY: "delete", **_FIXED, **given}
 
 
 def check_target(image: MetadataImage, name: str, given: Mapping[str, str]) -> None:
@@ -71,6 +73,11 @@ def check_delay_settings(
             "delay topic, or give records the header deliverAfter."
         )
     _check_fixed(wanted)
+    if wanted.get(_POLICY) != present.get(_POLICY):
+        raise _refused(
+            f"{_POLICY} of a delay topic cannot be changed, because it decides which waiting records are cancelled. "
+            "Create another delay topic."
+        )
     if before != after:
         check_target(image, name, wanted)
         here, there = len(image.topics[name].partitions), len(image.topics[after].partitions)
@@ -82,21 +89,22 @@ def kept_delay_settings(own: Mapping[str, str]) -> dict[str, str]:
     """Returns the settings of a topic that stay if a client resets all."""
     if not target_of(own):
         return {}
-    return {name: value for name, value in own.items() if name in (DELIVER_TO, DELIVER_AFTER, *_FIXED)}
+    return {name: value for name, value in own.items() if name in (DELIVER_TO, DELIVER_AFTER, _POLICY, *_FIXED)}
 
 
-def partitions_of_target(image: MetadataImage, given: Mapping[str, str], wanted: int | None) -> int | None:
-    """Returns the number of partitions that a new topic must have; None if any will do. `wanted`: None for the default.
+def partitions_of_partner(image: MetadataImage, name: str, given: Mapping[str, str], wanted: int | None) -> int | None:
+    """Returns the number of partitions that a new delay topic must have, or a target that is created again; None for
+    other topics. `wanted`: None for the default.
 
     Raises `ApiError`."""
-    target = image.topics.get(target_of(given))
-    if target is None:
+    partner = image.topics.get(target_of(given)) or next(delay_topics_of(image, name), None)
+    if partner is None:
         return None
-    count = len(target.partitions)
+    count = len(partner.partitions)
     if wanted not in (None, count):
         raise ApiError(
             ErrorCode.INVALID_PARTITIONS,
-            f"A delay topic has as many partitions as its target: {target.name} has {count}, not {wanted}. Leave out "
+            f"A delay topic has as many partitions as its target: {partner.name} has {count}, not {wanted}. Leave out "
             "the number.",
         )
     return count

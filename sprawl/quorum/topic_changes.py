@@ -20,7 +20,7 @@ from sprawl.quorum.delay_topics import (
     check_may_grow_alone,
     delay_topics_of,
     new_delay_topic,
-    partitions_of_target,
+    partitions_of_partner,
 )
 from sprawl.quorum.delta import metric_name
 from sprawl.quorum.features import DISKLESS, check_topic_settings
@@ -88,7 +88,7 @@ def create_topic(ground: Ground, request: WantedTopic, topic_id: UUID) -> list[M
     check_new_topic_name(request.name, image.lookalikes)
     configs = _checked_configs(ground, request)
     wanted = len(request.assignments) or (None if request.partitions == DEFAULT else request.partitions)
-    count = partitions_of_target(image, configs, wanted)
+    count = partitions_of_partner(image, request.name, configs, wanted)
     if count is not None and not request.assignments:
         request = replace(request, partitions=count)
     homes = _assigned(ground, request) if request.assignments else _placed(ground, request, topic_id)

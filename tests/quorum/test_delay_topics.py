@@ -14,7 +14,14 @@ from sprawl.quorum.delta import apply
 from sprawl.quorum.features import REGISTERED
 from sprawl.quorum.image import BrokerImage, ConfigKind, MetadataImage
 from sprawl.quorum.records import NO_ID, ConfigRecord, MetadataRecord
-from sprawl.quorum.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
+from sprawl.quorum.topic_changes import (
+    Ground,
+    NewPartitions,
+    WantedTopic,
+    create_partitions,
+    create_topic,
+    delete_topic,
+)
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 LATER = {"sprawl.deliver.to": "orders"}
@@ -41,7 +48,7 @@ class Topics:
 
     def create(self, name: str, configs: Mapping[str, str] | None = None, partitions: int = -1) -> None:
         wanted = WantedTopic(name, partitions, configs=configs or {})
-        self.take(create_topic(self.ground, wanted, UUID(int=100 + len(self.image.topics))))
+        self.take(create_topic(self.ground, wanted, UUID(int=100 + self.image.offset)))
 
     def alter(self, name: str, key: str, value: str | None) -> None:
         change = ConfigChange(key, ConfigOperation.DELETE if value is None else ConfigOperation.SET, value)
@@ -91,14 +98,16 @@ def test_refused_delay_topics(topics: Topics, name: str, configs: dict[str, str]
     assert refusal.value.code is ErrorCode.INVALID_CONFIG
 
 
-def test_a_target_that_comes_back_as_a_delay_topic_is_refused(topics: Topics) -> None:
+def test_a_target_comes_back_with_its_partitions_and_not_as_a_delay_topic(topics: Topics) -> None:
     orders = topics.image.topics["orders"]
     topics.create("invoices", partitions=3)
-    topics.image = replace(
-        topics.image, topics={name: each for name, each in topics.image.topics.items() if each is not orders}
-    )
+    topics.take(delete_topic(topics.image, orders.id))
     with pytest.raises(ApiError, match=r"orders\.later delivers to it"):
         topics.create("orders", {"sprawl.deliver.to": "invoices"})
+    with pytest.raises(ApiError, match=r"orders\.later has 3, not 4"):
+        topics.create("orders", partitions=4)
+    topics.create("orders")
+    assert len(topics.image.topics["orders"].partitions) == 3
 
 
 def test_due_times_of_waiting_records_stay(topics: Topics) -> None:
@@ -108,6 +117,8 @@ def test_due_times_of_waiting_records_stay(topics: Topics) -> None:
         topics.alter("orders.later", "sprawl.deliver.to", None)
     with pytest.raises(ApiError, match="cannot be changed"):
         topics.alter("orders.later", "sprawl.deliver.after.ms", "5")
+    with pytest.raises(ApiError, match="which waiting records are cancelled"):
+        topics.alter("orders.later", "cleanup.policy", "compact")
     topics.create("invoices", partitions=3)
     topics.alter("orders.later", "sprawl.deliver.to", "invoices")
     topics.create("small", partitions=1)
