@@ -24,6 +24,7 @@ from tests.partitions.test_transactions import begin, end
 from tests.share.states import TOPIC
 from tests.storage.conftest import config
 from tests.storage.test_compaction import compact
+from tools.simulate.planting import Mutant, planted
 
 
 @asynccontextmanager
@@ -178,6 +179,13 @@ async def test_a_rejected_record_becomes_a_dead_letter_and_its_key_goes_on(tmp_p
         assert await member.fetch() == [(0, 0, 1)]
         assert await member.fetch((0, 0, REJECT), max_wait_ms=LONG_MS) == [(1, 1, 1)]
         assert [letters[:2] for letters in node.letters] == [(0, 1)]
+
+
+def test_a_dead_letter_that_keeps_its_key_is_found(tmp_path: Path) -> None:
+    written = "sprawl.share.queued_share_partition:QueuedSharePartition.written"
+    bug = Mutant("", written, "ended += offsets", "ended += [] if state is RecordState.ARCHIVING else offsets")
+    with planted(bug), pytest.raises(AssertionError):
+        on_virtual_time(test_a_rejected_record_becomes_a_dead_letter_and_its_key_goes_on)(tmp_path)
 
 
 async def test_a_failed_record_pauses_and_holds_up_only_its_key(tmp_path: Path) -> None:

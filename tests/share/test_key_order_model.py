@@ -336,6 +336,8 @@ class KeyedWorld:
 
     def check(self) -> None:
         assert self.partition.locked_records() == sum(bool(item.member) for item in self.items)
+        passed = self.items[: self.partition.start_offset]
+        assert all(item.ended or item.missing for item in passed), "the next write would store a record as finished"
 
 
 @pytest.mark.parametrize("pauses", [False, True])

@@ -83,6 +83,15 @@ BUGS = [
         ),
     ),
     (
+        STRICT,
+        Mutant(
+            "waiting records stored as finished",
+            f"{PARTITION}._move_start",
+            "next(iter(self.queue.order), self.read_until)",
+            "min(self._held, default=self.read_until)",
+        ),
+    ),
+    (
         BATCH,
         Mutant(
             "a member keeps later records of a released one",
