@@ -38,6 +38,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "share group {{ $labels.consumergroup }} gets no further records of {{ $labels.topic }}-{{ $labels.partition }}, because too many wait for their keys: run sprawl-admin share deliveries {{ $labels.consumergroup }} --waiting"
+      - alert: SprawlDeliveryLate
+        expr: sprawl_delayed_late_seconds >= 10
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "records of the delay topic {{ $labels.topic }} are {{ $value }} s late: run sprawl-admin topic due {{ $labels.topic }}"
       - alert: SprawlQuorumAtRisk
         expr: sprawl_quorum_margin <= 0 and sprawl_quorum_voters > 1
         for: 1m

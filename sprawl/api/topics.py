@@ -10,6 +10,7 @@ from sprawl.api.declarations import ONLY_PLAN, ApiCall, HttpRoutes, Parameter, r
 from sprawl.api.problems import Problem
 from sprawl.api.shapes import INT16, INT32, array, boolean, integer, nullable, obj, plain, text
 from sprawl.api.visible_topics import TopicHealth
+from sprawl.config.delays import target_of
 from sprawl.config.topics import TopicConfig
 from sprawl.objects.errors import StoreError
 from sprawl.operations.offsets import EARLIEST, LATEST
@@ -33,6 +34,7 @@ TOPIC = obj(
     {
         "leaderless_partitions": integer("Partitions without a leader."),
         "under_replicated_partitions": integer("Partitions with replicas out of sync."),
+        "delivers_to": text("Target of a delay topic. Lists of topics leave it out."),
     },
 )
 PARTITION = obj(
@@ -126,7 +128,9 @@ class TopicRoutes(HttpRoutes):
     @route("GET", "/v1/topics/{topic}", TOPIC, problems=(404,))
     async def describe_topic(self, call: ApiCall) -> dict[str, Any]:
         """One topic."""
-        return topic_json(self._cluster.visible.one(call.caller, call.path["topic"]))
+        found = topic_json(self._cluster.visible.one(call.caller, call.path["topic"]))
+        target = target_of(self._cluster.services.image().config(ConfigKind.TOPIC, found["name"]))
+        return {**found, "delivers_to": target} if target else found
 
     @route("DELETE", "/v1/topics/{topic}", problems=(404,))
     async def delete_topic(self, call: ApiCall) -> None:

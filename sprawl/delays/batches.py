@@ -17,6 +17,7 @@ from sprawl_protocol.records import Record, build_batch, content_of, headers, re
 _ORDER: Final = "sprawl.delayed.offset"
 """Header of a record that was moved to the end of the log: the offset that it had first."""
 _MOVED: Final = varint(len(_ORDER)) + _ORDER.encode()
+_ORDER_DIGITS: Final = 18
 
 
 def delayed_in(read: LogRead, offset: int, after_ms: int) -> list[DelayedRecord]:
@@ -39,6 +40,11 @@ def _committed(read: LogRead) -> Iterator[tuple[Buffer, int, BatchHeader]]:
         for position, header in headers(buffer):
             if not header.is_control and aborted.transaction_of(header) is None:
                 yield buffer, position, header
+
+
+def early_copies_of(records: Sequence[DelayedRecord], now_ms: int, producer_id: int, epoch: int) -> bytearray:
+    """Returns a batch of copies with the present time, because topics refuse timestamps far in the future."""
+    return copies_of([each._replace(place=DuePlace(now_ms, 0)) for each in records], producer_id, epoch)
 
 
 def copies_of(records: Sequence[DelayedRecord], producer_id: int, epoch: int) -> bytearray:
@@ -73,10 +79,12 @@ def _original(rest: bytes) -> tuple[int | None, bytes]:
         size, at = read_varint(rest, at)
         at += max(size, 0)
     count, name_at = read_varint(rest, at)
-    if not rest.startswith(_MOVED, name_at):
+    if not count or not rest.startswith(_MOVED, name_at):
         return None, rest
     size, value_at = read_varint(rest, name_at + len(_MOVED))
     behind = value_at + size
+    if size > _ORDER_DIGITS or not rest[value_at:behind].isdigit():  # a producer's header with this name
+        return None, rest
     return int(rest[value_at:behind]), rest[:at] + varint(count - 1) + rest[behind:]
 
 
@@ -88,8 +96,9 @@ def waiting_in(read: LogRead, offset: int, after_ms: int, copied_until: DuePlace
         for record in records_of(buffer, position):
             if record.offset in waiting:
                 one = waiting[record.offset]
-                if not record.headers or record.headers[0][0] != _ORDER:
-                    record.headers.insert(0, (_ORDER, str(one.place.order).encode()))
+                header = _ORDER, str(one.place.order).encode()
+                if header not in record.headers[:1]:
+                    record.headers.insert(0, header)
                 found.append((one, record))
     return found
 

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from functools import partial
+from math import inf
 from typing import Final, Protocol
 
 from sprawl.config.topics import TopicConfig
-from sprawl.delays.batches import copies_of, delayed_in, moved_batch, waiting_in
+from sprawl.delays.batches import copies_of, delayed_in, early_copies_of, moved_batch, waiting_in
 from sprawl.delays.copy_plan import Copies, CopyPlan, CopyProgress
 from sprawl.delays.copy_producer import BuildBatch, CopyProducer
 from sprawl.delays.delay_index import DelayIndex
@@ -22,6 +24,8 @@ from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import FetchWait
 from sprawl.quorum.image import TopicImage
 from sprawl.runtime import Clock, Runtime
+from sprawl.runtime.turns import TURN
+from sprawl.storage.reading import LogRead
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -71,8 +75,49 @@ class DelayCopier:
         """The last transaction, while it may be committed or not."""
         self._freed = runtime.clock.monotonic()
         """Time of the last look at copied records."""
+        self._move_until = 0
+        """Waiting records before this offset are being appended again at the end of the log."""
+        self._log_start = 0
+        """The plan knows that records before this offset are deleted."""
+        self._is_read = False
+        """True if the plan had all committed records at the last look."""
+        self._due_ms: int | None = None
+        """Due time of the next record."""
+        self._caught_up = -inf
+        """Time when no record was left that was due."""
         self.problem = ""
         """Reason why records are not delivered now."""
+
+    @property
+    def records(self) -> int | None:
+        """Returns the number of waiting records; None while some are not read yet."""
+        return len(self._plan) if self._plan is not None and self._is_read else None
+
+    def hours(self) -> Counter[int]:
+        return Counter() if self._plan is None else self._plan.hours()
+
+    @property
+    def late_seconds(self) -> float | None:
+        """Returns the time for which the next record could have been delivered; None if that is not known yet."""
+        clock = self._runtime.clock
+        if self._due_ms is None:
+            return None if self.records is None else 0.0
+        return max(min((clock.agreed_ms() - self._due_ms) / 1000, clock.monotonic() - self._caught_up), 0.0)
+
+    async def deliver_now(self) -> None:
+        """Has all committed records delivered at once. Returns when a next leader would go on with that. Raises
+        `ApiError`."""
+        until = self._find().last_stable_offset
+        while (plan := self._plan) is None or max(plan.progress.early, plan.start()) < until:
+            if plan is not None and plan.early_until < until:
+                plan.early_until = until
+                self._find().waiting.wake_fetches()
+            await asyncio.sleep(_PACE)
+
+    def forget(self) -> None:
+        """Frees the space of the index. `run` has ended. Raises `OSError`."""
+        if self._plan is not None:
+            self._plan.waiting.forget()
 
     async def run(self, name: str) -> None:
         """Runs until it is cancelled. `name`: of the partition, for the log."""
@@ -82,7 +127,7 @@ class DelayCopier:
                 partition = self._find()
                 with FetchWait([partition.waiting]) as more:
                     await self._begin(partition)
-                    async for _ in self._transactions(partition, more):
+                    async for _ in self._rounds(partition, more):
                         failures, self.problem = 0, ""
             except Exception as problem:
                 pause = _PAUSES[min(failures, len(_PAUSES) - 1)]
@@ -104,7 +149,7 @@ class DelayCopier:
         """Finds out what is copied. Raises `ApiError`, `ClientError`."""
         await partition.until_established()
         progress = await self._producer.begin()
-        plan, sent, self._sent = self._plan, self._sent, None
+        plan, sent, self._sent, self._move_until = self._plan, self._sent, None, 0
         if plan is not None and sent is not None and progress == sent.progress:
             plan.copied(sent)
         elif plan is None or progress != plan.progress:
@@ -114,30 +159,43 @@ class DelayCopier:
         end = partition.whole_log.epoch_end(progress.epoch)[1]
         if 0 <= end < progress.read:
             log.warning("%s: records from offset %d on were lost; later ones are new", partition, end)
-            progress = replace(progress, read=end)
+            progress = progress.up_to(end)
+        self._log_start, self._is_read, self._due_ms = partition.log.log_start_offset, False, None
         compacted = partition.config.compacts
         return CopyPlan(progress, self._open_index(compacted), compacted=compacted)
 
-    async def _transactions(self, partition: Partition, more: FetchWait) -> AsyncIterator[Copies]:
-        """Yields after each transaction. Raises `ApiError`, `ClientError`."""
+    async def _rounds(self, partition: Partition, more: FetchWait) -> AsyncIterator[None]:
+        """Yields whenever all went well. Ends if it needs a new plan. Raises `ApiError`, `ClientError`."""
         plan, clock = self._plan, self._runtime.clock
         assert plan is not None, "_begin has made it"
-        while True:
+        while partition.log.log_start_offset <= max(self._log_start, plan.start()):
             if self._find() is not partition:
                 raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} is opened again")
+            began, now_ms = clock.monotonic(), present_ms(clock)  # first, so that no earlier cancellation is missed
             await self._read(partition, plan)
-            await self._free_space(partition, plan)
-            target, config = self._target()
-            now_ms = present_ms(clock)
-            began = clock.monotonic()
-            most_bytes = min(_BATCH_BYTES, config.max_batch_bytes // 2)
-            copies = None if now_ms is None else plan.next(now_ms, most_bytes)
-            if copies is None:
-                await more.within(_seconds_until(plan.next_due_ms(), now_ms))
-                continue
+            if now_ms is None:
+                raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "the nodes' clocks disagree: correct them")
+            self._free_space(partition, plan)
+            is_busy = await self._deliver(partition, plan, now_ms)
+            is_busy |= await self._clear(partition, plan, now_ms)
+            self._due_ms = plan.next_due_ms()
+            if self._due_ms is None or self._due_ms > now_ms:
+                self._caught_up = began
+            yield
+            if is_busy:
+                await asyncio.sleep(max(began + _PACE - clock.monotonic(), 0))
+            else:
+                wait_ms = inf if self._due_ms is None else max(self._due_ms - clock.agreed_ms(), 1)
+                await more.within(min(wait_ms / 1000, _LOOK_AGAIN))
+        self._plan = None  # a client has deleted records that may wait
+
+    async def _deliver(self, partition: Partition, plan: CopyPlan, now_ms: int) -> bool:
+        """Copies the next records that are due. Returns False if there are none. Raises `ApiError`, `ClientError`."""
+        target, config = self._target()
+        copies = plan.next(now_ms, _most_bytes(config))
+        if copies is not None:
             await self._commit(partition, plan, copies, target, partial(copies_of, copies.records))
-            yield copies
-            await asyncio.sleep(max(began + _PACE - clock.monotonic(), 0))
+        return copies is not None
 
     async def _commit(
         self, partition: Partition, plan: CopyPlan, copies: Copies, topic: TopicImage, build: BuildBatch
@@ -151,48 +209,68 @@ class DelayCopier:
         plan.copied(copies)
 
     async def _read(self, partition: Partition, plan: CopyPlan) -> None:
-        """Reads all committed records. Raises `ApiError`."""
-        after_ms = partition.config.sprawl_deliver_after_ms
-        while plan.may_read and plan.read_until < (until := partition.last_stable_offset):
-            offset = max(plan.read_until, partition.log.log_start_offset)
-            read = await partition.read(offset, _READ_BYTES, until, minimum_one=True, with_aborted=True)
+        """Reads the records that are committed now. Raises `ApiError`."""
+        after_ms, until = partition.config.sprawl_deliver_after_ms, partition.last_stable_offset
+        while plan.read_until < until and plan.may_read:
+            offset, read = await _piece(partition, plan.read_until, until)
             found = partial(delayed_in, read, offset, after_ms)
             records = found() if read.size <= _FEW_BYTES else await self._runtime.in_thread(found)
-            plan.learn(records, read.next_offset)
+            last = max(len(records) - 1, 0) // TURN * TURN
+            for at in range(0, last, TURN):
+                plan.learn(records[at : at + TURN], records[at + TURN].offset)
+                await asyncio.sleep(0)
+            plan.learn(records[last:], read.next_offset)
+        self._is_read, self._due_ms = plan.read_until >= until, plan.next_due_ms()
 
-    async def _free_space(self, partition: Partition, plan: CopyPlan) -> None:
-        """Deletes copied records, now and then. Raises `ApiError`, `ClientError`.
+    def _free_space(self, partition: Partition, plan: CopyPlan) -> None:
+        """Deletes copied records, now and then. Raises `ApiError`.
 
-        Appends old waiting records again at the end of the log if most others of their segments are copied. In a
+        Has old waiting records appended again at the end of the log if most others of their segments are copied. In a
         compacted topic that could replace newer records.
         """
-        clock = self._runtime.clock
+        clock, log = self._runtime.clock, partition.log
         if clock.monotonic() < self._freed + _FREE_SECONDS:
             return
         self._freed = clock.monotonic()
-        log = partition.log
         if not partition.config.compacts:
             old_ms = clock.wall_ms() - _MOVED_AFTER_MS
             closed = [each.next_offset for each in log.segments.all[:-1] if each.modified_ms < old_ms]
-            until = max((each for each in (log.local_start_offset, *closed) if plan.is_sparse(each)), default=0)
-            start = plan.start()
-            while start < until:
-                start = await self._move(partition, plan, start, until)
+            self._move_until = max(filter(plan.is_sparse, (log.local_start_offset, *closed)), default=0)
         if plan.start() > log.log_start_offset:
-            partition.delete_records(plan.start())
+            self._log_start = partition.delete_records(plan.start())
 
-    async def _move(self, partition: Partition, plan: CopyPlan, start: int, until: int) -> int:
-        """Appends the first waiting records from `start` on again. Returns the offset behind them. Raises `ApiError`,
-        `ClientError`."""
+    async def _clear(self, partition: Partition, plan: CopyPlan, now_ms: int) -> bool:
+        """Delivers some of the first waiting records early, or moves them. Returns False if neither is wanted. Raises
+        `ApiError`, `ClientError`."""
+        is_early = plan.start() < plan.early_until
+        until = plan.early_until if is_early else self._move_until
+        if not plan.may_clear(until):
+            return False
         after_ms = partition.config.sprawl_deliver_after_ms
-        offset = max(start, partition.log.log_start_offset)
-        read = await partition.read(offset, _READ_BYTES, until, minimum_one=True, with_aborted=True)
-        find = partial(waiting_in, read, offset, after_ms, plan.progress.place)
-        if found := await self._runtime.in_thread(find):
-            moved = plan.moved([each for each, _ in found], read.next_offset)
-            build = partial(moved_batch, [record for _, record in found], found[0][0].codec)
-            await self._commit(partition, plan, moved, self._source(), build)
-        return read.next_offset
+        topic, config = self._target() if is_early else (self._source(), partition.config)
+        offset, read = await _piece(partition, plan.start(), until)
+        if is_early:
+            records = await self._runtime.in_thread(partial(delayed_in, read, offset, after_ms))
+        else:
+            found = await self._runtime.in_thread(partial(waiting_in, read, offset, after_ms, plan.progress.place))
+            records = [each for each, _ in found]
+        if copies := plan.clear(records, read.next_offset, _most_bytes(config)):
+            if is_early:
+                build = partial(early_copies_of, copies.records, now_ms)
+            else:
+                build = partial(moved_batch, [each for _, each in found[: len(copies.records)]], records[0].codec)
+            await self._commit(partition, plan, copies, topic, build)
+        return True
+
+
+async def _piece(partition: Partition, first: int, until: int) -> tuple[int, LogRead]:
+    """Returns the first offset that the log still has from `first` on, and batches from there. Raises `ApiError`."""
+    offset = max(first, partition.log.log_start_offset)
+    return offset, await partition.read(offset, _READ_BYTES, until, minimum_one=True, with_aborted=True)
+
+
+def _most_bytes(config: TopicConfig) -> int:
+    return min(_BATCH_BYTES, config.max_batch_bytes // 2)
 
 
 def present_ms(clock: Clock) -> int | None:
@@ -200,11 +278,3 @@ def present_ms(clock: Clock) -> int | None:
     if clock.in_doubt and clock.ahead_ms is None and not clock.jumped_likely:
         return None
     return clock.agreed_ms()
-
-
-def _seconds_until(due_ms: int | None, now_ms: int | None) -> float:
-    if now_ms is None:
-        return 1.0
-    if due_ms is None:
-        return _LOOK_AGAIN
-    return min(max(due_ms - now_ms, 1) / 1000, _LOOK_AGAIN)

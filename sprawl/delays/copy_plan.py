@@ -5,19 +5,23 @@ The progress is a few numbers, however many records wait: *all records before th
 from `start` on, and knows by the progress which records still wait.
 
 Records may arrive when their place has passed, because they are overdue. They are copied before `read` passes them.
+
+Records before `start` count for nothing. So a transaction may also *clear* the first waiting records, whenever they are
+due, by raising `start`: it delivers them early, or appends them again at the end of the log.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final, Self
 
-from sprawl.delays.delay_index import DelayedRecord, DelayIndex, DuePlace
+from sprawl.delays.delay_index import DelayedRecord, DelayIndex, DuePlace, hour_of
 from sprawl_protocol.dataclass import dataclass
 
 _MOST_RECORDS: Final = 1000
-_LATE_ENOUGH: Final = _MOST_RECORDS
+_MOST_OVERDUE_BYTES: Final = 1024 * 1024
 _NEVER_MS: Final = 2**62
 _SPARSE: Final = 10
 
@@ -30,15 +34,21 @@ class CopyProgress:
     place: DuePlace = DuePlace(-1, -1)
     epoch: int = -1
     """Leader epoch of the last record before `read`. It tells whether an unclean election has removed that record."""
+    early: int = 0
+    """An operator wants the records before this offset delivered at once."""
 
     @classmethod
     def parse(cls, start: int, text: str) -> Self:
         """`start` and `text`: a committed offset and its metadata. Raises `ValueError`."""
-        read, due_ms, order, epoch = map(int, text.split())
-        return cls(start, read, DuePlace(due_ms, order), epoch)
+        read, due_ms, order, epoch, early = map(int, text.split()[:5])  # later versions may add numbers
+        return cls(start, read, DuePlace(due_ms, order), epoch, early)
 
     def __str__(self) -> str:
-        return f"{self.read} {self.place.due_ms} {self.place.order} {self.epoch}"
+        return f"{self.read} {self.place.due_ms} {self.place.order} {self.epoch} {self.early}"
+
+    def up_to(self, end: int) -> Self:
+        """Returns the progress in a log that has lost the records from `end` on."""
+        return replace(self, start=min(self.start, end), read=min(self.read, end), early=min(self.early, end))
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +56,7 @@ class Copies:
     """Records for one transaction, and the progress that it commits."""
 
     records: list[DelayedRecord]
-    """In the order of their places."""
+    """In the order in which they are written."""
     overdue: int
     """Number of records that were overdue when they arrived."""
     due: list[DelayedRecord]
@@ -60,6 +70,10 @@ class CopyPlan:
         self.read_until = progress.start
         """Next offset to read."""
         self.waiting = waiting
+        self.early_until = progress.early
+        """Records before this offset are delivered at once. The next transaction stores it."""
+        self._cleared = 0
+        """No record waits before this offset, although the progress may not say so yet."""
         self._compacted = compacted
         self._overdue: list[DelayedRecord] = []
         """Records whose place had passed when they arrived, in log order."""
@@ -67,10 +81,15 @@ class CopyPlan:
     @property
     def may_read(self) -> bool:
         """Returns False while enough overdue records wait in memory."""
-        return len(self._overdue) < _LATE_ENOUGH
+        overdue = self._overdue
+        return len(overdue) < _MOST_RECORDS and sum(len(each.rest) for each in overdue) < _MOST_OVERDUE_BYTES
 
     def __len__(self) -> int:
         return len(self.waiting) + len(self._overdue)
+
+    def hours(self) -> Counter[int]:
+        """Returns the number of waiting records by the start of the hour in which they are due."""
+        return self.waiting.hours + Counter(hour_of(each.place.due_ms) for each in self._overdue)
 
     def learn(self, records: Iterable[DelayedRecord], next_offset: int) -> None:
         """Takes the committed records from `read_until` up to `next_offset`."""
@@ -95,7 +114,7 @@ class CopyPlan:
         overdue = _fitting(self._overdue, most_bytes)
         start = self.start()
         if len(overdue) < len(self._overdue):
-            progress = replace(self.progress, start=start, read=self._overdue[len(overdue)].offset)
+            progress = self._progress(start, self._overdue[len(overdue)].offset, self.progress.place)
             return Copies(sorted(overdue), len(overdue), [], progress)
         size, place = sum(len(each.rest) for each in overdue), self.progress.place
         due: list[DelayedRecord] = []
@@ -108,7 +127,7 @@ class CopyPlan:
             place = record.place
         if not overdue and not due:
             return None
-        return Copies(sorted(overdue + due), len(overdue), due, CopyProgress(start, self.read_until, place))
+        return Copies(sorted(overdue + due), len(overdue), due, self._progress(start, self.read_until, place))
 
     def copied(self, copies: Copies) -> None:
         """The transaction is committed."""
@@ -119,13 +138,26 @@ class CopyPlan:
     def next_due_ms(self) -> int | None:
         """Returns the time at which the next record is due; None if none waits."""
         if self._overdue:
-            return 0
+            return min(self._overdue).place.due_ms
         first = next(self.waiting.due(self.progress.place, _NEVER_MS), None)
         return None if first is None else first.place.due_ms
 
-    def moved(self, records: list[DelayedRecord], until: int) -> Copies:
-        """Returns the transaction that appends `records` again at the end of the log. No others wait before `until`."""
-        return Copies([], 0, records, replace(self.progress, start=until))
+    def may_clear(self, until: int) -> bool:
+        """Returns True if records before an offset may wait, and the index has all of them."""
+        return not self._overdue and self.progress.read <= self.read_until and self.start() < until <= self.read_until
+
+    def clear(self, records: Iterable[DelayedRecord], next_offset: int, most_bytes: int) -> Copies | None:
+        """Returns a transaction with the first waiting records, in log order; None if none of `records` waits.
+
+        `records`: all from `start()` up to `next_offset`, for which `may_clear` holds."""
+        place = self.progress.place
+        waiting = [each for each in records if each.place > place and (not self._compacted or each in self.waiting)]
+        if not waiting:
+            self._cleared = next_offset
+            return None
+        first = _fitting(waiting, most_bytes)
+        start = next_offset if len(first) == len(waiting) else waiting[len(first)].offset
+        return Copies(first, 0, first, self._progress(start, self.read_until, place))
 
     def is_sparse(self, until: int) -> bool:
         """Returns True if few records before an offset wait, and more should not keep the others on the disk."""
@@ -135,7 +167,10 @@ class CopyPlan:
         """Returns an offset before which no record waits."""
         first = self.waiting.first_offset()
         offsets = [self.read_until if first is None else first, *(each.offset for each in self._overdue[:1])]
-        return max(self.progress.start, min(offsets))
+        return max(self.progress.start, self._cleared, min(offsets))
+
+    def _progress(self, start: int, read: int, place: DuePlace) -> CopyProgress:
+        return CopyProgress(start, read, place, early=self.early_until)
 
 
 def _fitting(records: list[DelayedRecord], most_bytes: int) -> list[DelayedRecord]:

@@ -1,7 +1,7 @@
 """The waiting records of one partition, in the order of their due times, in a key-value store.
 
 The store has whole records, because those that are due together may be anywhere in the log, also in the cloud tier.
-In memory are only counts for blocks of offsets. All of it follows from the log, and each new leader derives it anew.
+In memory are only counts by hour and by block of offsets. Each new leader derives all of it anew from the log.
 
 Keys begin with the topic's id and the partition. Then come a letter and big-endian numbers:
 
@@ -23,6 +23,7 @@ from sprawl_protocol.records import read_varint
 
 _PLACE: Final = struct.Struct(">QQQ")
 _BLOCK: Final = 4096
+_HOUR_MS: Final = 3_600_000
 _DIGEST_BYTES: Final = 16
 
 Change = tuple[bytes, bytes | None]
@@ -63,19 +64,26 @@ class DelayIndex:
         self._compacted = compacted
         self._blocks: Counter[int] = Counter()
         """Number of waiting records by block of offsets."""
+        self.hours: Final[Counter[int]] = Counter()
+        """Number of waiting records by the start of the hour in which they are due."""
         self.forget()
 
     def __len__(self) -> int:
         return self._blocks.total()
 
+    def __contains__(self, record: DelayedRecord) -> bool:
+        return self._store.get(self._id + b"d" + _PLACE.pack(*record.place, record.offset)) is not None
+
     def forget(self) -> None:
         self._blocks.clear()
+        self.hours.clear()
         self._store.delete_range(self._id, self._id + b"\xff")
 
     def add(self, records: Iterable[DelayedRecord]) -> None:
         changes: list[Change] = []
         for record in records:
             self._blocks[record.offset // _BLOCK] += 1
+            self.hours[hour_of(record.place.due_ms)] += 1
             place = _PLACE.pack(*record.place, record.offset)
             changes.append((self._id + b"d" + place, bytes((record.codec,)) + record.rest))
             if self._compacted and record.key is not None:
@@ -120,8 +128,13 @@ class DelayIndex:
         return self._id + b"k" + blake2b(key, digest_size=_DIGEST_BYTES).digest()
 
     def _without(self, place: bytes) -> list[Change]:
-        block = _PLACE.unpack(place)[2] // _BLOCK
-        self._blocks[block] -= 1
-        if not self._blocks[block]:
-            del self._blocks[block]
+        due_ms, _, offset = _PLACE.unpack(place)
+        for counts, key in ((self._blocks, offset // _BLOCK), (self.hours, hour_of(due_ms))):
+            counts[key] -= 1
+            if not counts[key]:
+                del counts[key]
         return [(self._id + b"d" + place, None)]
+
+
+def hour_of(due_ms: int) -> int:
+    return due_ms - due_ms % _HOUR_MS

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterator
-from typing import Final, NamedTuple
+from heapq import nsmallest
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from sprawl.config.delays import target_of
@@ -18,11 +19,15 @@ from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import ConfigKind, MetadataImage, TopicImage
 from sprawl.routing.common_topic import TopicDependencies
 from sprawl.runtime import KeyValueStore, Runtime
+from sprawl.runtime.turns import in_turns
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger(__name__)
 
 _STORE: Final = "delays.rocksdb"
+_LATE_SECONDS: Final = 10.0
+_ORDER_SECONDS: Final = 4.0
+"""Time for storing that records are to be delivered at once. The asking node waits a little longer."""
 
 
 class LedDelayPartition(NamedTuple):
@@ -66,6 +71,35 @@ class DelayService:
             if self._store is not None:
                 self._store.close()
 
+    async def due(self, topic: str, most: int, *, now: bool) -> list[dict[str, Any]]:
+        """Describes the partitions of a topic that this node leads, each with its first `most` hours. With `now`, it
+        then has their records delivered at once."""
+        copiers = {led.partition: copier for led, copier in self.copiers.items() if led.topic == topic}
+        found: list[dict[str, Any]] = [
+            {
+                "id": index,
+                "records": copier.records,
+                "hours": nsmallest(most, copier.hours().items()),
+                "late_seconds": copier.late_seconds,
+                "problem": copier.problem,
+            }
+            async for index, copier in in_turns(copiers.items(), 1)
+        ]
+        if now:
+            await asyncio.gather(*(_deliver_now(copiers[each["id"]], each) for each in found if not each["problem"]))
+        return found
+
+    def late(self) -> dict[str, str]:
+        """Returns the topics whose records are not delivered in time, each with the cause and the next step."""
+        found: dict[str, str] = {}
+        for led, copier in self.copiers.items():
+            if copier.problem:
+                found[led.topic] = f"partition {led.partition} delivers no records, and keeps them: {copier.problem}"
+            elif (seconds := copier.late_seconds or 0.0) >= _LATE_SECONDS:
+                cause = "more records are due than it can copy: add partitions to the target, or spread the due times"
+                found.setdefault(led.topic, f"partition {led.partition} is {seconds:.0f} s late, because {cause}")
+        return found
+
     @property
     def _image(self) -> MetadataImage:
         return self._dependencies.quorum.image
@@ -80,14 +114,17 @@ class DelayService:
                         yield LedDelayPartition(topic.id, name, each.index, each.leader_epoch)
 
     async def _follow(self, wanted: frozenset[LedDelayPartition]) -> None:
-        gone = [self._tasks.pop(each) for each in self._tasks.keys() - wanted]
+        gone = [self._tasks.pop(each) for each in sorted(self._tasks.keys() - wanted)]
         for task in gone:
             task.cancel()
         if gone:
             await asyncio.wait(gone)
         for each in self.copiers.keys() - wanted:
-            del self.copiers[each]
-        for each in wanted - self._tasks.keys():
+            try:
+                self.copiers.pop(each).forget()
+            except OSError as problem:
+                log.warning("%s: index of delayed records not deleted until the next start: %s", each.topic, problem)
+        for each in sorted(wanted - self._tasks.keys()):
             copier, name = self._copier(each), f"{each.topic}-{each.partition}"
             self.copiers[each] = copier
             self._tasks[each] = asyncio.create_task(copier.run(name), name=f"delays of {name}")
@@ -132,3 +169,11 @@ class DelayService:
                 self._runtime.files.remove_tree(self._path)
             self._store = self._runtime.open_kv(self._path)
         return self._store
+
+
+async def _deliver_now(copier: DelayCopier, described: dict[str, Any]) -> None:
+    """Adds a failure to the description of the copier's partition, because others may succeed."""
+    try:
+        await asyncio.wait_for(copier.deliver_now(), _ORDER_SECONDS)
+    except (ApiError, TimeoutError) as problem:
+        described["problem"] = str(problem) or copier.problem or "its leader has not confirmed in time"

@@ -333,8 +333,10 @@ class GroupCoordinator:
 
 
 def _listed(shard: GroupCoordinatorShard) -> Iterator[GroupListing]:
+    """Leaves out the progress of delay topics: records that are not due yet are no lag."""
     for group_id, group in tuple(shard.groups.items()):
-        yield _listing(group_id, group)
+        if not group_id.startswith(PROGRESS_GROUP):
+            yield _listing(group_id, group)
 
 
 def _listing(group_id: str, group: AnyGroup) -> GroupListing:

@@ -8,6 +8,8 @@ Values of a partition come only from its leader, so that sums over all nodes are
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from sprawl.observability.metrics import Registry, Rows
@@ -17,6 +19,8 @@ from sprawl.storage.cleaner import Cleaner
 from sprawl.storage.scrubber import Scrubber
 
 if TYPE_CHECKING:
+    from sprawl.delays.copier import DelayCopier
+    from sprawl.delays.service import DelayService
     from sprawl.lake.node_tables import NodeTables
     from sprawl.lake.table_writer import WriterProgress
     from sprawl.links.service import LinkService
@@ -171,6 +175,21 @@ def measure_upkeep(registry: Registry, cleaner: Cleaner, scrubber: Scrubber) -> 
         "Largest part of a log that could be compacted but is not yet.",
         cleaner.max_dirty_percent,
     )
+
+
+def measure_delays(registry: Registry, delays: Callable[[], DelayService | None]) -> None:
+    """Leaves out partitions that their leader is still reading."""
+
+    def rows(read: Callable[[DelayCopier], float | None]) -> Rows:
+        service = delays()
+        found = {} if service is None else {led: read(copier) for led, copier in service.copiers.items()}
+        return [((led.topic, str(led.partition)), value) for led, value in found.items() if value is not None]
+
+    for name, text, read in (
+        ("sprawl_delayed_records", "Waiting records of a delay topic.", attrgetter("records")),
+        ("sprawl_delayed_late_seconds", "Time for which a delayed record has been due.", attrgetter("late_seconds")),
+    ):
+        registry.table(name, text, ("topic", "partition"), partial(rows, read))
 
 
 def measure_links(registry: Registry, mirrors: Callable[[], LinkService | None]) -> None:

@@ -20,7 +20,7 @@ from sprawl.gossip.members import GossipMember, State
 from sprawl.monitoring.cluster import ClusterMetrics
 from sprawl.monitoring.forecast import ExpectedLoadMetrics, measure_balance, measure_forecast
 from sprawl.monitoring.groups import GroupLagMetrics, TransactionMetrics, UnreadRecords, measure_shares
-from sprawl.monitoring.partitions import PartitionMetrics, measure_links, measure_tables, measure_upkeep
+from sprawl.monitoring.partitions import PartitionMetrics, measure_delays, measure_links, measure_tables, measure_upkeep
 from sprawl.monitoring.traffic import QuotaMetrics, Traffic
 from sprawl.observability.alerts import NODE, Alert, AlertChange, Alerts, AudibleAlerts, ClusterSize, Readings
 from sprawl.observability.conditions import built_in
@@ -120,6 +120,7 @@ class Watch:
         self.quotas = QuotaMetrics(registry, services.quotas.client_quotas, clock.monotonic)
         measure_balance(registry, services.balancer.service, services.balancer.scaling)
         measure_tables(registry, lambda: services.tables.service)
+        measure_delays(registry, lambda: services.delays.service)
         measure_links(registry, lambda: services.mirrors.service)
         self.foreseen: ExpectedLoadMetrics | None = None
         if services.balancer.load_monitor is not None:
@@ -253,6 +254,7 @@ class Watch:
                 f"group {group}, {topic}-{index}": str(stuck)
                 for (group, topic, index), stuck in self._services.shares.partitions.stuck().items()
             },
+            late_deliveries={} if (delays := self._services.delays.service) is None else delays.late(),
             lost_letters=self._services.shares.dead_letters.lost_recently(),
             partition_cores={} if self.foreseen is None else self.foreseen.hottest(),
             size=None

@@ -8,13 +8,14 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from sprawl.config.delays import target_of
+from sprawl.config.delays import DUE, target_of
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.quorum.image import ConfigKind
+from sprawl.security.access import Operation, Requester, check_access, topic
 
 if TYPE_CHECKING:
     from sprawl.delays.service import DelayService
@@ -31,7 +32,19 @@ class DelaysFeature(NodeFeature):
         """Delivers delayed records; None if this cluster has no delay topics."""
         self._changed = asyncio.Event()
         self._settings_seen: object = None
+        self._authorizer, self._audit = metadata.authorizer, metadata.audit
         node.quorum.subscribe(lambda before, after: self._changed.set())
+        metadata.internal_rpc.add(DUE, self._due, any_node=True)
+
+    async def _due(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
+        """Describes the partitions of a delay topic that this node leads. With `now`, it then has their records
+        delivered at once. Raises `ApiError`."""
+        name, now = str(given["topic"]), bool(given["now"])
+        check_access(self._authorizer, requester, Operation.ALTER if now else Operation.DESCRIBE, topic(name))
+        found = [] if self.service is None else await self.service.due(name, int(given["most"]), now=now)
+        if now and found:
+            self._audit.done(requester, "records-delivered", [f"{name}-{each['id']}" for each in found])
+        return found
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"delays": self._run()}

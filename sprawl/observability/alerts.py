@@ -92,6 +92,8 @@ class Readings:
     """Promoted partitions that no longer reach their former source, with the link and the reason."""
     stuck_share_groups: Mapping[str, str] = field(default_factory=dict)
     """Share groups that get no further records of a partition led by this node, with the record that they wait for."""
+    late_deliveries: Mapping[str, str] = field(default_factory=dict)
+    """Delay topics whose records this node does not deliver in time, with the cause."""
     journal_waits: float = 0.0
     """Seconds for which new records of diskless topics have waited for the object store."""
     certificates: Mapping[str, float] = field(default_factory=dict)

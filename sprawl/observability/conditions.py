@@ -289,6 +289,11 @@ def share_group_stuck(readings: Readings) -> Iterator[ActiveCondition]:
         yield ActiveCondition(subject, 1, text)
 
 
+def delivery_late(readings: Readings) -> Iterator[ActiveCondition]:
+    for topic, cause in readings.late_deliveries.items():
+        yield ActiveCondition(topic, 1, f"delay topic {topic}: {cause}; see `sprawl-admin topic due {topic}`")
+
+
 def journal_waiting(readings: Readings) -> Iterator[ActiveCondition]:
     """Holds if producers of diskless topics wait for the object store for long."""
     waits = readings.journal_waits
@@ -406,6 +411,7 @@ def built_in() -> list[AlertRule]:
         AlertRule("SprawlTableLate", WARNING, 60.0, table_late),
         AlertRule("SprawlLagGrowing", WARNING, 300.0, LagGrowing(60.0)),
         AlertRule("SprawlShareGroupStuck", WARNING, 60.0, share_group_stuck),
+        AlertRule("SprawlDeliveryLate", WARNING, 60.0, delivery_late),
         AlertRule("SprawlTransactionLate", WARNING, 60.0, transaction_late),
     ]
 

@@ -40,7 +40,7 @@ def due_time(headers: Sequence[tuple[str, Buffer | None]], timestamp: int, after
             due_ms = _number(name, value)
             if due_ms and not _EARLIEST_MS <= due_ms <= _LATEST_MS:
                 raise WrongDelayError(f"{name}={due_ms} is not in milliseconds since 1970")
-            return due_ms
+            return due_ms or max(timestamp, 0)  # a copy with the time 0 would be too old for the target's retention
         if name == AFTER:
             after_ms = _number(name, value)
             if after_ms > LONGEST_DELAY_MS:

@@ -11,6 +11,7 @@ from sprawl.api.clusters import ClusterRoutes
 from sprawl.api.configs import ConfigRoutes
 from sprawl.api.connectors import ConnectorRoutes
 from sprawl.api.declarations import HttpOperation
+from sprawl.api.delays import DelayRoutes
 from sprawl.api.diagnosis import AlertRoutes, DiagnosisRoutes
 from sprawl.api.groups import GroupRoutes
 from sprawl.api.histories import HistoryRoutes
@@ -48,6 +49,7 @@ ROUTES: Final = (
     SqlRoutes,
     TopicSchemaRoutes,
     TopicTableRoutes,
+    DelayRoutes,
     GroupRoutes,
     NodeRoutes,
     DiagnosisRoutes,

@@ -35,12 +35,20 @@ class DelayedWorld:
     delivered: list[tuple[int, DelayedRecord]] = field(default_factory=list)
     """Time and record."""
     committed: CopyProgress = field(default_factory=CopyProgress)
+    clears: bool = False
+    """True if records are also delivered early, or moved to the end of the log."""
+    early: set[int] = field(default_factory=set)
+    """Records that were delivered at once, by their first offsets."""
 
     def run(self, steps: int) -> None:
         rng = random.Random(self.seed)
         leader = self.takeover()
         for _ in range(steps):
-            match rng.choice(("send", "send", "send", "wait", "deliver", "deliver", "die", "lose")):
+            match rng.choice(("send", "send", "send", "wait", "deliver", "deliver", "die", "lose", "clear")):
+                case "clear" if self.clears:
+                    self.clear(
+                        leader, rng.randrange(len(self.log) + 1), moves=not self.compacted and rng.random() < 0.5
+                    )
                 case "send":
                     for _ in range(rng.randrange(1, 6)):
                         due_ms = self.now + rng.randrange(-30, 60)
@@ -60,6 +68,7 @@ class DelayedWorld:
         self.now += 100
         while self.deliver(leader):
             pass
+        assert not len(leader) and not leader.hours(), "records are counted that do not wait"
         self.judge()
 
     def takeover(self) -> CopyPlan:
@@ -78,6 +87,21 @@ class DelayedWorld:
             leader.copied(copies)
         return copies is not None
 
+    def clear(self, leader: CopyPlan, until: int, *, moves: bool) -> None:
+        self.next(leader)
+        if not leader.may_clear(until):
+            return
+        copies = leader.clear(self.log[leader.start() : until], until, 20)
+        if copies is None:
+            return
+        if moves:
+            self.log += [each._replace(offset=at) for at, each in enumerate(copies.records, len(self.log))]
+            self.committed = copies.progress
+        else:
+            self.early.update(each.place.order for each in copies.records)
+            self.commit(copies)
+        leader.copied(copies)
+
     def commit(self, copies: Copies) -> None:
         assert copies.progress.start >= self.committed.start, "the start goes back"
         self.committed = copies.progress
@@ -87,15 +111,16 @@ class DelayedWorld:
         self.delivered += [(self.now, each) for each in copies.records]
 
     def judge(self) -> None:
-        offsets = [each.offset for _, each in self.delivered]
+        offsets = [each.place.order for _, each in self.delivered]
         assert len(set(offsets)) == len(offsets), "a record was delivered twice"
-        assert all(time >= each.place.due_ms for time, each in self.delivered), "a record was early"
+        in_time = [(time, each) for time, each in self.delivered if each.place.order not in self.early]
+        assert all(time >= each.place.due_ms for time, each in in_time), "a record was early"
         by_due: dict[int, list[int]] = {}
-        for _, each in self.delivered:
+        for _, each in () if self.clears else in_time:
             by_due.setdefault(each.place.due_ms, []).append(each.offset)
         assert all(each == sorted(each) for each in by_due.values()), "records due at the same time changed places"
         if not self.compacted:
-            assert sorted(offsets) == list(range(len(self.log))), "a record was lost"
+            assert set(offsets) == {each.place.order for each in self.log}, "a record was lost"
             return
         times = {each.offset: time for time, each in self.delivered}
         newest = {each.key: each for each in self.log}

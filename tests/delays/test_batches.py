@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+import pytest
+
 from sprawl.delays.batches import copies_of, delayed_in, moved_batch, waiting_in
 from sprawl.delays.delay_index import DuePlace
 from sprawl.storage.reading import LogRead
@@ -37,3 +39,11 @@ def test_a_moved_record_keeps_its_place_and_its_headers() -> None:
         stamp(memoryview(batch), 0, offset, 0)
         (moved,) = delayed_in(read(batch), 0, 0)
         assert (moved.place, moved.offset, moved.rest) == (original.place, offset, original.rest)
+
+
+@pytest.mark.parametrize("value", [b"soon", b"-1", b"9" * 30, b"", None])
+def test_a_producers_header_that_looks_like_that_of_a_moved_record_stays(value: bytes | None) -> None:
+    headers: list[tuple[str, Buffer | None]] = [("sprawl.delayed.offset", value)]
+    found = delayed_in(read(build_batch([Record(0, NOW, b"k", b"v", headers)], base_offset=40)), 0, 0)
+    assert [each.place for each in found] == [DuePlace(NOW, 40)]
+    assert [each.headers for each in records_of(copies_of(found, 5, 2))] == [headers]

@@ -29,6 +29,8 @@ BUGS = [
             "self.read_until",
         ),
     ),
+    (False, Mutant("overdue record cleared away", f"{PLAN}.may_clear", "not self._overdue and ", "")),
+    (True, Mutant("cancelled record delivered early", f"{PLAN}.clear", "each in self.waiting", "True")),
 ]
 
 
@@ -37,7 +39,7 @@ def test_each_record_is_delivered_once(monkeypatch: pytest.MonkeyPatch, compacte
     monkeypatch.setattr("sprawl.delays.copy_plan._MOST_RECORDS", 4)
     monkeypatch.setattr("sprawl.delays.delay_index._BLOCK", 4)
     for seed in range(100):
-        DelayedWorld(seed, compacted).run(60)
+        DelayedWorld(seed, compacted, clears=seed % 2 == 0).run(60)
 
 
 @pytest.mark.parametrize(("compacted", "bug"), BUGS, ids=[bug.name for _, bug in BUGS])
@@ -46,12 +48,19 @@ def test_planted_bugs_are_found(monkeypatch: pytest.MonkeyPatch, compacted: bool
     monkeypatch.setattr("sprawl.delays.delay_index._BLOCK", 4)
     with planted(bug), pytest.raises(AssertionError):
         for seed in range(10):
-            DelayedWorld(seed, compacted).run(60)
+            DelayedWorld(seed, compacted, clears=True).run(120)
 
 
 def test_progress_as_text() -> None:
-    progress = CopyProgress(3, 17, DuePlace(1_790_000_000_000, 12))
+    progress = CopyProgress(3, 17, DuePlace(1_790_000_000_000, 12), 2, 9)
     assert CopyProgress.parse(3, str(progress)) == progress
+
+
+def test_records_behind_a_lost_end_of_the_log_are_new() -> None:
+    plan = CopyPlan(CopyProgress(8, 9, DuePlace(70, 7), early=9).up_to(5), empty_records(), compacted=False)
+    assert (plan.read_until, plan.early_until) == (5, 5)
+    plan.learn([record(5, 50)], 6)
+    assert len(plan) == 1
 
 
 def test_a_newer_record_replaces_the_waiting_one_of_its_key() -> None:

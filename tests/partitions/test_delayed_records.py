@@ -23,7 +23,7 @@ def test_headers_and_the_topics_delay() -> None:
     after = ("deliverAfter", b"7000")
     assert due_times([at], [after], [("x", b"1")], [], after_ms=60) == [5000, 7000, 60, 60]
     assert due_times([at, after], [after, at]) == [7000, 5000], "an application sends on what it received"
-    assert due_times([("deliverAt", b"0")]) == [-NOW]
+    assert due_times([("deliverAt", b"0")]) == [0], "at once, and not so old that retention deletes the copy"
 
 
 @pytest.mark.parametrize(

@@ -1,16 +1,29 @@
-"""`sprawl-admin topic ...`: topics, and their dead letters. Records and imports have modules of their own."""
+"""`sprawl-admin topic ...`: topics, their delayed records and dead letters. Records and imports have own modules."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Annotated, Any, Final
+from urllib.parse import quote
 
 import typer
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
-from sprawl.admin.options import OutputOption, Watch, Yes, listed, report, settings_in, show, show_one, show_rows
+from sprawl.admin.options import (
+    NodeTarget,
+    OutputOption,
+    Watch,
+    Yes,
+    for_people,
+    listed,
+    report,
+    settings_in,
+    show,
+    show_one,
+    show_rows,
+)
 from sprawl.admin.target import Target, run
-from sprawl.admin.times import utc
+from sprawl.admin.times import age_text, utc
 from sprawl.operations.errors import PARTIAL, USAGE
 
 if TYPE_CHECKING:
@@ -162,6 +175,38 @@ def topic_trim(
     typer.echo("trimmed" if yes else "nothing was changed; --yes does it", err=True)
     if left := [str(row["id"]) for row in rows if row["begins_at"] is None]:
         fail(f"partitions without a leader keep their records: {', '.join(left)}; `cluster doctor` says why", PARTIAL)
+
+
+@app.command("due")
+def topic_due(
+    where: NodeTarget,
+    name: Topic,
+    now: Annotated[bool, typer.Option("--now", help="Deliver all waiting records at once.")] = False,
+    limit: Annotated[int, typer.Option("--limit", "-n", help="Number of hours.", min=1, max=1000)] = 100,
+    yes: Yes = False,
+    output: OutputOption = None,
+) -> None:
+    """Count the waiting records of a delay topic, by hour. `--now` needs `--yes`.
+
+    Example: `sprawl-admin topic due orders.later`
+    """
+    from sprawl.admin.http_api import ask
+
+    path = f"/v1/topics/{quote(name, safe='')}/due"
+    found = ask(where, "POST", path) if now and yes else ask(where, "GET", f"{path}?limit={limit}")
+    rows = found["hours"]
+    if for_people(output):
+        rows = [{"due_from": utc(each["from"]), "records": each["records"]} for each in rows]
+        rows += [{"due_from": "later", "records": found["later"]}] if found["later"] else []
+    show_rows(rows, output)
+    state = "are being delivered to" if now and yes and not found["problems"] else "wait for"
+    late = f"; some are {age_text(found['late_seconds'])} late" if (found["late_seconds"] or 0) >= 1 else ""
+    typer.echo(f"{found['records']} records {state} {found['target']}{late}", err=True)
+    if now and not yes:
+        typer.echo("nothing was delivered; --yes does it", err=True)
+    if problems := [f"partition {each['partition']}: {each['problem']}" for each in found["problems"]]:
+        rest = ["the other partitions deliver their records: repeat the command for these"] if now and yes else []
+        fail("\n".join(problems + rest), PARTIAL)
 
 
 Letters = Annotated[

@@ -7,7 +7,7 @@ import { useLive } from "../live.mjs";
 import { Badge, Empty, Heading, Loaded, Name, Panel, Tabs, Under } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
-import { ago, count, duration, plural, visible } from "../text.mjs";
+import { ago, count, duration, plural, time, visible } from "../text.mjs";
 import { Messages } from "./messages.mjs";
 import { TrafficChart } from "./overview.mjs";
 import { Settings } from "./settings.mjs";
@@ -121,6 +121,40 @@ function Clients({ topic }) {
   <//>`;
 }
 
+const HOURS = [
+  { title: "Due in the hour from", kind: "lead", by: (row) => row.from, of: (row) => time(row.from) },
+  { title: "Records", kind: "number", by: (row) => row.records, of: (row) => count(row.records) },
+];
+
+/** Tells when the records of a delay topic are due. */
+function Due({ topic, may }) {
+  const here = path`/v1/topics/${topic.name}/due`;
+  const live = useLive(here, 5);
+  const [asking, setAsking] = useState(false);
+  const deliver = async () => {
+    const { problems } = await ask("POST", here);
+    live.refresh();
+    if (problems.length) throw new Error(`Partition ${problems[0].partition} keeps its records: ${problems[0].problem}`);
+  };
+  return html`<${Loaded} live=${live} what="the waiting records">
+    ${({ records, hours, later, late_seconds: late, problems }) => html`
+      ${problems.slice(0, 3).map((each) => html`<p class="stale" role="status">Partition ${each.partition}: ${visible(each.problem)}</p>`)}
+      ${problems.length > 3 && html`<p class="stale">${plural(problems.length - 3, "more partition has", "more partitions have")} problems.</p>`}
+      ${records > 0 &&
+      html`<p>
+          ${plural(records, "record waits", "records wait")}${later > 0 && `, ${count(later)} of them beyond these hours`}.
+          ${" "}${late >= 1 && html`<${Badge} tone="warn">${duration(late)} late<//>`}
+          ${" "}<button ...${may("topic", "alter")} onClick=${() => setAsking(true)}>Deliver now</button>
+        </p>
+        <${Panel}><${Table} columns=${HOURS} rows=${hours} label="Records by hour" /><//>`}
+      ${!records && !problems.length && html`<${Empty} title="No record waits">Send records with the header deliverAt or deliverAfter.<//>`}
+      ${asking &&
+      html`<${FormDialog} title="Deliver all records now" verb="Deliver" act=${deliver} close=${() => setAsking(false)} ready=${true}>
+        <p><${Name}>${topic.delivers_to}<//> gets ${plural(records, "record")} at once. This cannot be undone.</p>
+      <//>`}`}
+  <//>`;
+}
+
 function Grow({ topic, close, changed }) {
   const [wanted, setWanted] = useState(topic.partitions + 1);
   const grow = async () => {
@@ -162,6 +196,7 @@ export function Topic({ at: [, name, tab = "messages"] }) {
   const here = path`#/topics/${name}`;
   const tabs = [
     ["messages", "Messages", here],
+    ...(live.data?.delivers_to ? [["due", "Due", `${here}/due`]] : []),
     ["partitions", "Partitions", `${here}/partitions`],
     ["sql", "SQL", `${here}/sql`],
     ["clients", "Clients", `${here}/clients`],
@@ -180,11 +215,13 @@ export function Topic({ at: [, name, tab = "messages"] }) {
     <//>
     <${Loaded} live=${live} what="the topic">
       ${() => html`<p class="muted">
-          ${plural(topic.partitions, "partition")}, ${plural(topic.replicas, "replica")} each
+          ${plural(topic.partitions, "partition")}, ${plural(topic.replicas, "replica")} each${topic.delivers_to &&
+          html`, delivers to <a href=${path`#/topics/${topic.delivers_to}`}><${Name}>${topic.delivers_to}<//></a>`}
           ${" "}<${Health} topic=${topic} />${topic.internal && html`<${Badge}>internal<//>`}
         </p>
         <${Tabs} tabs=${tabs} active=${tab} label="Parts of the topic" />
         ${tab === "messages" && html`<${Messages} topic=${topic} may=${may} />`}
+        ${tab === "due" && html`<${Due} topic=${topic} may=${may} />`}
         ${tab === "partitions" && html`<${Partitions} topic=${topic} />`}
         ${tab === "sql" && html`<${Sql} topic=${topic} />`}
         ${tab === "clients" && html`<${Clients} topic=${topic} />`}

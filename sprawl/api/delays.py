@@ -1,0 +1,75 @@
+"""Tells over HTTP when the records of a delay topic are due, and has them delivered at once."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any, Final
+
+from sprawl.api.declarations import ApiCall, HttpRoutes, Parameter, route
+from sprawl.api.problems import Problem
+from sprawl.api.shapes import array, integer, nullable, obj, text
+from sprawl.config.delays import DELIVER_TO, DUE, target_of
+from sprawl.quorum.image import ConfigKind
+
+_SECONDS: Final = 10.0
+_HOURS: Final = Parameter("limit", integer(minimum=1, maximum=1000), "Number of hours that have records.", 100)
+DUE_RECORDS = obj(
+    {
+        "target": text("Topic that gets the records."),
+        "records": integer("Records that wait, without those of the partitions in `problems` that are not counted."),
+        "hours": array(
+            obj({"from": integer("Start of the hour: milliseconds since 1970."), "records": integer()}),
+            "The first hours in which records are due.",
+        ),
+        "later": integer("Records that are due after these hours."),
+        "late_seconds": nullable("number", "Longest wait of a record that is due; null: unknown."),
+        "problems": array(
+            obj({"partition": integer(), "problem": text()}), "Partitions that are not counted, or deliver nothing."
+        ),
+    }
+)
+
+
+class DelayRoutes(HttpRoutes):
+    @route("GET", "/v1/topics/{topic}/due", DUE_RECORDS, query=(_HOURS,), problems=(404, 409))
+    async def describe_due(self, call: ApiCall) -> dict[str, Any]:
+        """Waiting records of a delay topic, by the hour in which they are due."""
+        return await self._due(call, call.query["limit"], now=False)
+
+    @route("POST", "/v1/topics/{topic}/due", DUE_RECORDS, problems=(404, 409))
+    async def deliver_now(self, call: ApiCall) -> dict[str, Any]:
+        """Deliver all waiting records of a delay topic at once. Returns what was waiting."""
+        return await self._due(call, _HOURS.default, now=True)
+
+    async def _due(self, call: ApiCall, most: int, *, now: bool) -> dict[str, Any]:
+        name, cluster = call.path["topic"], self._cluster
+        count = len(cluster.visible.one(call.caller, name).topic.partitions)
+        target = target_of(cluster.services.image().config(ConfigKind.TOPIC, name))
+        if not target:
+            raise Problem(409, f"{name} is no delay topic: it has no setting {DELIVER_TO}")
+        answers, silent = await cluster.every_node(call.caller, DUE, timeout=_SECONDS, topic=name, most=most, now=now)
+        call.silent.update(silent)
+        return {"target": target, **summed({each["id"]: each for some in answers for each in some}, count, most)}
+
+
+def summed(found: dict[int, dict[str, Any]], count: int, most: int) -> dict[str, Any]:
+    """Joins what leaders have told about partitions. The topic has `count` of them."""
+    hours, problems = Counter[int](), []
+    counted = [each for each in found.values() if each["records"] is not None]
+    for each in counted:
+        hours.update(dict(each["hours"]))
+    for index in range(count):
+        one = found.get(index, {"problem": "its leader does not answer", "records": None})
+        if one["records"] is None:
+            problems.append({"partition": index, "problem": f"not counted: {one['problem'] or 'still being read'}"})
+        elif one["problem"]:
+            problems.append({"partition": index, "problem": one["problem"]})
+    first, records = sorted(hours.items())[:most], sum(each["records"] for each in counted)
+    late = [each["late_seconds"] for each in found.values() if each["late_seconds"] is not None]
+    return {
+        "records": records,
+        "hours": [{"from": hour, "records": number} for hour, number in first],
+        "later": records - sum(number for _, number in first),
+        "late_seconds": max(late) if len(late) == count or any(late) else None,
+        "problems": problems,
+    }

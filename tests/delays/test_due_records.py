@@ -1,0 +1,132 @@
+"""What operators see of a delay topic on a real node, and what they can do about its records."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+from sprawl.api.delays import summed
+from sprawl.observability.conditions import delivery_late
+from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from sprawl_protocol.records import Record, build_batch
+from tests.api.asked import RESTRICTED, Asked, asked
+
+HOUR = 3_600_000
+FAR = 4_000_000_000_000 // HOUR * HOUR
+DUE = "/v1/topics/later/due"
+
+
+@asynccontextmanager
+async def delaying(tmp_path: Path, policy: str = "delete") -> AsyncIterator[Asked]:
+    async with asyncio.timeout(120), asked(tmp_path, transaction_state_log_num_partitions="1", **RESTRICTED) as api:
+        await api.world.create("orders")
+        await create(api, policy)
+        yield api
+
+
+async def create(api: Asked, policy: str = "delete") -> None:
+    configs = {"sprawl.deliver.to": "orders", "cleanup.policy": policy}
+    assert (await api.ask("POST", "/v1/topics", {"name": "later", "configs": configs}))[0] == 201
+
+
+async def send(api: Asked, *records: tuple[bytes, bytes | None, int]) -> None:
+    """`records`: key, value and due time."""
+    now_ms = api.world.runtime.clock.wall_ms()
+    batch = build_batch([Record(0, now_ms, key, value, [("deliverAt", b"%d" % at)]) for key, value, at in records])
+    data = TopicProduceData(name="later", partition_data=[PartitionProduceData(index=0, records=batch)])
+    request = ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=[data])
+    answer = await api.world.client.request(request, expect=ProduceResponse, version=12)
+    assert answer.responses[0].partition_responses[0].error_code == 0, answer
+
+
+async def until(api: Asked, path: str, holds: Callable[[Any], object]) -> Any:
+    while not holds(found := await api.get(path)):
+        await asyncio.sleep(0.02)
+    return found
+
+
+async def waiting(api: Asked, count: int) -> Any:
+    return await until(api, DUE, lambda found: found["records"] == count and not found["problems"])
+
+
+async def delivered(api: Asked, count: int) -> list[str]:
+    await waiting(api, 0)
+    path = "/v1/topics/orders/partitions/0/records?offset=0"
+    return [each["value"] for each in (await until(api, path, lambda found: len(found["records"]) >= count))["records"]]
+
+
+async def test_waiting_records_are_counted_by_hour_and_delivered_on_demand(tmp_path: Path) -> None:
+    async with delaying(tmp_path, "compact") as api:
+        await send(api, (b"a", b"old", FAR), (b"b", b"b", FAR + HOUR), (b"c", b"c", FAR + 5), (b"d", b"d", FAR))
+        await send(api, (b"a", b"new", FAR + 9), (b"d", None, FAR))
+        found = await waiting(api, 3)
+        assert found["hours"] == [{"from": FAR, "records": 2}, {"from": FAR + HOUR, "records": 1}]
+        assert (await api.get(f"{DUE}?limit=1"))["later"] == 1
+        metrics, labels = api.world.values(), '{topic="later",partition="0"}'
+        assert (metrics[f"sprawl_delayed_records{labels}"], metrics[f"sprawl_delayed_late_seconds{labels}"]) == (3, 0)
+
+        assert await api.ask("POST", DUE) == (200, found)
+        assert await delivered(api, 3) == ["b", "c", "new"]
+        await send(api, (b"e", b"e", FAR))
+        await waiting(api, 1)
+        assert await api.get("/v1/groups") == [], "the copier's progress is no group with a lag"
+        assert (await api.get("/v1/topics/later"))["delivers_to"] == "orders"
+        assert (await api.ask("GET", "/v1/topics/orders/due"))[0] == 409
+
+
+async def test_records_wait_for_a_target_that_is_gone_and_the_alert_says_why(tmp_path: Path) -> None:
+    async with delaying(tmp_path) as api:
+        await waiting(api, 0)
+        await api.world.delete("orders")
+        await send(api, (b"a", b"kept", 0))
+        await until(api, DUE, lambda found: found["records"] and found["late_seconds"] and found["problems"])
+        (alert,) = delivery_late(await api.world.watch._readings())
+        assert "'orders' was deleted: create it again" in alert.text
+        await api.world.create("orders")
+        assert await delivered(api, 1) == ["kept"]
+        assert not list(delivery_late(await api.world.watch._readings()))
+
+
+async def test_deleted_records_are_not_delivered(tmp_path: Path) -> None:
+    async with delaying(tmp_path) as api:
+        await send(api, (b"a", b"deleted", FAR), (b"b", b"kept", FAR))
+        await waiting(api, 2)
+        partition = api.world.built[0].records.partitions.find("later", 0)
+        assert partition is not None
+        partition.delete_records(1)
+        await waiting(api, 1)
+        await api.ask("POST", DUE)
+        assert await delivered(api, 1) == ["kept"]
+
+
+async def test_a_new_delay_topic_with_an_old_name_begins_anew(tmp_path: Path) -> None:
+    async with delaying(tmp_path) as api:
+        await send(api, (b"a", b"first", 0), (b"b", b"deleted", FAR))
+        await until(api, "/v1/topics/orders/partitions", lambda found: found[0]["next_offset"])
+        await api.world.delete("later")
+        await create(api)
+        await send(api, (b"a", b"second", 1_000_000_000_000))
+        assert await delivered(api, 2) == ["first", "second"]
+
+
+async def test_delay_topics_need_rights(tmp_path: Path) -> None:
+    async with delaying(tmp_path) as api:
+        for topic in ("orders", "later"):
+            await api.allow("User:ANONYMOUS", topic, "describe")
+        await waiting(api, 0)
+        assert (await api.ask("POST", DUE))[0] == 403
+        status, problem = await api.ask("POST", "/v1/topics", {"name": "x", "configs": {"sprawl.deliver.to": "orders"}})
+        assert (status, problem["detail"]) == (403, "User:ANONYMOUS may not WRITE to orders.")
+
+
+def test_a_partition_that_is_not_counted_is_named() -> None:
+    counted = {"records": 2, "hours": [[FAR, 2]], "late_seconds": 0.0, "problem": ""}
+    found = summed({0: counted, 1: {**counted, "records": None, "late_seconds": None}}, 3, 10)
+    assert (found["records"], found["hours"], found["late_seconds"]) == (2, [{"from": FAR, "records": 2}], None)
+    assert [each["problem"] for each in found["problems"]] == [
+        "not counted: still being read",
+        "not counted: its leader does not answer",
+    ]
