@@ -45,16 +45,19 @@ class Worlds:
     pace: str | None
     kinds: list[FaultKind] | None
     diskless: bool
+    queues: bool = False
 
     def plan(self, seed: int, only: list[int] | None = None) -> WorldPlan:
-        return plan(seed, self.seconds, pace=self.pace, only=only, kinds=self.kinds, diskless=self.diskless)
+        return plan(
+            seed, self.seconds, pace=self.pace, only=only, kinds=self.kinds, diskless=self.diskless, queues=self.queues
+        )
 
     def command(self, seed: int, only: Iterable[int] | None = None) -> str:
         kinds = "" if self.kinds is None else " --kinds " + ",".join(kind.value for kind in self.kinds)
         pace = "" if self.pace is None else f" --pace {self.pace}"
-        diskless = " --diskless" if self.diskless else ""
+        parts = " --diskless" * self.diskless + " --queues" * self.queues
         narrowed = "" if only is None else " --only '" + ",".join(map(str, only)) + "'"
-        return f"python -m tools.simulate --seed {seed} --seconds {self.seconds!r}{pace}{kinds}{diskless}{narrowed}"
+        return f"python -m tools.simulate --seed {seed} --seconds {self.seconds!r}{pace}{kinds}{parts}{narrowed}"
 
 
 def main(
@@ -76,6 +79,9 @@ def main(
     diskless: Annotated[
         bool, typer.Option("--diskless", help="Only worlds with diskless topics, and a store that is away for long.")
     ] = False,
+    queues: Annotated[
+        bool, typer.Option("--queues", help="Only worlds with an order by key and a delay topic.")
+    ] = False,
     ledger: Annotated[Path | None, typer.Option(help="Append a line per seed to this file.")] = None,
     commit: Annotated[str, typer.Option(help="Name of the tested version, for the ledger.")] = "",
     verbose: Annotated[bool, typer.Option("--verbose", help="With --seed: print the logs of the nodes.")] = False,
@@ -95,10 +101,13 @@ def main(
         length = seconds or _USUAL_SECONDS
         numbers = None if only is None else [int(each) for each in only.split(",") if each]
         raise typer.Exit(
-            _one(plan(seed, length, pace=pace, only=numbers, kinds=drawn, diskless=diskless), verbose=verbose)
+            _one(
+                plan(seed, length, pace=pace, only=numbers, kinds=drawn, diskless=diskless, queues=queues),
+                verbose=verbose,
+            )
         )
     length = seconds or (hours * 3600 / seeds if hours is not None else _USUAL_SECONDS)
-    worlds = Worlds(length, pace, drawn, diskless)
+    worlds = Worlds(length, pace, drawn, diskless, queues)
     note = None if ledger is None else partial(keep, ledger, commit)
     raise typer.Exit(_many(range(first, first + seeds), worlds, jobs, note, shrinking=not no_shrink))
 
@@ -186,6 +195,7 @@ def _report(outcomes: list[WorldOutcome], took: float) -> None:
         f"{sum(outcome.commits for outcome in outcomes)} offsets committed, "
         f"{sum(outcome.transactions for outcome in outcomes)} transactions committed, "
         f"{sum(outcome.schemas for outcome in outcomes)} schemas registered, "
+        f"{sum(outcome.delayed for outcome in outcomes)} delayed records delivered, "
         f"{sum(outcome.compared for outcome in outcomes)} batches compared",
         highlight=False,
     )

@@ -17,8 +17,8 @@ from tools.simulated_runtime import SimulatedRuntime
 
 TOPIC: Final = "due"
 DELAY_TOPIC: Final = "due.later"
-_DELAYS_MS: Final = (-1000, 0, 200, 1000, 5000)
-"""Some records are overdue when they are sent."""
+_DELAYS_MS: Final = (*(-1000, 0, 200, 1000, 5000) * 3, 30_000)
+"""Some records are overdue when they are sent. A few wait so long that the copier moves them to the end of the log."""
 _READ_EVERY: Final = 2.0
 _SETTLING: Final = 120.0
 

@@ -9,6 +9,7 @@ from typing import Any
 from unittest.mock import patch
 
 from sprawl.coordinators.journal import CoordinatorJournal
+from sprawl.delays import copier, copy_plan, delay_index
 from sprawl.transactions import records, state_machine
 
 
@@ -31,5 +32,8 @@ class LowLimits:
             patch.object(state_machine, "LAST_EPOCH", self.last_epoch),
             patch.object(records, "LAST_EPOCH", self.last_epoch),
             patch.object(CoordinatorJournal, "__init__", begin_small),
+            patch.multiple(copier, _FREE_SECONDS=3.0, _MOVED_AFTER_MS=2000),
+            patch.object(copy_plan, "_SPARSE", 2),
+            patch.object(delay_index, "_BLOCK", 4),
         ):
             yield

@@ -217,10 +217,12 @@ def plan(
     only: Collection[int] | None = None,
     kinds: Collection[FaultKind] | None = None,
     diskless: bool = False,
+    queues: bool = False,
 ) -> WorldPlan:
     """`seconds`: on average over many seeds; or, where the `pace` is told, of this one. `only`: the numbers of the
     faults that are to happen. `kinds`: those that may be drawn; None: any. `diskless`: the world has diskless topics,
-    and in some patient ones the store is away for ten minutes."""
+    and in some patient ones the store is away for ten minutes. `queues`: the world has a share group with an order by
+    key, and a delay topic."""
     rng = random.Random(f"plan {seed}")
     drawn = draw(rng)
     if pace is None:
@@ -283,19 +285,19 @@ def plan(
         jitter=min(_MOST_JITTER, latency * rng.choice(_JITTERS)),
         limits=LowLimits(rng.choice(_LAST_EPOCHS), rng.choice(_SNAPSHOT_BYTES)),
         streams=int(rng.random() < _STREAMS),
-        shared=int(rng.random() < _SHARED),
-        queue=_queue_settings(random.Random(f"queue {seed}")),
+        shared=int(rng.random() < _SHARED or queues),
+        queue=_queue_settings(random.Random(f"queue {seed}"), ordered=queues),
         timeouts=drawn.timeouts(rng),
         schemas=random.Random(f"schemas {seed}").random() < _SCHEMAS,
         deleting=diskless and own.random() < _DELETING,
-        delayed=int(random.Random(f"delays {seed}").random() < _DELAYED),
+        delayed=int(random.Random(f"delays {seed}").random() < _DELAYED or queues),
     )
 
 
-def _queue_settings(rng: random.Random) -> dict[str, str]:
+def _queue_settings(rng: random.Random, *, ordered: bool) -> dict[str, str]:
     """Half of the groups keep the order of keys. Half of the groups have pauses."""
     found = {}
-    if rng.random() < _ORDERED:
+    if rng.random() < _ORDERED or ordered:
         found["share.key.order.mode"] = rng.choice(["strict", "batch"])
     if rng.random() < _PAUSING:
         found |= {"share.release.backoff.mode": "exponential", "share.release.backoff.ms": "500"}
