@@ -62,6 +62,7 @@ nav:
       - inside/tiers-files.md
       - inside/metadata.md
       - inside/groups.md
+      - inside/queues.md
       - inside/transactions.md
       - inside/links.md
       - inside/tables.md
