@@ -122,7 +122,7 @@ function Clients({ topic }) {
 }
 
 const HOURS = [
-  { title: "Due in the hour from", kind: "lead", by: (row) => row.from, of: (row) => time(row.from) },
+  { title: "Hour", kind: "lead", by: (row) => row.from, of: (row) => time(row.from) },
   { title: "Records", kind: "number", by: (row) => row.records, of: (row) => count(row.records) },
 ];
 
