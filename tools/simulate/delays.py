@@ -56,8 +56,9 @@ class SimulatedDelays:
         acknowledged = self._seen.acknowledged.keys()
         try:
             async with asyncio.timeout(_SETTLING):
-                while acknowledged - set(await self._read(len(acknowledged))):
-                    await asyncio.sleep(_READ_EVERY)
+                found = await self._read(len(acknowledged))
+                while acknowledged - set(found):  # the others may include a record without an acknowledgement
+                    found = await self._read(len(found) + 1)
         except TimeoutError:
             raise HistoryError(f"delayed records do not arrive in {_SETTLING:g} s, though all is well") from None
 

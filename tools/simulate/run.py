@@ -458,7 +458,6 @@ class _Course:
             self._outcome.acknowledged = sum(len(seen.acknowledged) for seen in self._seen)
             self._outcome.by_leader = sum(each.acknowledged for each in self._leader_acks)
             self._outcome.transactions = sum(each.commits for each in self._transfers)
-            self._outcome.delayed = sum(each.delivered for each in self._delays)
             self._outcome.schemas = sum(each.registered for each in self._schemas)
             self._outcome.topics = sum(topic.lives for topic in self._fleeting)
             self._outcome.sent_elsewhere = sum(reader.sent_elsewhere for reader in self._readers)
@@ -571,6 +570,7 @@ class _Course:
             *self._delays,
         ):
             await topic.settle()
+        self._outcome.delayed = sum(each.delivered for each in self._delays)
 
     async def _compare_histories(self) -> None:
         journals = {f"consumer {number}": reader.journal for number, reader in enumerate(self._readers)}
