@@ -75,7 +75,7 @@ class Routing(Enum):
     DIRECT = "direct"
     """The true leaders', as Kafka does."""
     ANY = "any"
-    """The one the client came through: a whole cluster behind one address."""
+    """The address of the node that the client has reached, so that one address serves a whole cluster."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -96,7 +96,7 @@ class Definition:
     allowed: Allowed | None = None
     synonyms: tuple[Synonym, ...] = ()
     inert: str = ""
-    """Empty if the key acts; otherwise why it does not."""
+    """The reason why the setting has no effect; empty if it has one."""
     internal: bool = False
     dynamic: bool = False
     """True if a running broker takes a new value (Kafka's update mode "cluster-wide")."""

@@ -237,7 +237,7 @@ def _checksum(name: str, value: Any, generation: int) -> int:
 
 
 def _read(name: str, copy: SmallState) -> dict[str, Any] | None:
-    """None if it is damaged. What was written before there were two copies has no checksum: it counts least."""
+    """Returns a row, or None if it is damaged. Rows of old versions have no checksum, and rank lowest."""
     try:
         found = copy[name]
     except ValueError:

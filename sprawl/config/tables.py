@@ -1,4 +1,4 @@
-"""A broker's settings of tables, and the check of those that topics have."""
+"""A broker's settings for tables, and the check of a topic's table settings."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def can_write_tables() -> bool:
 
 
 def check_table(config: TopicConfig, broker: BrokerConfig, *, internal: bool, before: TopicConfig | None) -> None:
-    """Raises `ApiError` if the topic cannot have the table that it wants. A table that it has can stay."""
+    """Raises `ApiError` if the topic cannot get a table. An existing table can stay."""
     if config.sprawl_table_mode == "off" or (before is not None and before.sprawl_table_mode != "off"):
         return
     problem = ""

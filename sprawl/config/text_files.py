@@ -20,7 +20,7 @@ _MARKS: Final = (
 
 
 class EncodingError(ValueError):
-    """Text in no encoding that can be told for sure; says the line."""
+    """The encoding of a text is invalid or ambiguous. The message names the line."""
 
 
 def decode_text(raw: bytes, *, properties: bool = False) -> str:

@@ -203,7 +203,7 @@ def _check_diskless(config: TopicConfig, broker: BrokerConfig, *, internal: bool
 
 
 def _check_within(name: str, value: int, limit_name: str, limit: int) -> None:
-    """-1 is no limit; what is derived from the other setting fits by itself."""
+    """Raises `ApiError` if a value is above its limit. -1 means no limit; a derived value always fits."""
     derived = -2 if name.startswith("local.") else -1
     if limit >= 0 and value != derived and not 0 <= value <= limit:
         told = "-1, no limit" if value == -1 else value

@@ -30,7 +30,7 @@ class Sweep(Generic[ShardT]):
     act: Callable[[ShardT], Awaitable[None]]
     """May raise `ApiError`; the next sweep tries again."""
     forgets: bool = True
-    """True if it deletes what is old. It then waits while the node's clock is in doubt."""
+    """True if the sweep deletes old state. Such a sweep waits while the node's clock is in doubt."""
 
 
 class LedPartitions(Generic[ShardT]):

@@ -22,7 +22,7 @@ from sprawl.quorum.image import CLUSTER_WIDE, NO_SETTINGS, ConfigKind, MetadataI
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _PREFIX: Final = "group."
-"""A broker's settings for groups have it, and those of a single group do not."""
+"""Prefix of a broker's settings for groups. The settings of a single group have no prefix."""
 
 
 class GroupDefaults(Protocol):

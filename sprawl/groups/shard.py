@@ -61,7 +61,7 @@ class Shard:
         """Groups that were created for a JoinGroup and are not in the log yet."""
         self._replayed: dict[str, StoredGroup] = {}
         self._replayed_modern: dict[str, ModernGroup[Any, Any]] = {}
-        """Apart, because a compacted log may have a late record of a classic group among those of its successor."""
+        """Kept apart from classic groups: in a compacted log, a classic group's record may follow its successor's."""
         self._histories: defaultdict[str, RebalanceHistory] = defaultdict(RebalanceHistory)
         """Rebalance histories of the replayed groups."""
 

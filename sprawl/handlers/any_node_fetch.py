@@ -148,7 +148,7 @@ class AnyNodeFetch:
         wait_ms: int,
         found: dict[Any, PartitionData],
     ) -> None:
-        """Ask one leader for its share, without a session, and put what it has into `found`."""
+        """Fetches one leader's partitions without a session, and puts their data into `found`."""
         by_id = context.api_version >= _TOPIC_IDS_SINCE
         topics: dict[Any, FetchTopic] = {}
         for wanted in share:

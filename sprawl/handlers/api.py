@@ -101,11 +101,10 @@ def api(
     access: Operation | Access | None = None,
     act: AdministrativeAct | None = None,
 ) -> Callable[[M], M]:
-    """Declare that a method answers an API. Announced are the versions of its message, unless told otherwise.
+    """Declares that a method answers an API. By default, the broker announces all versions of the message.
 
     `access`: an operation that clients must be allowed on the cluster, checked before the method is called; or
-    `Access.PER_ITEM` if the method itself asks the authorizer.
-    """
+    `Access.PER_ITEM` if the method itself asks the authorizer."""
     assert key not in APIS, f"{key.name} has two handlers"
     declared = APIS[key] = Api(key, callers, served_by, announced_from, announced_to, access, act)
 
@@ -139,10 +138,9 @@ class ApiHandlers:
         return for_callers(declared, handler)
 
     def routes_through(self, forwarder: Forwarder, wrapped: Callable[[Api, Handler], Handler]) -> dict[ApiKey, Handler]:
-        """The handlers, of which those that other nodes must answer pass requests on.
+        """Returns handlers that forward a request if another node must answer.
 
-        `wrapped` is put around each handler where it answers, not where it passes on.
-        """
+        `wrapped` surrounds a handler on the node that answers, not on a node that forwards."""
         own = self.routes()
         return {each.key: each.served_by.route(wrapped(each, own[each.key]), forwarder) for _, each in self.apis()}
 

@@ -114,7 +114,7 @@ class ApiVersionsHandlers(ApiHandlers):
         return [key for key in served if not context.to_controller or key in CONTROLLER_APIS]
 
     def _misrouted(self, request: ApiVersionsRequest, image: MetadataImage) -> bool:
-        """KIP-1242: the client says whom it means to reach; without a cluster id it says nothing."""
+        """Returns True if the client names another cluster or node than the one it has reached (KIP-1242)."""
         if request.cluster_id is None:
             return False
         return request.cluster_id != image.cluster_id or not (self._any_node or request.node_id == self._node_id)

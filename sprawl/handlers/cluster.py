@@ -309,7 +309,7 @@ class _Listener(Protocol):
 
 
 def _address_in(listeners: Sequence[_Listener]) -> Address | None:
-    """The one for other nodes; the first, if none is named so."""
+    """Returns the address of the listener for other nodes, or else of the first listener."""
     found = [each for each in listeners if each.name == LISTENER] or list(listeners[:1])
     return Address(found[0].host, found[0].port) if found and found[0].host and found[0].port else None
 

@@ -40,7 +40,7 @@ class EncodedMetadata(Response, api_key=ApiKey.METADATA, versions="0-13", flexib
     version: int = field(int16, default=0)
     parts: list[Buffer] = field(binary, default_factory=list)
     throttle_time_ms: int = field(int32, default=0)
-    """Time that a quota of requests adds later; 0 leaves what is encoded."""
+    """The throttle time, which a request quota sets after the encoding. With 0, the encoded value stays."""
 
     def build(self, version: int) -> list[Buffer]:
         assert version == self.version, "it was encoded for the client that asked"

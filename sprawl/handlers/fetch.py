@@ -84,7 +84,7 @@ class _Records:
             self.aborted[each.last_offset] = Aborted(producer_id=each.producer_id, first_offset=each.first_offset)
 
     def as_one(self) -> Buffer:
-        """Returns a part of a file as it is, because the connection takes those."""
+        """Returns all records as one buffer. A single part of a file is not read: the connection sends it."""
         if len(self.buffers) == 1:
             return cast("Buffer", self.buffers[0])
         return b"".join(each if isinstance(each, Buffer) else each.read() for each in self.buffers)
@@ -223,7 +223,7 @@ class FetchHandlers(ApiHandlers):
                 wanted.listen(wanted.partition.waiting)
 
     def proceed(self, fetch: _Fetch, *, is_last: bool) -> FetchResponse | Awaitable[FetchResponse] | None:
-        """Reads on. Returns None if the fetch must wait for more; it does not if this look `is_last`."""
+        """Continues to read. Returns None if the fetch must wait for more records, but never if `is_last`."""
         looking = self._look(fetch)
         work = next(looking, None)
         if work is not None:
@@ -391,11 +391,10 @@ class FetchHandlers(ApiHandlers):
         return self._read(fetch, wanted, partition, until, fetch.room)
 
     def _diverged(self, fetch: _Fetch, wanted: Wanted, partition: Partition) -> bool:
-        """Tells a reader whose last epoch ended earlier here where to go back to (KIP-595's truncation on fetch).
+        """Tells a reader where to truncate, if its last epoch ends earlier in this log (KIP-595).
 
-        Raises `ApiError` if that epoch is later than all that are known here: then the offset does not exist. A
-        follower may lag behind the leader from which the consumer has read.
-        """
+        Raises `ApiError` if the reader's epoch is newer than all epochs of this log, because its offset does not exist
+        here. A follower may lag behind the leader from which the consumer has read."""
         epoch, end_offset = partition.whole_log.epoch_end(wanted.last_fetched_epoch)
         if epoch < 0:
             raise ApiError(
@@ -463,9 +462,9 @@ class FetchHandlers(ApiHandlers):
         committed: bool,
         minimum_one: bool,
     ) -> LogPart | LogRead | None:
-        """Returns records as a part of their file, if the connection can send it and it is large enough.
+        """Returns records as a part of their file, if the connection can send files and the part is large enough.
 
-        While memory is short, it tries this harder, because such an answer needs none. Raises `ApiError`."""
+        While memory is short, more fetches get files, because a file takes no memory. Raises `ApiError`."""
         connection, short = fetch.context.connection, self._memory.short
         if connection is None or connection.takes_files is None:
             return None
@@ -593,7 +592,7 @@ async def _failed(problem: Exception) -> FetchResponse:
 
 
 def _replica(context: RequestContext, request: FetchRequest) -> _Replica | None:
-    """Raises `ApiError` if a client says that it is a replica, or a node that it is another."""
+    """Raises `ApiError` if a client claims to be a replica, or a node claims another node's id."""
     node_id = request.replica_id if context.api_version < _REPLICA_STATE_SINCE else request.replica_state.replica_id
     if node_id < 0:
         return None

@@ -69,7 +69,7 @@ class Logins(Protocol):
     """A family of SASL mechanisms."""
 
     def enabled_on(self, listener: str) -> list[str]:
-        """Returns mechanisms that clients may be told."""
+        """Returns the mechanisms that the listener announces to clients."""
         ...
 
     async def begin(self, mechanism: str, connection: RequestContext) -> SaslExchange | None:
@@ -89,7 +89,7 @@ class LoginHandlers(ApiHandlers):
         delays: LoginDelays,
         count: Callable[[str, str, str], None] = lambda *_: None,
     ) -> None:
-        """`count` is told the listener, the mechanism and the outcome of each login."""
+        """`count` is called with the listener, the mechanism and the outcome of each login."""
         self._count = count
         self._families = families
         self._clock = clock

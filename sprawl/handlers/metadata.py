@@ -67,7 +67,7 @@ _NOTED_AT_MOST: Final = 1000
 _TOPICS_AT_ONCE: Final = 200
 """Number of topics whose one right is looked up in one turn of the event loop: up to 3 ms with many ACLs."""
 _TOPICS_WITH_RIGHTS_AT_ONCE: Final = 20
-"""The same for topics that are told with all rights of the client."""
+"""Number of topics in one turn if the response lists all rights of the client."""
 _KINDS_OF_CLIENTS: Final = 8
 """Number of client kinds with cached topics. Each kind costs about 100 bytes per partition."""
 _NOT_FOR_CLIENTS: Final = INTERNAL_TOPICS | {METADATA_TOPIC}
@@ -167,7 +167,7 @@ class MetadataHandlers(ApiHandlers):
         return authorized_operations(self._authorizer, context, topic(name)) if tells else NO_OPERATIONS_ASKED
 
     def _encodings_for(self, view: _View) -> EncodedTopics:
-        """Shared by all clients that are told the same of a topic."""
+        """Returns the encoded topics that all clients with the same view share."""
         kind = view.kind
         encodings = self._encodings.pop(kind, None) or EncodedTopics(view.version)
         self._encodings[kind] = encodings  # behind those that were used before
@@ -217,7 +217,7 @@ class MetadataHandlers(ApiHandlers):
         asked: Sequence[MetadataRequestTopic],
         charges: MutationCharges,
     ) -> dict[str, ErrorCode]:
-        """Make the topics that do not exist, if that is wanted. Returns those that can't or mustn't be, and why."""
+        """Creates missing topics if the client allows it. Returns the error of each topic that was not created."""
         if not request.allow_auto_topic_creation:
             return {}
         present = self._quorum.image.topics

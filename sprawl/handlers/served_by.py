@@ -310,7 +310,7 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
 
 
 def _retriable(error: ErrorCode) -> ErrorCode:
-    """Clients ask again after this one, and not after the others."""
+    """Replaces errors that clients would not retry by COORDINATOR_NOT_AVAILABLE."""
     lost = (ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.BROKER_NOT_AVAILABLE)
     return ErrorCode.COORDINATOR_NOT_AVAILABLE if error in lost else error
 
@@ -321,7 +321,7 @@ def _retriable(error: ErrorCode) -> ErrorCode:
 @dataclass(frozen=True, slots=True)
 class NamedBrokers:
     kinds: Container[int]
-    """Types of resources that one broker alone can answer for. What names no living broker is answered here."""
+    """Types of resources that only the named broker can answer for. If that broker is down, this node answers."""
     otherwise: ActiveController | None = None
     """Answers for resources of other types. None: the node that is asked."""
 
@@ -397,7 +397,7 @@ async def _in_shares(request: Any, keys: Sequence[K], ask: Callable[[K, Any], Aw
 @dataclass(frozen=True, slots=True)
 class EveryNode:
     answers: str
-    """The response's list, which becomes one of all nodes. All other fields are those of the first response."""
+    """Name of the response's list that joins the lists of all nodes. Other fields come from the first response."""
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         answers = self.answers

@@ -40,7 +40,7 @@ def speaks_tls(brokers: Iterable[BrokerImage], address: Address) -> bool | None:
 
 
 def host_label(broker: BrokerImage) -> str:
-    """The machine a broker is on: as it says, or else by the address it has for other nodes."""
+    """Returns a broker's machine: its host label, or else the host of its address for other nodes."""
     for each in broker.listeners:
         if each.name == HOST_LABEL:
             return each.host
@@ -69,7 +69,7 @@ class AddressBook:
         """Addresses of nodes that are not known by number."""
 
     def ask_also(self, source: Source) -> None:
-        """Ask `source` where those asked before do not know."""
+        """Adds a source for the addresses that earlier sources lack."""
         self._sources.append(source)
 
     def learn(self, node_id: int, address: Address) -> None:

@@ -1,8 +1,7 @@
-"""Decisions on brokers: who is registered, who may lead, and what a restart means for the partitions it led.
+"""Decides on brokers: registration, the right to lead, and the partitions of a broker that restarts.
 
 Pure: an image and a request in, records out, or an `ApiError`. A broker is fenced from its registration until it has
-caught up with the metadata; only then does it lead.
-"""
+caught up with the metadata. A fenced broker leads nothing."""
 
 from __future__ import annotations
 

@@ -160,7 +160,7 @@ class ClusterControl:
         self._heartbeats.lives(broker_id)
 
     def note_hang_up(self, broker_id: int) -> None:
-        """Notes that a broker closed the connection of its heartbeats, which is a reason to ask it whether it lives."""
+        """Notes that a broker closed its heartbeat connection, so that the controller probes the broker."""
         self._heartbeats.hung_up.add(broker_id)
         for callback in self._hang_up_callbacks:
             callback()
@@ -266,7 +266,7 @@ class Heartbeats:
         self.hung_up: set[int] = set()
         """Brokers that closed the connection of their last heartbeat."""
         self._deposed: dict[int, int] = {}
-        """The metadata offset that each broker has to know, because it took leaderships away from it."""
+        """For each broker, the metadata offset at which it lost leaderships. The broker must reach this offset."""
 
     def begin(self, brokers: Iterable[int], now: float, offset: int) -> None:
         """This controller begins to lead: `brokers` are those that are not fenced as of this metadata offset."""

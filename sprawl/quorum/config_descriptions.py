@@ -52,7 +52,7 @@ class ConfigOrigin:
 class ConfigEntry:
     name: str
     value: str | None
-    """None if there is none, or if it must not be told."""
+    """None if the setting has no value, or a secret one."""
     source: ConfigSource
     type: ConfigType
     documentation: str
@@ -201,7 +201,7 @@ def _places(settings: ClusterSettings, image: MetadataImage) -> _Places:
 
 
 def _custom_definitions(places: _Places) -> dict[str, Definition]:
-    """The keys set while brokers ran that no setting has. Kafka tells them as read-only, though they can be changed."""
+    """Describes dynamic keys that are no known settings. Kafka marks them as read-only, though they can change."""
     names = {name for values, source in places if source is not ConfigSource.STATIC_BROKER for name in values}
     unknown = names - BROKER_DEFINITIONS.keys() - inert_definitions().keys()
     found = {name: custom_definition(name) for name in sorted(unknown)}

@@ -28,7 +28,7 @@ class AskForVote:
 
 @dataclass(frozen=True, slots=True)
 class Announce:
-    """BeginQuorumEpoch: tell a voter who leads, for it does not fetch."""
+    """BeginQuorumEpoch: announces the leader to a voter that does not fetch."""
 
     voter: ReplicaKey
     epoch: int

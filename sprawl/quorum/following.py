@@ -53,8 +53,8 @@ class Follower:
         installed: Callable[[Snapshot], None],
         heard: Callable[[int], None],
     ) -> None:
-        """`others`: nodes that may know the leader. `installed`: told that a snapshot has taken the log's place.
-        `heard`: told the leader's high watermark, once what it sent is taken into account."""
+        """`others` returns nodes that may know the leader. `installed` is called when a snapshot has replaced the log.
+        `heard` is called with the leader's high watermark, after the leader's records are appended."""
         self._replica = replica
         self._peers = peers
         self._addresses = addresses

@@ -20,7 +20,7 @@ from sprawl_protocol.messages import LeaderChangeMessage, VotersRecord
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One committed batch and what it changed. The same on every node that takes it from the log."""
+    """One committed batch and its changes. All nodes that read the batch from the log get the same step."""
 
     batch: MetadataBatch
     before: MetadataImage
@@ -42,7 +42,7 @@ class MetadataHistory:
         """The committed image."""
         self._uncommitted: deque[_Entry] = deque()
         self._voters: list[tuple[int, Voters]] = [(-1, Voters({}))]
-        """The last committed ones, and behind them those that are not committed; each with the offset it stands at."""
+        """The last committed set of voters, then the uncommitted sets; each with the offset of its record."""
 
     def restore(self, image: MetadataImage, voters: Voters) -> None:
         """Begin from a snapshot."""
@@ -80,8 +80,9 @@ class MetadataHistory:
             self._voters.pop()
 
     def commit(self, high_watermark: int, told: Callable[[Step], None] | None = None) -> MetadataImage:
-        """Everything below is committed; `told` hears of each batch. Raises `DeltaError` if the log contradicts
-        itself."""
+        """Commits all batches below the high watermark, and calls `told` for each.
+
+        Raises `DeltaError` if the log contradicts itself."""
         while self._uncommitted and self._uncommitted[0].batch.last_offset < high_watermark:
             entry = self._uncommitted.popleft()
             before, voters = self.image, self.committed_voters

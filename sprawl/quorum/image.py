@@ -132,7 +132,7 @@ class BrokerImage:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class TopicsChanged:
-    """One step from an image to the next. Compared by identity: a step that was taken back is not the one made then."""
+    """One step from an image to the next. Compared by identity, because an equal step may replace an undone step."""
 
     names: tuple[str, ...]
 

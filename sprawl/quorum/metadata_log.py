@@ -40,7 +40,7 @@ class MetadataLogError(OSError):
 
 
 class DamagedMetadataError(MetadataLogError):
-    """Some of it is damaged or missing. Where other nodes vote, too, they have it."""
+    """A part of the metadata log is damaged or missing. Other voters, if there are any, have a copy."""
 
 
 def metadata_topic_config(config: BrokerConfig) -> TopicConfig:
@@ -138,8 +138,8 @@ class MetadataLog:
         return self._replica.epochs.end_offset_for(min(epoch, entries[-1][0]), self.end_offset)
 
     def follow(self, advanced: Callable[[], None], rejected: Callable[[int, ApiError], None]) -> None:
-        """`advanced` is called whenever `durable_offset` or `failure` changed; `rejected` when what was appended and is
-        not written yet could not be written after all, and is gone from the offset it is told."""
+        """`advanced` is called when `durable_offset` or `failure` changes. `rejected` is called when appended batches
+        could not be written, with the offset from which they are gone."""
 
         def durable() -> None:
             self._acknowledged.note(self.durable_offset)
@@ -264,10 +264,9 @@ class MetadataLog:
         return sorted(each for each in found if each is not None)
 
     async def write_snapshot(self, snapshot: Snapshot) -> int:
-        """Keep it, drop those it replaces, and let go of the log that is no longer needed. Returns its size.
+        """Stores a snapshot, and deletes older snapshots and needless segments. Returns the snapshot's size.
 
-        Raises `OSError`, `ApiError`; the log is then as long as it was.
-        """
+        Raises `OSError`, `ApiError`; the log then keeps all segments."""
         image = snapshot.image
         made = MetadataSnapshotId(image.offset + 1, image.epoch)
         now_ms = self._runtime.clock.wall_ms()
@@ -320,7 +319,7 @@ class MetadataLog:
 
     @property
     def _install_mark(self) -> str:
-        """There while a snapshot takes the place of the log: then it may be ahead of it."""
+        """Path of the file that exists while a snapshot replaces the log. The snapshot may then be ahead of the log."""
         return f"{self._directory}/snapshot-under-installation"
 
     def _path(self, snapshot: MetadataSnapshotId) -> str:

@@ -216,11 +216,10 @@ def _resolve(future: asyncio.Future[MetadataImage], result: MetadataImage | ApiE
 
 
 class LeaderTerm:
-    """This node's time as the leader of the metadata quorum: how it begins in the log, and who is told.
+    """This node's time as the leader of the metadata quorum: its first records, and its subscribers.
 
-    A leader is in charge once everything that it found is committed, which its epoch's first records show: only then
-    does its image hold all that earlier leaders have committed.
-    """
+    A leader is in charge once the first records of its epoch are committed. Only then does its image hold all records
+    that earlier leaders have committed."""
 
     def __init__(self, replica: QuorumReplica, proposals: Proposals, founding: Sequence[MetadataRecord]) -> None:
         """`founding` are records that a new cluster begins with."""
@@ -323,7 +322,7 @@ class VoteRequests:
             replica.decide(lambda raft, now: raft.epoch_seen(leader[1], leader[0], now))
 
     async def give_up(self, epoch: int, successors: Sequence[ReplicaKey]) -> None:
-        """Tell all of them that this node led `epoch`, and who should stand first."""
+        """Announces the end of `epoch` to the successors. Their order says which one stands for election first."""
         request = requests.end_epoch_request(self._replica.cluster_id, self._replica.me, epoch, list(successors))
         told = (
             self._peers.request(key.node_id, request, expect=EndQuorumEpochResponse, timeout=PATIENCE, lane=_LANE)

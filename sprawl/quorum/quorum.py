@@ -50,7 +50,7 @@ class QuorumDependencies:
     my_address: Callable[[], Address | None]
     rng: random.Random
     joining: bool
-    """There is a cluster already, or another node founds it: with an empty log, wait to be told."""
+    """True if a cluster exists, or another node founds one. A node with an empty log then waits for a leader."""
 
 
 class MetadataQuorum:
@@ -165,16 +165,15 @@ class MetadataQuorum:
         return self.image if holds(self.image) else await self._audience.until(holds)
 
     def on_leadership(self, callback: Callable[[bool], None]) -> None:
-        """Called with True once this node leads and has committed everything it found; with False when it is over."""
+        """Calls back with True once this node leads and has committed its whole log; with False when it steps down."""
         self._tenure.subscribe(callback)
 
     # Starting and stopping
 
     async def start(self) -> None:
-        """Read what there is and take part. Alone, return once all of it is committed; else see `caught_up`.
+        """Loads the log and joins the quorum. A lone voter returns once its log is committed; others see `caught_up`.
 
-        Raises `MetadataLogError`, `FeatureError` or `ApiError` if this node cannot go on from what is on its disk.
-        """
+        Raises `MetadataLogError`, `FeatureError` or `ApiError` if the node cannot start from its disk."""
         self._failure = asyncio.get_running_loop().create_future()
         dependencies = self._dependencies
         founders = Voters({} if dependencies.joining else {self._me: dependencies.my_address()})
@@ -247,7 +246,7 @@ class MetadataQuorum:
             await self._resign(reason)
 
     def _resign(self, reason: str) -> Coroutine[Any, Any, None]:
-        """Steps down at once. The result tells the other voters, which would notice only after a timeout; run it."""
+        """Steps down at once. Returns a coroutine that informs the other voters, so that they need no timeout."""
         raft = self._replica.raft
         epoch, successors = raft.epoch, raft.successors()
         self._replica.decide(lambda raft, now: raft.resign(reason, now))
@@ -403,7 +402,7 @@ class MetadataQuorum:
     # Telling
 
     def describe(self) -> QuorumDescription:
-        """Only the leader knows the others' offsets; of them, others tell nothing."""
+        """Describes the quorum. Only the leader knows the offsets of other replicas."""
         return describe(self._replica.raft, self.voters, self._log.end_offset, self._clock)
 
 
@@ -432,7 +431,7 @@ class Subscribers:
         self._observers.append(callback)
 
     async def until(self, holds: Callable[[MetadataImage], bool]) -> MetadataImage:
-        """The first image told from now on that `holds`."""
+        """Waits for the next published image for which `holds` returns True."""
         reached: asyncio.Future[MetadataImage] = asyncio.get_running_loop().create_future()
         self._awaited.append((holds, reached))
         return await reached

@@ -141,8 +141,10 @@ class Raft:
         """Epoch and time of the latest answer from a leader. Stays when this replica gives the leader up."""
         self._slow_leader, self._slow_followers = Slowness(timeouts.fetch), Slowness(timeouts.fetch)
         self._needed = False
-        """True if another replica asked for this one's vote and was refused, because its log is shorter. It may fail to
-        win without this replica. So this one must stand for election, even if its own log names other voters."""
+        """True if this replica refused its vote to a candidate with a shorter log.
+
+        The candidate may be unable to win. So this replica must stand for election, even if its log names other
+        voters."""
         self._effects: list[Effect] = []
         if state.leader_id not in (NOBODY, me.node_id):
             self._become_follower(state.epoch, state.leader_id, now)
@@ -293,7 +295,7 @@ class Raft:
     def leader_heard(
         self, leader_id: int, epoch: int, high_watermark: int, now: float, *, caught_up: bool = False
     ) -> None:
-        """The leader has answered a fetch. `caught_up`: it had nothing beyond what is on stable storage here."""
+        """Notes the leader's answer to a fetch. `caught_up`: this replica has synced all records of the leader."""
         if self.role is Role.FOLLOWER and (leader_id, epoch) == (self.leader_id, self.epoch):
             heard_epoch, heard_at = self._last_heard
             if heard_epoch == epoch:
@@ -488,7 +490,7 @@ class RaftLog(Protocol):
 @dataclass(slots=True)
 class FetchProgress:
     end_offset: int = _NOT_FETCHED
-    """Everything below it is on stable storage there. -1: it has not fetched from this leader yet."""
+    """The replica has synced all records below this offset. -1 until the replica fetches from this leader."""
     last_fetch: float = 0.0
     last_caught_up: float = 0.0
 

@@ -87,8 +87,9 @@ class QuorumService:
         )
 
     def _meant(self, node_id: int, directory_id: UUID) -> bool:
-        """Returns True if the request is for this voter, and not for a former one whose disk was lost. That one may
-        have voted already. Requests of old versions do not say which one they mean."""
+        """Returns True if the request is for this voter, and not for a former voter whose disk was lost.
+
+        The former voter may have voted already. Requests of old versions name no directory."""
         me = self._replica.me
         return node_id in (NOBODY, me.node_id) and directory_id in (NO_ID, me.directory_id)
 

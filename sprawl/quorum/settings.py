@@ -40,7 +40,7 @@ _DEFAULTS: Final = TopicConfig()
 
 @dataclass(slots=True)
 class _Settings:
-    """Follow from the settings that the metadata have for all brokers and for this one."""
+    """The settings that result from the dynamic settings of all brokers and of this broker."""
 
     cluster_wide: Mapping[str, str]
     own: Mapping[str, str]
@@ -58,8 +58,9 @@ class ClusterSettings:
         self._latest = self._earlier = _Settings(NO_SETTINGS, NO_SETTINGS, static, TopicConfig.of({}, static))
 
     def broker(self, image: MetadataImage) -> BrokerConfig:
-        """Leaves out what was set later where it cannot go together with what was set at start. The controller judges a
-        change by its own settings, and those of this node may differ."""
+        """Returns the broker's settings, without dynamic values that contradict its static values.
+
+        The controller checks a change against its own static settings, which may differ from this node's."""
         return self._of(image).broker
 
     def _of(self, image: MetadataImage) -> _Settings:

@@ -70,7 +70,7 @@ class ConsumerGroupState(ModernGroupState[MemberDetails, CurrentAssignment, Part
         self._subscriptions: Counter[tuple[frozenset[str], str]] = Counter()
         """Members by topic names and regular expression."""
         self._regexes: Counter[str] = Counter()
-        """Members by regular expression. Neither collection has those without members."""
+        """Members by regular expression. Topics and expressions without members have no entry."""
         self.assignor_votes: Counter[str | None] = Counter()
         self.classic_members = 0
         """Number of members that use the classic protocol."""
