@@ -400,7 +400,7 @@ class AccessConfig:
 
     @property
     def refuses_first_acl(self) -> bool:
-        """Warns that no client has any right, so that no client can create the first ACL either."""
+        """True if no client has any right, so that no client can create the first ACL either."""
         return self.has_authorizer and not self.super_principals and not self.allow_everyone_if_no_acl_found
 
     @property

@@ -73,7 +73,7 @@ class Routing(Enum):
     """Addresses that clients get."""
 
     DIRECT = "direct"
-    """The true leaders', as Kafka does."""
+    """The addresses of the leaders, as in Kafka."""
     ANY = "any"
     """The address of the node that the client has reached, so that one address serves a whole cluster."""
 

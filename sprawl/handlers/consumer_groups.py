@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from typing import Final
-from uuid import UUID
 
 from sprawl.groups.consumer.members import (
     JOINING,
@@ -19,7 +18,7 @@ from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.groups import described_groups
 from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups
 from sprawl.quorum.features import check_consumer_groups
-from sprawl.quorum.image import MetadataImage
+from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl.security.access import (
     Authorizer,
     Operation,
@@ -75,19 +74,12 @@ class ConsumerGroupHandlers(ApiHandlers):
             )
         except ApiError as refusal:
             return ConsumerGroupHeartbeatResponse(error_code=int(refusal.code), error_message=refusal.message)
-        response = ConsumerGroupHeartbeatResponse(
+        return ConsumerGroupHeartbeatResponse(
             member_id=answer.member_id,
             member_epoch=answer.epoch,
             heartbeat_interval_ms=answer.heartbeat_interval_ms,
+            assignment=assignment_of(answer.assigned),
         )
-        if answer.assigned is not None:
-            response.assignment = Assignment(
-                topic_partitions=[
-                    TopicPartitions(topic_id=topic_id, partitions=found)
-                    for topic_id, found in by_topic(answer.assigned).items()
-                ]
-            )
-        return response
 
     def _check(self, context: RequestContext, request: ConsumerGroupHeartbeatRequest) -> None:
         """Raises `ApiError` if fields are missing that this kind of heartbeat needs."""
@@ -144,20 +136,9 @@ class ConsumerGroupHandlers(ApiHandlers):
             client_host=details.client_host,
             subscribed_topic_names=sorted(details.topics),
             subscribed_topic_regex=details.regex or None,
-            assignment=self._assignment([*current.assigned, *current.revoking]),
-            target_assignment=self._assignment(member.target),
+            assignment=described_assignment(self._image(), [*current.assigned, *current.revoking]),
+            target_assignment=described_assignment(self._image(), member.target),
             member_type=_CONSUMER if details.classic is None else _CLASSIC,
-        )
-
-    def _assignment(self, partitions: Iterable[tuple[UUID, int]]) -> DescribedAssignment:
-        """Leaves out topics that were deleted."""
-        topics = self._image().topics_by_id
-        return DescribedAssignment(
-            topic_partitions=[
-                DescribedTopicPartitions(topic_id=topic_id, topic_name=topics[topic_id].name, partitions=found)
-                for topic_id, found in by_topic(partitions).items()
-                if topic_id in topics
-            ]
         )
 
     def _must_see_topics(self, context: RequestContext, members: Iterable[Member]) -> None:
@@ -175,6 +156,25 @@ class ConsumerGroupHandlers(ApiHandlers):
 
     def _may_describe(self, context: RequestContext, name: str) -> bool:
         return self._authorizer.authorize(context, Operation.DESCRIBE, topic(name), quiet=True)
+
+
+def assignment_of(assigned: Iterable[TopicIdPartition] | None) -> Assignment | None:
+    if assigned is None:
+        return None
+    topics = by_topic(assigned).items()
+    return Assignment(topic_partitions=[TopicPartitions(topic_id=each, partitions=found) for each, found in topics])
+
+
+def described_assignment(image: MetadataImage, partitions: Iterable[TopicIdPartition]) -> DescribedAssignment:
+    """Leaves out topics that were deleted."""
+    topics = image.topics_by_id
+    return DescribedAssignment(
+        topic_partitions=[
+            DescribedTopicPartitions(topic_id=topic_id, topic_name=topics[topic_id].name, partitions=found)
+            for topic_id, found in by_topic(partitions).items()
+            if topic_id in topics
+        ]
+    )
 
 
 def _heartbeat_of(context: RequestContext, request: ConsumerGroupHeartbeatRequest) -> ConsumerHeartbeat:

@@ -13,6 +13,7 @@ from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.share.assignor import NAME as ASSIGNOR
 from sprawl.groups.share.members import ShareHeartbeat, ShareMemberDescription
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
+from sprawl.handlers.consumer_groups import assignment_of, described_assignment
 from sprawl.handlers.groups import described_groups
 from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups
 from sprawl.quorum.features import check_share_groups
@@ -62,7 +63,6 @@ from sprawl_protocol.messages import (
     WriteShareGroupStateRequest,
     WriteShareGroupStateResponse,
 )
-from sprawl_protocol.messages.parts import Assignment, DescribedAssignment, DescribedTopicPartitions, TopicPartitions
 from sprawl_protocol.messages.share_groups import (
     AlterShareGroupOffsetsResponsePartition,
     AlterShareGroupOffsetsResponseTopic,
@@ -146,17 +146,12 @@ class ShareGroupHandlers(ApiHandlers):
             answer = await self._coordinator.share_heartbeat(request.group_id, beat)
         except ApiError as refusal:
             return ShareGroupHeartbeatResponse(error_code=int(refusal.code), error_message=refusal.message)
-        response = ShareGroupHeartbeatResponse(
-            member_id=answer.member_id, member_epoch=answer.epoch, heartbeat_interval_ms=answer.heartbeat_interval_ms
+        return ShareGroupHeartbeatResponse(
+            member_id=answer.member_id,
+            member_epoch=answer.epoch,
+            heartbeat_interval_ms=answer.heartbeat_interval_ms,
+            assignment=assignment_of(answer.assigned),
         )
-        if answer.assigned is not None:
-            response.assignment = Assignment(
-                topic_partitions=[
-                    TopicPartitions(topic_id=topic_id, partitions=found)
-                    for topic_id, found in by_topic(answer.assigned).items()
-                ]
-            )
-        return response
 
     @api(ApiKey.SHARE_GROUP_DESCRIBE, served_by=CoordinatorsOfGroups(), access=Access.PER_ITEM)
     def share_group_describe(
@@ -176,8 +171,7 @@ class ShareGroupHandlers(ApiHandlers):
         answer.group_epoch, answer.assignment_epoch = seen.epoch, seen.target_epoch
 
     def _member(self, member: ShareMemberDescription) -> ShareGroupDescribeResponseMember:
-        """Leaves out topics that were deleted."""
-        topics, details = self._image().topics_by_id, member.details
+        details = member.details
         return ShareGroupDescribeResponseMember(
             member_id=member.member_id,
             rack_id=details.rack_id,
@@ -185,13 +179,7 @@ class ShareGroupHandlers(ApiHandlers):
             client_id=details.client_id,
             client_host=details.client_host,
             subscribed_topic_names=sorted(details.topics),
-            assignment=DescribedAssignment(
-                topic_partitions=[
-                    DescribedTopicPartitions(topic_id=topic_id, topic_name=topics[topic_id].name, partitions=found)
-                    for topic_id, found in by_topic(member.current.partitions).items()
-                    if topic_id in topics
-                ]
-            ),
+            assignment=described_assignment(self._image(), member.current.partitions),
         )
 
     # Offsets
