@@ -46,10 +46,6 @@ class CoordinatorNode:
     clock_in_doubt: Callable[[], bool] = lambda: False
 
 
-async def _nothing_else() -> None:
-    """Returns immediately."""
-
-
 class CoordinatorTopic(Generic[ShardT]):
     def __init__(
         self,
@@ -58,12 +54,13 @@ class CoordinatorTopic(Generic[ShardT]):
         log: CoordinatorLog,
         make_shard: MakeShard[ShardT],
         sweeps: Sequence[Sweep[ShardT]] = (),
-        after_change: Callable[[], Awaitable[None]] = _nothing_else,
+        forget: Callable[[Mapping[UUID, str]], Awaitable[None]] | None = None,
     ) -> None:
-        """`after_change` is awaited after each change of the image, once leadership is followed."""
+        """`forget` gets the names of deleted topics by their ids, after the coordinators have followed the image."""
         self._settings = settings
         self._node = node
-        self._after_change = after_change
+        self._forget = forget
+        self._deleted: dict[UUID, str] = {}
         self.led: Final = LedPartitions(settings, log, make_shard, self.partition_count, sweeps, node.clock_in_doubt)
         self._topic_id: UUID | None = None
         self._changed = asyncio.Event()
@@ -85,6 +82,9 @@ class CoordinatorTopic(Generic[ShardT]):
         await self.led.stop()
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
+        if self._forget is not None and old is not None and old.topics_by_id is not new.topics_by_id:
+            changed = (old.topics[name] for name in new.changed_topics(old) if name in old.topics)
+            self._deleted.update({topic.id: topic.name for topic in changed if topic.id not in new.topics_by_id})
         self._changed.set()
 
     # Finding coordinators
@@ -137,7 +137,9 @@ class CoordinatorTopic(Generic[ShardT]):
             image = self._node.image()
             await self._node.settled(image.offset)
             self._follow(image)
-            await self._after_change()
+            if self._forget is not None and self._deleted:
+                deleted, self._deleted = self._deleted, {}
+                await self._forget(deleted)
 
     def _follow(self, image: MetadataImage) -> None:
         topic = image.topics.get(self._settings.topic)

@@ -268,8 +268,6 @@ class GroupCoordinator:
 
     async def forget_topics(self, topics: Mapping[str, UUID]) -> None:
         """Deletes the offsets committed for deleted topics."""
-        if not topics:
-            return
         # Partitions that are still loading are left out: their offsets carry the deleted topic's id, so a new topic of
         # the same name never gets them.
         for led, shard in self._led.loaded():

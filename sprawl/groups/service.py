@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 from uuid import UUID
 
@@ -18,7 +18,6 @@ from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import GroupCoordinatorShard
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share_shell import ShareCoordinators
-from sprawl.quorum.image import MetadataImage
 from sprawl.runtime import Runtime
 
 
@@ -37,28 +36,12 @@ class GroupService:
             return GroupCoordinatorShard(runtime, settings, journal, node.image, share_states)
 
         self.topic: Final = CoordinatorTopic(
-            settings.topic, node, group_log, make_shard, [expiry_of_offsets(settings)], self._forget_deleted
+            settings.topic, node, group_log, make_shard, [expiry_of_offsets(settings)], self._forget
         )
         self.coordinator: Final = GroupCoordinator(self.topic.led, settings)
-        self._deleted: dict[str, UUID] = {}
 
-    def start(self) -> None:
-        """Starts the coordinator. Call it when the partitions of the present image are open."""
-        self.topic.start()
-
-    async def stop(self) -> None:
-        """Stops all tasks. Waiting requests get NOT_COORDINATOR."""
-        await self.topic.stop()
-
-    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
-        if old is not None and old.topics_by_id is not new.topics_by_id:
-            changed = (old.topics[name] for name in new.changed_topics(old) if name in old.topics)
-            self._deleted.update({topic.name: topic.id for topic in changed if topic.id not in new.topics_by_id})
-        self.topic.image_changed(old, new)
-
-    async def _forget_deleted(self) -> None:
-        deleted, self._deleted = self._deleted, {}
-        await self.coordinator.forget_topics(deleted)
+    async def _forget(self, deleted: Mapping[UUID, str]) -> None:
+        await self.coordinator.forget_topics({name: topic_id for topic_id, name in deleted.items()})
 
     def records(self) -> Iterator[tuple[int, int, list[tuple[bytes, bytes]]]]:
         """Yields partition, leader epoch and live records of each `__consumer_offsets` partition led by this node."""

@@ -89,8 +89,8 @@ class GroupsFeature(NodeFeature):
         )
 
     async def start(self) -> None:
-        self._node.quorum.subscribe(self.service.image_changed)
-        self.service.start()
+        self._node.quorum.subscribe(self.service.topic.image_changed)
+        self.service.topic.start()
 
     async def stop(self) -> None:
-        await self.service.stop()
+        await self.service.topic.stop()

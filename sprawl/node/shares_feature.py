@@ -67,10 +67,10 @@ class SharesFeature(NodeFeature):
         return AnyNodeShares(self._fetch, forwarder).routes()
 
     async def start(self) -> None:
-        self._quorum.subscribe(self.state.image_changed)
-        self.state.start()
+        self._quorum.subscribe(self.state.topic.image_changed)
+        self.state.topic.start()
         self._quorum.subscribe(self.partitions.image_changed)
 
     async def stop(self) -> None:
         self.partitions.stop()
-        await self.state.stop()
+        await self.state.topic.stop()

@@ -50,8 +50,8 @@ class TransactionsFeature(NodeFeature):
         )
 
     async def start(self) -> None:
-        self._node.quorum.subscribe(self.service.image_changed)
-        self.service.start()
+        self._node.quorum.subscribe(self.service.topic.image_changed)
+        self.service.topic.start()
 
     async def stop(self) -> None:
         await self._verifier.stop()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence, Set
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence, Set
 from functools import partial
 from typing import Final, TypeVar
 from uuid import UUID
@@ -97,28 +97,11 @@ class ShareStateService:
         def make_shard(journal: CoordinatorJournal) -> ShareStateShard:
             return ShareStateShard(journal, clock.agreed_ms)
 
-        self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, after_change=self._forget_deleted)
+        self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, forget=self._forget)
         self.coordinator: Final = ShareStateCoordinator(self.topic.led, node.image, settings.write_timeout_ms)
-        self._deleted: set[UUID] = set()
 
-    def start(self) -> None:
-        """Starts the coordinator. Call it when the partitions of the present image are open."""
-        self.topic.start()
-
-    async def stop(self) -> None:
-        """Stops all tasks. Waiting requests get NOT_COORDINATOR."""
-        await self.topic.stop()
-
-    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
-        if old is not None and old.topics_by_id is not new.topics_by_id:
-            changed = (old.topics[name].id for name in new.changed_topics(old) if name in old.topics)
-            self._deleted.update(topic_id for topic_id in changed if topic_id not in new.topics_by_id)
-        self.topic.image_changed(old, new)
-
-    async def _forget_deleted(self) -> None:
-        if self._deleted:
-            deleted, self._deleted = frozenset(self._deleted), set()
-            await self.coordinator.forget_topics(deleted)
+    async def _forget(self, deleted: Mapping[UUID, str]) -> None:
+        await self.coordinator.forget_topics(frozenset(deleted))
 
 
 class ShareStateShard:

@@ -14,7 +14,6 @@ from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.coordinators.led_partitions import Sweep
 from sprawl.coordinators.log import CoordinatorLog
 from sprawl.coordinators.topic import CoordinatorNode, CoordinatorTopic
-from sprawl.quorum.image import MetadataImage
 from sprawl.runtime import Clock
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionSettings
 from sprawl.transactions.markers import AskLeader, MarkerSender
@@ -48,17 +47,10 @@ class TransactionService:
         self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, sweeps_of(settings))
         self.coordinator: Final = TransactionCoordinator(self.topic.led, settings, clock.agreed_ms, surely_leading)
 
-    def start(self) -> None:
-        """Starts the coordinator. Call it when the partitions of the present image are open."""
-        self.topic.start()
-
     async def stop(self) -> None:
         """Stops all tasks. Waiting requests get NOT_COORDINATOR."""
         await self.topic.stop()
         await self._sender.stop()
-
-    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
-        self.topic.image_changed(old, new)
 
 
 def sweeps_of(settings: TransactionSettings) -> list[Sweep[TransactionShard]]:

@@ -68,15 +68,15 @@ class Serving:
 
     def change(self, *topics: TopicImage) -> None:
         former, self.image = self.image, FakeImage(self.image.offset + 1, *topics)
-        self.service.image_changed(cast(MetadataImage, former), cast(MetadataImage, self.image))
+        self.service.topic.image_changed(cast(MetadataImage, former), cast(MetadataImage, self.image))
 
     async def __aenter__(self) -> Serving:
-        self.service.start()
+        self.service.topic.start()
         await settle()
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self.service.stop()
+        await self.service.topic.stop()
 
     async def commit(self, group_id: str, topic_id: int = 1) -> ErrorCode:
         offsets = {T0: CommittedOffset(42, -1, "", 0, topic_id=UUID(int=topic_id))}

@@ -61,7 +61,7 @@ class Broker:
     async def start(self) -> None:
         await self.logs.start()
         await self.partitions.start(self.image)
-        self.groups.start()
+        self.groups.topic.start()
         while (await self._any_offset()) is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
             await asyncio.sleep(0.001)
 
