@@ -2,7 +2,7 @@
 
 In: a seed. Out: the first thing that was wrong, or nothing. All replicas of both clusters are compared batch by batch,
 so that a follower with other records than its leader is found too. In half of the worlds, the source elects leaders
-that lack records. Its clients also delete records and commit offsets.
+that lack records. Its clients also delete records and commit offsets. `link_incidents.py` ends these worlds.
 
     python -m tools.simulate.linked_worlds --seeds 100
     python -m tools.simulate.linked_worlds --mutants
@@ -12,34 +12,35 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import logging
 import os
 import random
 import sys
 import warnings
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import product
 from typing import Annotated, Final
 
 import typer
 
 from sprawl.wire.client import ClientError
-from sprawl_protocol.messages import (
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsResponse,
-    DeleteRecordsTopic,
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
-from sprawl_protocol.records import Record, build_batch
-from tools.simulate.clients import PAUSE, TOPIC, ClientLinks, create
+from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.faults import FaultKind, Nemesis, schedule
-from tools.simulate.links import EpochReader, LinkedGroups, StoredBatch, following_cluster, log_bounds, replica_batches
+from tools.simulate.link_incidents import LinkIncidents
+from tools.simulate.links import (
+    EpochReader,
+    LinkedGroups,
+    StoredBatch,
+    delete_records,
+    following_cluster,
+    log_bounds,
+    replica_batches,
+    send,
+)
 from tools.simulate.moving import SimulatedMove
 from tools.simulate.planting import Mutant, planted
 from tools.simulate.workers import results
@@ -87,7 +88,7 @@ def run_linked(plan: LinkedPlan) -> str:
     with warnings.catch_warnings(), margin, Simulation(plan.seed, strict=False) as world:
         warnings.simplefilter("ignore", RuntimeWarning)  # of coroutines that the end of the world left unawaited
         try:
-            world.run(_LinkedWorld(world, plan).story(), limit=plan.seconds + 4 * _SETTLING)
+            world.run(_LinkedWorld(world, plan).story(), limit=plan.seconds + 6 * _SETTLING)
         except Exception as problem:  # noqa: BLE001 - whatever it is, this seed has failed
             while isinstance(problem, ExceptionGroup):
                 problem = problem.exceptions[0]
@@ -131,7 +132,9 @@ class _LinkedWorld:
 
     async def _strike_both(self) -> None:
         nemeses = [self._nemesis(each) for each in (self.source, self.copy)]
+        cutting = asyncio.create_task(self._cut_link())
         await asyncio.gather(*(self._strike(each) for each in nemeses))
+        cutting.cancel()
         for nemesis in nemeses:
             nemesis.heal()
 
@@ -158,6 +161,29 @@ class _LinkedWorld:
             await self._until_equal(self._difference)
             for reader in reading:
                 reader.cancel()
+        self._readers = []
+        incidents = LinkIncidents(self.source, self.copy, self._at_source, self._at_copy, self._rng)
+        await incidents.expire_records()
+        await incidents.move_group()
+        if self._rng.random() < 0.3:
+            await incidents.recreate_topic(self._partitions)
+        await self._until_equal(self._difference)
+        await incidents.lose_source()
+
+    async def _cut_link(self) -> None:
+        """Cuts the connections between some nodes of both clusters, now and then, while each cluster stays whole."""
+        while True:
+            await asyncio.sleep(self._rng.expovariate(1 / 8))
+            some = [
+                self._rng.sample(list(each.members.values()), self._rng.randint(1, _NODES))
+                for each in (self.source, self.copy)
+            ]
+            pairs = [self._rng.sample([one.name, other.name], 2) for one, other in product(*some)]
+            for pair in pairs:
+                self._world.links.block(*pair, both_ways=False)
+            await asyncio.sleep(self._rng.uniform(0.1, 8))
+            for pair in pairs:
+                self._world.links.between(*pair).tcp_blocked = False
 
     def _nemesis(self, cluster: SimulatedCluster) -> Nemesis:
         return Nemesis(self._world, cluster, lambda: False, list, list)
@@ -169,21 +195,9 @@ class _LinkedWorld:
 
     async def _produce(self, partition: int) -> None:
         """Sends records once each, whatever becomes of them."""
-        number = 0
         while True:
-            number += 1
-            batch = build_batch(
-                [Record(0, self._runtime.clock.wall_ms(), None, b"%d" % number)] * self._rng.randint(1, 3)
-            )
-            data = PartitionProduceData(index=partition, records=bytes(batch))
-            request = ProduceRequest(
-                acks=1, timeout_ms=500, topic_data=[TopicProduceData(name=TOPIC, partition_data=[data])]
-            )
-            try:
-                leader = (await self._at_source.leaders(TOPIC))[partition]
-                await (await self._at_source.to(leader)).request(request, version=12, expect=ProduceResponse)
-            except (ClientError, OSError, KeyError):
-                await asyncio.sleep(PAUSE)
+            with suppress(ClientError, OSError, KeyError):
+                await send(self._at_source, partition, self._runtime.clock.wall_ms(), self._rng.randint(1, 3), acks=1)
             await asyncio.sleep(self._rng.random() * 0.1)
 
     async def _delete_records(self) -> None:
@@ -191,14 +205,9 @@ class _LinkedWorld:
         while True:
             await asyncio.sleep(self._rng.uniform(5, 20))
             index = self._rng.randrange(self._partitions)
-            try:
+            with suppress(ClientError, OSError, KeyError):
                 first, last = await log_bounds(self._at_source, TOPIC, index)
-                wanted = DeleteRecordsPartition(partition_index=index, offset=self._rng.randint(first, last))
-                request = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name=TOPIC, partitions=[wanted])])
-                leader = (await self._at_source.leaders(TOPIC))[index]
-                await (await self._at_source.to(leader)).request(request, expect=DeleteRecordsResponse)
-            except (ClientError, OSError, KeyError):
-                continue
+                await delete_records(self._at_source, index, self._rng.randint(first, last))
 
     # -- the judge --------------------------------------------------------------------------------------------------
 
@@ -227,6 +236,8 @@ class _LinkedWorld:
             if batches != reference:
                 at = next((two for two in zip(reference, batches, strict=False) if two[0] != two[1]), None)
                 return f"{name} differs from the source at {at}, {len(batches)} batches against {len(reference)}"
+        if not self._readers:
+            return ""
         read = [each for each in self._readers[index].batches if each.base_offset >= bounds[0]]
         if reference and (not read or read != reference[-len(read) :]):
             return f"a consumer read {len(read)} batches, which are not the last ones of {len(reference)}"
@@ -252,9 +263,9 @@ _MOVES: Final = {"moves": True}
 MUTANTS: Final = (
     Mutant(
         "epoch-not-raised",
-        "sprawl.links.follower:LinkFollower._locate",
-        "elif epoch >",
-        "elif False and epoch >",
+        "sprawl.links.follower:LinkFollower._locate_some",
+        "> self.mirrors[key].partition.leader_epoch",
+        "> 2**31",
         world={"low_epochs": True, "moves": False},
     ),
     Mutant(
@@ -267,7 +278,7 @@ MUTANTS: Final = (
     Mutant(
         "last-fetched-epoch-not-sent",
         f"{_FETCHER}._look_at_changes",
-        "log_.last_epoch, -1",
+        "mirror.last_fetched_epoch, -1",
         "-1, -1",
         world=_LOSES_RECORDS,
     ),
@@ -309,6 +320,28 @@ MUTANTS: Final = (
         also=Mutant("", f"{_FORWARDER}._choose", "not replica.surely_leads", "False"),
     ),
     Mutant(
+        "ids-from-0",
+        "sprawl.links.changes:create_link",
+        "if image.next_producer_id < RANGE",
+        "if False",
+        world=_MOVES,
+    ),
+    Mutant(
+        "group-with-members-overwritten",
+        "sprawl.links.group_offsets:offsets_to_copy",
+        "if here.had_members or reads_here",
+        "if False",
+        world=_FOLLOWS,
+    ),
+    Mutant(
+        "marker-missing-after-failover",
+        "sprawl.links.open_transactions:_abort",
+        "or not markers",
+        "or True",
+        world=_FOLLOWS,
+    ),
+    Mutant("gap-without-an-event", f"{_FETCHER}._note_gap", "if not 0 < begin < offset:", "if True:", world=_FOLLOWS),
+    Mutant(
         "start-not-followed",
         f"{_FETCHER}._follow_starts",
         "partition.log.advance_log_start(reached)",
@@ -339,6 +372,7 @@ def main(
     jobs: Annotated[int, typer.Option(help="Processes; planted bugs have one.", min=1)] = 1,
 ) -> None:
     """Run worlds with two clusters, and exit with 1 if something was wrong."""
+    logging.disable(logging.CRITICAL)
     failed = 0
     if mutants:
         for mutant in MUTANTS:

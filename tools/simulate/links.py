@@ -11,8 +11,12 @@ from sprawl.node.links_feature import FIRST_LINK, ORDERS
 from sprawl.objects.opening import OpenStore, open_store
 from sprawl.security.access import NODE, Principal
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError
-from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    DeleteRecordsTopic,
     FetchPartition,
     FetchRequest,
     FetchResponse,
@@ -33,17 +37,22 @@ from sprawl_protocol.messages import (
     OffsetForLeaderEpochResponse,
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
 )
-from sprawl_protocol.records import headers, read_header
+from sprawl_protocol.records import Record, build_batch, headers, read_header
 from tools.simulate.clients import PAUSE, TOPIC, ClientLinks
 from tools.simulate.cluster import PORT, SimulatedCluster
-from tools.simulated_runtime import Simulation
+from tools.simulated_runtime import NodeDownError, Simulation
 
 _EARLIEST: Final = -2
 _LATEST: Final = -1
 _LAST_OFFSET_DELTA: Final = 23
 _PRODUCER: Final = 43
 _RECORD_COUNT: Final = 57
+_PATIENCE: Final = 180.0
 _GROUP: Final = "billing"
 _FOLLOWER_ID: Final = "Zm9sbG93aW5nLWNsdXN0ZX"
 
@@ -76,6 +85,46 @@ async def order(cluster: SimulatedCluster, name: str, **given: Any) -> Any:
             asking = ask_controller(services.metadata.link, me, "", ORDERS, order=name, **given)
             return await member.machine.run(asking)
     raise NotConnectedError("no node is up")
+
+
+async def order_until_done(cluster: SimulatedCluster, name: str, **given: Any) -> Any:
+    """Repeats a request about the first link until it is carried out for all topics. Returns its answer."""
+    clock, rng = cluster.world.driver.runtime.clock, cluster.world.driver.runtime.rng
+    until = clock.monotonic() + _PATIENCE
+    while True:
+        try:
+            told = await order(cluster, name, link_name=FIRST_LINK, **given)
+            problem = next((each["problem"] for each in told if each["problem"]), "") if "topics" in given else ""
+        except (ApiError, ClientError, OSError, NodeDownError) as refusal:  # it may have been carried out nonetheless
+            problem = repr(refusal)
+        if not problem:
+            return told
+        assert clock.monotonic() < until, f"{name} is refused for good: {problem}"
+        await asyncio.sleep(rng.uniform(0.1, 1))
+
+
+async def send(links: ClientLinks, partition: int, now_ms: int, count: int = 1, *, acks: int = -1) -> int:
+    """Sends one batch once. Returns the offset behind it. Raises `ClientError`, `KeyError`."""
+    data = PartitionProduceData(index=partition, records=bytes(build_batch([Record(0, now_ms, None, b"0")] * count)))
+    request = ProduceRequest(
+        acks=acks, timeout_ms=2000, topic_data=[TopicProduceData(name=TOPIC, partition_data=[data])]
+    )
+    client = await links.to((await links.leaders(TOPIC))[partition])
+    told = (await client.request(request, version=12, expect=ProduceResponse)).responses[0].partition_responses[0]
+    if told.error_code:
+        raise ClientError(f"the leader answers {told.error_code}")
+    return told.base_offset + count
+
+
+async def delete_records(links: ClientLinks, partition: int, offset: int) -> None:
+    """Raises `ClientError`, `KeyError`."""
+    wanted = DeleteRecordsTopic(
+        name=TOPIC, partitions=[DeleteRecordsPartition(partition_index=partition, offset=offset)]
+    )
+    client = await links.to((await links.leaders(TOPIC))[partition])
+    answer = await client.request(DeleteRecordsRequest(topics=[wanted], timeout_ms=2000), expect=DeleteRecordsResponse)
+    if error := answer.topics[0].partitions[0].error_code:
+        raise ClientError(f"the leader answers {error}")
 
 
 def without_producer(batch: StoredBatch) -> tuple[int, bytes]:
@@ -114,7 +163,7 @@ async def stored_batches(links: ClientLinks, partition: int, until: int, *, topi
     return found
 
 
-async def log_bounds(links: ClientLinks, topic: str, partition: int) -> tuple[int, int]:
+async def log_bounds(links: ClientLinks, topic: str, partition: int, *, committed: bool = False) -> tuple[int, int]:
     """Returns where the log of a partition begins, and its high watermark. Raises `ClientError`, `KeyError`."""
     client = await links.to((await links.leaders(topic))[partition])
     found = []
@@ -122,7 +171,8 @@ async def log_bounds(links: ClientLinks, topic: str, partition: int) -> tuple[in
         asked = ListOffsetsTopic(
             name=topic, partitions=[ListOffsetsPartition(partition_index=partition, timestamp=time)]
         )
-        answer = await client.request(ListOffsetsRequest(replica_id=-1, topics=[asked]), expect=ListOffsetsResponse)
+        request = ListOffsetsRequest(replica_id=-1, isolation_level=int(committed), topics=[asked])
+        answer = await client.request(request, expect=ListOffsetsResponse)
         data = answer.topics[0].partitions[0]
         if data.error_code:
             raise ClientError(f"the leader answers {data.error_code}")

@@ -1,6 +1,6 @@
 """Producers move from one cluster to the other while both have faults, and the topic's home changes under load.
 
-The judge demands that each acknowledged record is in the new home once, at its offset and in order, on all replicas.
+The judge demands that each acknowledged record is in both clusters once, at its offset and in order.
 """
 
 from __future__ import annotations
@@ -8,16 +8,17 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from functools import partial
+from typing import Final
 
 from sprawl.wire.client import ClientError
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import InitProducerIdRequest, InitProducerIdResponse
 from tools.simulate.clients import PAUSE, TOPIC, ClientLinks, Seen, SimulatedProducer, check, read_whole
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulate.links import log_bounds, order, replica_batches
-from tools.simulated_runtime import NodeDownError, SimulatedRuntime
+from tools.simulate.link_incidents import MovingGroup, eventually
+from tools.simulate.links import log_bounds, order_until_done, replica_batches
+from tools.simulated_runtime import SimulatedRuntime
 
-_LINK: Final = "source"
 _QUIET: Final = 3
 """Seconds for which no producer may have written to the source directly."""
 
@@ -32,6 +33,10 @@ class MovingProducer(SimulatedProducer):
     def move(self, cluster: SimulatedCluster) -> None:
         self._links = ClientLinks(self._runtime, [member.name for member in cluster.members.values()])
         self._leader, self._epoch = "", -1
+
+    def slow_down(self) -> None:
+        """Lets the link catch up, which writes batches back no faster than this producer sends them."""
+        self._wait = 0.3
 
 
 class SimulatedMove:
@@ -49,17 +54,20 @@ class SimulatedMove:
         self._copy = copy
         self._rng = rng
         self._at_copy = ClientLinks(runtime, [member.name for member in copy.members.values()])
+        self._at_source = ClientLinks(runtime, [member.name for member in source.members.values()])
         self._producers = [MovingProducer(runtime, index, rng.choice((0.005, 0.05))) for index in range(partitions)]
 
     async def run(self, strike: Callable[[], Awaitable[None]]) -> None:
         """`strike` lets faults happen, and returns when they are healed. Raises `AssertionError`."""
-        await self._order("alter", settings={"writes": "forward"})
+        await order_until_done(self._copy, "alter", settings={"writes": "forward"})
         async with asyncio.TaskGroup() as tasks:
             for each in self._producers:
                 each.move(self._rng.choice((self._source, self._copy)))
             producing = [tasks.create_task(each.run()) for each in self._producers]
             changing = tasks.create_task(self._change())
             await strike()
+            for each in self._producers:
+                each.slow_down()
             await changing
             before = [len(each.seen.acknowledged) for each in self._producers]
             while any(
@@ -70,35 +78,34 @@ class SimulatedMove:
                 each.cancel()
 
     async def _change(self) -> None:
-        """Lets producers change sides, then moves all of them, then the topic."""
-        for _ in range(self._rng.randint(0, 6)):
-            await asyncio.sleep(self._rng.uniform(0.5, 3))
-            self._rng.choice(self._producers).move(self._rng.choice((self._source, self._copy)))
-        for each in self._producers:
-            each.move(self._copy)
-        while TOPIC not in (await self._order("describe"))["topics"]:
-            await asyncio.sleep(PAUSE)
-        await self._order("promote", topics=[TOPIC], quiet=self._rng.choice((0, _QUIET)), source_lost=False, plan=False)
-
-    async def _order(self, name: str, **given: object) -> Any:
-        """Repeats an order until it is carried out. Returns its answer."""
-        while True:
-            try:
-                told = await order(self._copy, name, link_name=_LINK, **given)
-                if name != "promote" or not any(each["problem"] for each in told):
-                    return told
-            except ApiError as refusal:
-                if refusal.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # an earlier promotion succeeded after all
-                    return None
-            except (ClientError, OSError, NodeDownError):
-                pass  # the order may have been carried out nonetheless
-            await asyncio.sleep(self._rng.uniform(0.1, 1))
+        """Promotes the topic. In most worlds, it then returns, and may be promoted again."""
+        for step in range(self._rng.randint(1, 4)):
+            if step % 2:
+                await asyncio.sleep(self._rng.uniform(0, 3))
+                await order_until_done(self._copy, "return", topics=[TOPIC], plan=False)
+                continue
+            for _ in range(self._rng.randint(0, 6)):
+                await asyncio.sleep(self._rng.uniform(0.5, 3))
+                self._rng.choice(self._producers).move(self._rng.choice((self._source, self._copy)))
+            for each in self._producers:
+                each.move(self._copy)
+            quiet = self._rng.choice((0, _QUIET))
+            await order_until_done(self._copy, "promote", topics=[TOPIC], quiet=quiet, plan=False)
 
     async def judge(self) -> None:
         """Raises `AssertionError`."""
         for index, each in enumerate(self._producers):
-            _, end = await log_bounds(self._at_copy, TOPIC, index)
-            check(index, each.seen, await read_whole(self._at_copy, index, end))
+            end = max(each.seen.acknowledged.values()) + 1
+            for links in (self._at_copy, self._at_source):
+                await eventually(
+                    f"offset {end}", partial(log_bounds, links, TOPIC, index), lambda found, end=end: found[1] >= end
+                )
+                check(index, each.seen, await read_whole(links, index, end))
+        here, there = MovingGroup(self._at_copy), MovingGroup(self._at_source)
+        await here.commit(1)
+        await eventually("the group's offset at the source", there.offset, lambda found: found == 1)
+        ids = [await eventually("a producer id", partial(_new_id, each)) for each in (self._at_source, self._at_copy)]
+        assert abs(ids[0] - ids[1]) > 2**31, f"the producer ids of both clusters will meet: {ids}"
 
     async def difference(self, index: int) -> str:
         """Returns how the replicas of a partition differ; empty if they do not."""
@@ -110,3 +117,13 @@ class SimulatedMove:
             return f"not readable: {problem!r}"
         different = [name for name, batches in zip(names, found, strict=True) if batches != found[0]]
         return f"{', '.join(different)} differs from {names[0]}" if different else ""
+
+
+async def _new_id(links: ClientLinks) -> int:
+    """Raises `ClientError`."""
+    told = await (await links.any()).request(
+        InitProducerIdRequest(transactional_id=None), expect=InitProducerIdResponse
+    )
+    if told.error_code:
+        raise ClientError(f"the broker answers {told.error_code}")
+    return told.producer_id

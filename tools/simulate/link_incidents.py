@@ -1,0 +1,173 @@
+"""Incidents that end a world in which one cluster follows another, each with a judge of its own.
+
+They need a known order of events, so they come after the random faults. Each raises `AssertionError`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import random
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final, TypeVar
+
+from sprawl.wire.client import ClientError
+from sprawl_protocol.message import Request, Response
+from sprawl_protocol.messages import (
+    ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse,
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
+    DeleteTopicState,
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchResponse,
+)
+from sprawl_protocol.records import records_of
+from tools.simulate.clients import TOPIC, ClientLinks, create
+from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.group_link import GroupLink, error_of
+from tools.simulate.links import delete_records, log_bounds, order_until_done, send, stored_batches
+from tools.simulate.transactions import TransactionWriter
+
+T = TypeVar("T")
+R = TypeVar("R", bound=Response)
+_PATIENCE: Final = 120.0
+_LOOKS: Final = 16.0
+"""Seconds in which a link looks at the source three times."""
+_EVENTS: Final = "__sprawl_events"
+
+
+async def eventually(what: str, look: Callable[[], Awaitable[T]], holds: Callable[[T], object] = lambda _: True) -> T:
+    """Repeats `look` until it succeeds and its result `holds`."""
+    loop, found = asyncio.get_running_loop(), None
+    until = loop.time() + _PATIENCE
+    while loop.time() < until:
+        with suppress(ClientError, OSError, KeyError):
+            if holds(found := await look()):
+                return found
+        await asyncio.sleep(0.5)
+    raise AssertionError(f"expected {what}; found {str(found)[:200]}")
+
+
+class MovingGroup:
+    """A group at one cluster, with an offset in the first partition."""
+
+    def __init__(self, links: ClientLinks, name: str = "movers") -> None:
+        self._link, self._name = GroupLink(links, name), name
+        self._member, self._epoch = "", -1
+
+    async def beat(self, epoch: int) -> None:
+        """Joins with epoch 0, and leaves with -1."""
+        request = ConsumerGroupHeartbeatRequest(group_id=self._name, member_id="member", member_epoch=epoch)
+        if epoch == 0:
+            request.rebalance_timeout_ms, request.subscribed_topic_names, request.topic_partitions = 1000, [TOPIC], []
+        answer = await self._ask(request, ConsumerGroupHeartbeatResponse, 1)
+        self._member, self._epoch = ("member", answer.member_epoch) if epoch == 0 else ("", -1)
+
+    async def commit(self, offset: int) -> None:
+        topic = OffsetCommitRequestTopic(name=TOPIC, partitions=[OffsetCommitRequestPartition(committed_offset=offset)])
+        request = OffsetCommitRequest(
+            group_id=self._name, member_id=self._member, generation_id_or_member_epoch=self._epoch, topics=[topic]
+        )
+        await self._ask(request, OffsetCommitResponse, 9)
+
+    async def offset(self) -> int | None:
+        request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=self._name, topics=None)])
+        (told,) = (await self._ask(request, OffsetFetchResponse, 8)).groups
+        return next((each.partitions[0].committed_offset for each in told.topics), None)
+
+    async def _ask(self, request: Request, expect: type[R], version: int) -> R:
+        while (answer := await self._link.ask(request, expect, version)) is None:
+            continue
+        assert not error_of(answer), f"{type(request).__name__}: {error_of(answer).name}"
+        return answer
+
+
+class LinkIncidents:
+    def __init__(
+        self,
+        source: SimulatedCluster,
+        copy: SimulatedCluster,
+        at_source: ClientLinks,
+        at_copy: ClientLinks,
+        rng: random.Random,
+    ) -> None:
+        self._source, self._copy, self._at_source, self._at_copy, self._rng = source, copy, at_source, at_copy, rng
+        self._runtime = source.world.driver.runtime
+
+    async def expire_records(self) -> None:
+        """The source deletes records that a paused link has not copied. An event must name their offsets."""
+        await order_until_done(self._copy, "alter", settings={"paused": "true"})
+        await asyncio.sleep(3)
+        _, begin = await eventually("the copy's end", lambda: log_bounds(self._at_copy, TOPIC, 0))
+        await self._write()
+        end = await self._write()
+        await eventually("deleted records", lambda: delete_records(self._at_source, 0, end))
+        if self._rng.random() < 0.5:
+            await self._write()
+        await order_until_done(self._copy, "alter", settings={"paused": None})
+        named = f"offsets {begin} to {end - 1} are missing"
+        await eventually(f"the event '{named}'", self._gaps, lambda found: any(named in each for each in found))
+
+    async def move_group(self) -> None:
+        """A group continues here where it stopped there, and then keeps its own offset, also a lower one."""
+        there, here = MovingGroup(self._at_source), MovingGroup(self._at_copy)
+        await there.commit(0)
+        await eventually("a copied offset", here.offset, lambda found: found == 0)
+        end = await self._write()
+        await there.commit(end)
+        await here.beat(0)
+        assert await here.offset() == end, f"the group begins at offset {await here.offset()}, not at {end}"
+        await here.commit(end - 1)
+        await asyncio.sleep(self._rng.uniform(0, 6))
+        await here.beat(-1)
+        await asyncio.sleep(_LOOKS)
+        assert await here.offset() == end - 1, "the source's offset has replaced that of the group's member"
+
+    async def recreate_topic(self, partitions: int) -> None:
+        """The copy of a topic that is created again stays as it is, until it is refreshed."""
+        before = await eventually("the copy's offsets", lambda: log_bounds(self._at_copy, TOPIC, 0))
+        request = DeleteTopicsRequest(topics=[DeleteTopicState(name=TOPIC)], topic_names=[TOPIC], timeout_ms=2000)
+        await (await self._at_source.any()).request(request, expect=DeleteTopicsResponse)
+        await create(self._at_source, partitions=partitions, replicas=3, min_isr=1)
+        await self._write()
+        await asyncio.sleep(_LOOKS)
+        assert (await order_until_done(self._copy, "describe"))["topics"][TOPIC], "the mirror has not stopped"
+        await eventually("the same copy", lambda: log_bounds(self._at_copy, TOPIC, 0), lambda found: found == before)
+        await order_until_done(self._copy, "refresh", topics=[TOPIC])
+
+    async def lose_source(self) -> None:
+        """The source is lost with an open transaction, and a node here dies. No reader may wait for ever."""
+        names = [member.name for member in self._source.members.values()]
+        writer = TransactionWriter(self._runtime, names, "cashier", timeout_ms=600_000)
+        await writer.start()
+        first = await writer.write(0, b"never committed")
+        await eventually("a copy", lambda: log_bounds(self._at_copy, TOPIC, 0), lambda found: found[1] > first)
+        self._source.stop()
+        victim = self._rng.choice(self._copy.up)
+        self._copy.world.at(self._copy.world.now + self._rng.expovariate(20), victim.kill)
+        await order_until_done(self._copy, "failover", topics=[TOPIC], plan=False)
+        end = await eventually("a written record", lambda: send(self._at_copy, 0, self._runtime.clock.wall_ms()))
+        await eventually(
+            f"the last stable offset {end}",
+            lambda: log_bounds(self._at_copy, TOPIC, 0, committed=True),
+            lambda found: found[1] == end,
+        )
+
+    async def _write(self) -> int:
+        """Returns the source's end after one more record."""
+        return await eventually("a written record", lambda: send(self._at_source, 0, self._runtime.clock.wall_ms()))
+
+    async def _gaps(self) -> list[str]:
+        _, end = await log_bounds(self._at_copy, _EVENTS, 0)
+        batches = await stored_batches(self._at_copy, 0, end, topic=_EVENTS)
+        events: list[Any] = [
+            json.loads(bytes(each.value or b"")) for one in batches for each in records_of(one.content)
+        ]
+        return [each["reason"] for each in events if each["kind"] == "mirror-gap"]
