@@ -7,7 +7,8 @@ from typing import Any, Final
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.api.shapes import array, boolean, integer, nullable, obj, text
 from sprawl.node.links_feature import ORDERS, PROGRESS
-from sprawl.operations.links import summary, with_progress
+from sprawl.operations.links import summary, with_losses, with_progress
+from sprawl_protocol.errors import ApiError, ErrorCode
 
 _SOURCE_ID: Final = nullable("string", "Cluster id of the source; null: it has not answered yet.")
 _SETTINGS: Final = {
@@ -32,6 +33,9 @@ MIRROR = obj(
         "topic": text(),
         "partitions": integer("Number of partitions that follow now."),
         "lag": nullable("integer", "Records that are not here yet; null: unknown."),
+        "lag_seconds": nullable("number", "Time for which records have been missing; null: unknown."),
+        "direct_per_second": nullable("number", "Records that producers still write at the source; null: unknown."),
+        "stale": boolean("True: the copy may have missed deletions."),
         "stopped": text("Reason why the topic no longer follows; empty: it follows."),
         "problem": text("Reason why the latest records are not here; empty: they are, or are on their way."),
     }
@@ -51,7 +55,20 @@ LINK = obj(
         "source_id": _SOURCE_ID,
         "looked_at": nullable("integer", "Latest look at its topics, in milliseconds since 1970; null: none yet."),
         "problem": _PROBLEM,
+        "warnings": array(text(), "Problems with groups, ACLs or nodes."),
         "topics": array(MIRROR),
+        "promoted": array(text(), "Topics whose home is here by now."),
+        "without_login": array(text(), "Principals of copied ACLs that have no SCRAM password here."),
+        "next_step": obj(
+            {
+                "text": text(),
+                "action": text(
+                    "Empty: no command does it.", enum=["", "resume", "refresh", "forward", "promote", "delete"]
+                ),
+                "topics": array(text()),
+                "command": text(),
+            }
+        ),
         "written_back": array(WRITTEN_BACK, "Promoted topics whose records also go to the former source."),
         "left_out": array(obj({"topic": text(), "reason": text()})),
         "groups": array(
@@ -68,11 +85,14 @@ PLAN = obj(
     {
         "name": text(),
         "source_id": text("Cluster id of the source."),
+        "summary": text("Number and size of the topics, and the time until all is here."),
+        "problem": text("Reason why the link would copy nothing; empty: there is none."),
         "topics": array(
             obj(
                 {
                     "topic": text(),
                     "partitions": integer(),
+                    "bytes": nullable("integer", "Size at the source; null: unknown."),
                     "problem": text("Reason why the link cannot follow it; empty: it can."),
                 }
             )
@@ -93,25 +113,21 @@ _CHANGES = obj(
 PROMOTED = obj(
     {
         "topic": text(),
-        "problem": text("Reason why its home cannot change now; empty: it can, or has changed."),
+        "problem": text("Reason why the change is not possible now; empty: it is, or is done."),
         "note": text("Effect of a planned change; empty: none that matters."),
     }
 )
-_PROMOTION = obj(
+_ONLY_PLAN: Final = {"plan": boolean("True: only check, and change nothing.")}
+_TOPICS: Final = {"topics": array(text(), "Empty: all topics of the link."), **_ONLY_PLAN}
+_PROMOTION: Final = obj(
+    _TOPICS,
     {
-        "topics": array(text(), "Empty: all topics of the link."),
-        "quiet": integer("Seconds for which no record may have come but through the link.", minimum=0),
-        "source_lost": boolean("True: the source does not come back. Promote what is here."),
-        "plan": boolean("True: only check the topics."),
+        "quiet": integer("Seconds for which no record may have come but through the link; 60 if absent.", minimum=0),
+        "force": boolean("True: abort open transactions, and accept stale topics and equal producer ids."),
     },
-    {"force": boolean("True: abort open transactions.")},
 )
-
-_RETURN: Final = obj(
-    {
-        "topics": array(text(), "Empty: all topics that were promoted from the link."),
-        "plan": boolean("True: only check the topics."),
-    }
+_REFRESH: Final = obj(
+    {"topics": array(text(), minItems=1)}, {**_ONLY_PLAN, "force": boolean("True: also topics whose home is here.")}
 )
 
 
@@ -128,6 +144,8 @@ class LinkRoutes(HttpRoutes):
         planned = await self._order(call, "plan", link_name=name, settings=settings)
         if call.body["plan"]:
             return planned
+        if planned["problem"]:
+            raise ApiError(ErrorCode.POLICY_VIOLATION, f"The link was not created: {planned['problem']}.")
         return with_progress(await self._order(call, "create", link_name=name, settings=settings))
 
     @route("GET", "/v1/links/{link}", LINK)
@@ -147,20 +165,29 @@ class LinkRoutes(HttpRoutes):
         """Change settings of a link."""
         return await self._alter(call, call.body["settings"])
 
-    @route("POST", "/v1/links/{link}/pause", LINK)
+    @route("POST", "/v1/links/{link}/pause", LINK, body=obj({}, _ONLY_PLAN))
     async def pause_link(self, call: ApiCall) -> Any:
         """Copy nothing until the link is resumed."""
         return await self._alter(call, {"paused": "true"})
 
-    @route("POST", "/v1/links/{link}/resume", LINK)
+    @route("POST", "/v1/links/{link}/resume", LINK, body=obj({}, _ONLY_PLAN))
     async def resume_link(self, call: ApiCall) -> Any:
         """End a pause."""
         return await self._alter(call, {"paused": None})
 
-    @route("POST", "/v1/links/{link}/refresh", body=obj({"topics": array(text(), minItems=1)}))
-    async def refresh_topics(self, call: ApiCall) -> None:
+    @route("POST", "/v1/links/{link}/refresh", array(PROMOTED), body=_REFRESH)
+    async def refresh_topics(self, call: ApiCall) -> Any:
         """Delete the copies of topics, and copy them anew."""
-        await self._order(call, "refresh", link_name=call.path["link"], topics=call.body["topics"])
+        return await self._order(call, "refresh", link_name=call.path["link"], **call.body)
+
+    @route("POST", "/v1/links/{link}/failover", array(PROMOTED), body=obj(_TOPICS), problems=(409,))
+    async def fail_over_topics(self, call: ApiCall) -> Any:
+        """Make copies ordinary topics although the source is lost. The plan shows the records that are missing."""
+        name = call.path["link"]
+        rows = await self._order(call, "failover", link_name=name, **call.body)
+        if not call.body["plan"]:
+            return rows
+        return with_losses(rows, (await self._cluster.every_node(call.caller, PROGRESS, link_name=name))[0])
 
     @route("POST", "/v1/links/{link}/promote", array(PROMOTED), body=_PROMOTION, problems=(409,))
     async def promote_topics(self, call: ApiCall) -> Any:
@@ -168,13 +195,15 @@ class LinkRoutes(HttpRoutes):
         a second."""
         return await self._order(call, "promote", link_name=call.path["link"], **call.body)
 
-    @route("POST", "/v1/links/{link}/return", array(PROMOTED), body=_RETURN, problems=(409,))
+    @route("POST", "/v1/links/{link}/return", array(PROMOTED), body=obj(_TOPICS), problems=(409,))
     async def return_topics(self, call: ApiCall) -> Any:
         """Make the former source of promoted topics their home again. Producers may write to them meanwhile."""
         return await self._order(call, "return", link_name=call.path["link"], **call.body)
 
     async def _alter(self, call: ApiCall, settings: dict[str, str | None]) -> Any:
-        altered = await self._order(call, "alter", link_name=call.path["link"], settings=settings)
+        altered = await self._order(
+            call, "alter", link_name=call.path["link"], settings=settings, plan=call.body.get("plan")
+        )
         return with_progress(altered)
 
     async def _order(self, call: ApiCall, order: str, **given: Any) -> Any:

@@ -248,6 +248,14 @@ class TopicConfig(_Derives):
         "The link that the topic followed until it was promoted, and where its partitions ended then. Only the link "
         "changes it.",
     )
+    sprawl_link_epochs: str = setting(
+        STRING,
+        "",
+        "For a topic that was returned to its source: how leader epochs here relate to those of the source. Only the "
+        "link changes it.",
+    )
+    sprawl_link_stale: str = setting(STRING, "", "Reason why a copy may have deleted keys. Only the link changes it.")
+    sprawl_link_begun: int = setting(LONG, 0, "Time at which a compacted copy was created. Only the link changes it.")
     sprawl_deliver_to: str = setting(
         STRING,
         "",
@@ -260,12 +268,6 @@ class TopicConfig(_Derives):
         "Time after which a delay topic delivers records without the headers `deliverAt` and `deliverAfter`. Can be "
         "set only when the topic is created.",
         between(0, LONGEST_DELAY_MS),
-    )
-    sprawl_link_epochs: str = setting(
-        STRING,
-        "",
-        "For a topic that was returned to its source: how leader epochs here relate to those of the source. Only the "
-        "link changes it.",
     )
     sprawl_table_mode: str = setting(
         STRING,

@@ -181,6 +181,8 @@ class GroupCoordinator:
         _check_storable(group_id, beat.member_id, beat.instance_id, beat.rack_id, beat.client_id, beat.process_id)
         _check_storable(*(beat.endpoint or ())[:1], *chain.from_iterable(beat.client_tags or ()))
         _check_storable(*(() if beat.topology is None else beat.topology.texts))
+        if self.before_first_member is not None and beat.epoch == JOINING:
+            await self._prepare(group_id)
         return await self._led.shard_of(group_id).streams.heartbeat(group_id, beat)
 
     def streams_group(self, group_id: str) -> StreamsGroup:

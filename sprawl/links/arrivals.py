@@ -11,6 +11,8 @@ from typing import Final
 
 _SAMPLES: Final = 64
 """Ends of the partition that are remembered, at most one for each second."""
+_MINUTE: Final = 60.0
+_UNANSWERED: Final = 2.0
 
 
 class Arrivals:
@@ -44,6 +46,16 @@ class Arrivals:
         oldest = self._ends[0][1] if self._ends else 0
         while passed and passed[0][1] <= oldest:
             del passed[0]
+
+    def rate(self, now: float) -> float | None:
+        """Returns other records per second in the last minute, or since the first look; None if it was just now.
+
+        Leaves out the last seconds, because a passed-on record may be here before its answer."""
+        seconds = min(now - self._ends[0][0] - 1, _MINUTE) if self._ends else 0
+        if seconds < 2 * _UNANSWERED:
+            return None
+        end = next(at for time, at in reversed(self._ends) if time <= now - _UNANSWERED)
+        return (self.direct(seconds, end, now) or 0) / (seconds - _UNANSWERED)
 
     def direct(self, seconds: float, end: int, now: float) -> int | None:
         """Returns the number of other records before offset `end` that came in the last seconds; None if this is

@@ -5,21 +5,23 @@ Pure: an image and facts in, records out, or an `ApiError`.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 from uuid import UUID
 
 from sprawl.config.topics import TOPIC_DEFINITIONS
 from sprawl.links.epoch_shift import EpochShift
-from sprawl.links.settings import FORWARD, LinkSettings, check_link_name
+from sprawl.links.producer_ids import RANGE, first_producer_id, has_older_ids
+from sprawl.links.settings import LinkSettings, check_link_name
 from sprawl.quorum.features import LINKS, UNIQUE_PRODUCERS_SINCE, without_links
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, TopicIdPartition
 from sprawl.quorum.mirrors import (
+    BEGUN,
     EPOCHS,
     FOLLOWED,
     LINK,
     PROMOTED,
+    STALE,
     STOPPED,
     follows_retention,
     promoted_from,
@@ -85,36 +87,22 @@ def create_link(image: MetadataImage, name: str, settings: Mapping[str, str]) ->
         )
     records: list[MetadataRecord] = []
     if not image.features.get(LINKS):
-        is_new = image.next_producer_id == 0
-        level = UNIQUE_PRODUCERS_SINCE if is_new or has_unique_producers(image) else 1
-        records.append(FeatureLevelRecord(name=LINKS, feature_level=level))
-        if is_new:
-            records.append(ProducerIdsRecord(next_producer_id=first_producer_id(image.cluster_id)))
+        records.append(
+            FeatureLevelRecord(name=LINKS, feature_level=1 if has_older_ids(image) else UNIQUE_PRODUCERS_SINCE)
+        )
+    if image.next_producer_id < RANGE:  # a restored cluster has kept its range
+        records.append(ProducerIdsRecord(next_producer_id=first_producer_id(image.cluster_id)))
     return records + [_setting(ConfigKind.LINK, name, key, value) for key, value in settings.items()]
 
 
-def first_producer_id(cluster_id: str) -> int:
-    """Returns the beginning of this cluster's own producer ids. Kafka counts from 0.
-
-    Producers of two clusters with the same id would be taken for one, and records of the second for repeated ones. The
-    ids stay below 2^53, for JSON."""
-    number = int.from_bytes(hashlib.sha256(cluster_id.encode()).digest()[:8], "big")
-    return (1 + number % (2**21 - 1)) << 32
-
-
-def has_unique_producers(image: MetadataImage) -> bool:
-    """Returns True if no producer of another cluster has an id of this one. A cluster keeps its ids in a restore."""
-    return image.next_producer_id >= first_producer_id(image.cluster_id)
-
-
 def promote_topic(
-    image: MetadataImage, topic: str, ends: Sequence[int], retention: Mapping[str, str]
+    image: MetadataImage, topic: str, ends: Sequence[int], retention: Mapping[str, str], *, lost: bool = False
 ) -> list[MetadataRecord]:
     """Makes a mirror an ordinary topic. Producers may write from the next leader epoch of its partitions on.
 
     The offsets of groups follow until the link is deleted, because consumers may still read the rest at the source.
-    `ends`: where the partitions end. Later offsets at the source are those of other records. A topic that no longer
-    follows can be promoted, too.
+    `ends`: where the partitions end. Later offsets at the source are those of other records. `lost`: the source
+    was not asked, and the link copies nothing of the topic any more.
 
     Raises `ApiError` if the topic has changed meanwhile.
 
@@ -124,10 +112,9 @@ def promote_topic(
         raise ApiError(ErrorCode.POLICY_VIOLATION, f"The topic {topic!r} has changed meanwhile: try again.")
     present = image.topics[topic]
     records: list[MetadataRecord] = [
-        *(_setting(ConfigKind.TOPIC, topic, name, None) for name in (LINK, STOPPED) if name in own),
+        *(_setting(ConfigKind.TOPIC, topic, name, None) for name in (LINK, STOPPED, STALE, BEGUN) if name in own),
+        _setting(ConfigKind.TOPIC, topic, PROMOTED, promoted_setting(own[LINK], ends, lost=lost)),
     ]
-    if STOPPED not in own:
-        records.append(_setting(ConfigKind.TOPIC, topic, PROMOTED, promoted_setting(own[LINK], ends)))
     if follows_retention(own):
         records += [_setting(ConfigKind.TOPIC, topic, name, value) for name, value in retention.items()]
     least = {(present.id, each.index): each.leader_epoch + 1 for each in present.partitions}
@@ -168,20 +155,19 @@ def alter_link(image: MetadataImage, name: str, changes: Mapping[str, str | None
     """None restores a default. Raises `ApiError`."""
     present = link_settings(image, name)
     wanted = {key: value for key, value in {**present, **changes}.items() if value is not None}
-    if LinkSettings.of(wanted).writes == FORWARD and not has_unique_producers(image):
-        raise ApiError(ErrorCode.POLICY_VIOLATION, "Producers of this cluster may have the ids of some at the source.")
+    LinkSettings.of(wanted)
     return [
         _setting(ConfigKind.LINK, name, key, wanted.get(key)) for key in changes if present.get(key) != wanted.get(key)
     ]
 
 
-def refresh_topic(image: MetadataImage, link: str, topic: str) -> list[MetadataRecord]:
-    """Deletes a mirror. The next look at the source creates it anew. Raises `ApiError`."""
-    if topic not in mirrors_of(image, link):
-        raise ApiError(
-            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic {topic!r} does not belong to the link {link!r}."
-        )
-    return [RemoveTopicRecord(topic_id=image.topics[topic].id)]
+def refresh_topics(image: MetadataImage, checked: MetadataImage, topics: Sequence[str]) -> list[MetadataRecord]:
+    """Deletes topics. The next look at the source creates them anew. Raises `ApiError` if they are not as `checked`."""
+    for topic in topics:
+        links = {each.config(ConfigKind.TOPIC, topic).get(LINK) for each in (image, checked)}
+        if checked.topics[topic].id not in image.topics_by_id or len(links) > 1:
+            raise ApiError(ErrorCode.POLICY_VIOLATION, f"The topic {topic!r} has changed meanwhile: try again.")
+    return [RemoveTopicRecord(topic_id=image.topics[topic].id) for topic in topics]
 
 
 def mirrors_of(image: MetadataImage, link: str) -> dict[str, str]:
@@ -194,22 +180,6 @@ def promoted_topics(image: MetadataImage, link: str) -> list[str]:
     """Returns the topics that followed through a link until they were promoted."""
     topics = image.configs.get(ConfigKind.TOPIC, {})
     return [name for name, own in topics.items() if promoted_from(own)[0] == link]
-
-
-def check_mirrors(image: MetadataImage, link: str, topics: Iterable[str]) -> None:
-    """Raises `ApiError` unless all topics belong to the link, and may be promoted."""
-    if not has_unique_producers(image):
-        raise ApiError(
-            ErrorCode.POLICY_VIOLATION,
-            "This cluster had producers before its first link. Their ids may be those of producers at the source, "
-            "whose records could then be taken for repeated ones. Follow the source from a new cluster instead.",
-        )
-    mirrors = mirrors_of(image, link)
-    other = next((topic for topic in topics if topic not in mirrors), None)
-    if other is not None:
-        raise ApiError(
-            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic {other!r} does not belong to the link {link!r}."
-        )
 
 
 def is_followed(settings: LinkSettings, topic: str) -> bool:
@@ -239,14 +209,14 @@ def why_not_followed(image: MetadataImage, link: str, topic: SourceTopic) -> str
     return ""
 
 
-def follow_topic(ground: Ground, link: str, topic: SourceTopic) -> list[MetadataRecord]:
+def follow_topic(ground: Ground, link: str, topic: SourceTopic, now_ms: int = 0) -> list[MetadataRecord]:
     """Creates the mirror of a topic, or brings it in line with the source. Raises `ApiError`."""
     image = ground.image
     if problem := why_not_followed(image, link, topic):
         raise ApiError(ErrorCode.TOPIC_ALREADY_EXISTS, problem)
     present = image.topics.get(topic.name)
     if present is None:
-        return _create_mirror(ground, link, topic)
+        return _create_mirror(ground, link, topic, now_ms)
     own = image.config(ConfigKind.TOPIC, topic.name)
     if present.id != topic.id:
         return _stop(own, topic.name, "the topic was deleted and created again at the source")
@@ -265,7 +235,7 @@ def follow_topic(ground: Ground, link: str, topic: SourceTopic) -> list[Metadata
     return records
 
 
-def _create_mirror(ground: Ground, link: str, topic: SourceTopic) -> list[MetadataRecord]:
+def _create_mirror(ground: Ground, link: str, topic: SourceTopic, now_ms: int) -> list[MetadataRecord]:
     settings = {name: value for name, value in (topic.settings or {}).items() if _fits(name, value)}
     wanted = WantedTopic(topic.name, partitions=len(topic.epochs), configs=settings)
     records = _with_epochs(create_topic(ground, wanted, topic.id), topic)
@@ -273,6 +243,8 @@ def _create_mirror(ground: Ground, link: str, topic: SourceTopic) -> list[Metada
         (each.name, each.value) for each in records if isinstance(each, ConfigRecord)
     ]:
         _raise_above_former(records, ground.image.offset)
+    if now_ms and "compact" in settings.get("cleanup.policy", ""):
+        records.append(_setting(ConfigKind.TOPIC, topic.name, BEGUN, str(now_ms)))
     return [*records, _setting(ConfigKind.TOPIC, topic.name, LINK, link)]
 
 
@@ -318,6 +290,12 @@ def stop_mirror(image: MetadataImage, topic: str, reason: str) -> list[MetadataR
     """Notes that a mirror no longer follows. It stays readable."""
     own = image.config(ConfigKind.TOPIC, topic)
     return _stop(own, topic, reason) if LINK in own else []
+
+
+def mark_stale(image: MetadataImage, topic: str, reason: str) -> list[MetadataRecord]:
+    """Notes that a mirror may have missed deletions. It still follows."""
+    own = image.config(ConfigKind.TOPIC, topic)
+    return [_setting(ConfigKind.TOPIC, topic, STALE, reason)] if LINK in own and STALE not in own else []
 
 
 def _stop(own: Mapping[str, str], topic: str, reason: str) -> list[MetadataRecord]:

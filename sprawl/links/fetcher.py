@@ -34,6 +34,7 @@ from sprawl.links.mirror_steps import (
 )
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
+from sprawl.links.staleness import why_stale
 from sprawl.partitions.fetch_requests import FetchPlace, FetchRequests
 from sprawl.partitions.fetcher import append_fetched, begin_with_batch, fill_gap
 from sprawl.partitions.partition import Partition
@@ -83,6 +84,8 @@ class MirrorEvents:
     """Writes an event: its kind, its subject, the reason."""
     follows_start: Callable[[str], bool]
     """Returns True if the source decides which old records the topic keeps."""
+    stale: Callable[[Partition, str], Awaitable[None]]
+    """Marks a mirror that may have missed deletions. Raises `ApiError`, `ClientError`."""
 
 
 @dataclass(slots=True)
@@ -106,6 +109,8 @@ class MirrorPartition:
     """Reason why the latest records could not be taken."""
     arrivals: Arrivals = field(default_factory=Arrivals)
     """Records that came at the source while this node has followed."""
+    current_ms: int = 0
+    """Latest time at which nothing was missing here; 0: never, as far as this node knows."""
     behind_since: float | None = None
     """Time since which records have been missing here, as of the latest look."""
 
@@ -271,12 +276,16 @@ class MirrorFetcher:
                 records = whole_batches(memoryview(data.records or b""))
                 if records:
                     records, mirror.last_epoch = _with_epochs_here(records, mirror.shift), None
+                    if reason := await why_stale(partition, records, mirror.current_ms, self._clock.wall_ms()):
+                        await self._events.stale(partition, reason)
                     await begin_with_batch(partition, records)
                     if mirror.skip_to > partition.log.log_end_offset:
                         self._fill_gap(partition, read_header(records).base_offset)
                     await append_fetched(partition, records, fills_gaps=True)
                 mirror.source_end = max(data.high_watermark, -1)
                 mirror.arrivals.note_end(mirror.source_end, self._clock.monotonic())
+                if partition.log.log_end_offset >= mirror.source_end:
+                    mirror.current_ms = self._clock.wall_ms()
                 mirror.problem = ""
                 self._starts[key] = data.log_start_offset
             case KnowEpoch(epoch):
@@ -286,7 +295,9 @@ class MirrorFetcher:
             case BeginAt(offset):
                 if offset < partition.log.log_end_offset:
                     await self._events.new_epoch(partition)
+                begin = partition.log.log_end_offset
                 await partition.replica.reset_to(offset)
+                self._note_gap(partition, begin, offset)
             case SkipTo(offset):
                 mirror.skip_to = offset
             case FillGap(offset):
@@ -333,14 +344,13 @@ class MirrorFetcher:
 
     def _fill_gap(self, partition: Partition, offset: int) -> None:
         """Raises `ApiError`."""
-        log_ = partition.log
-        begin = log_.log_end_offset
-        if offset <= begin:
-            return
-        is_new = begin == 0
+        begin = partition.log.log_end_offset
         fill_gap(partition, offset)
-        if is_new:
-            return  # the source had deleted these records before it was followed
+        self._note_gap(partition, begin, offset)
+
+    def _note_gap(self, partition: Partition, begin: int, offset: int) -> None:
+        if not 0 < begin < offset:
+            return  # records before the first copied one are no gap
         reason = (
             f"offsets {begin} to {offset - 1} are missing: the source deleted these records before they were copied"
         )

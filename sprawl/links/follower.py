@@ -18,8 +18,10 @@ from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.fetcher import MirrorEvents, MirrorFetcher, MirrorPartition
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
+from sprawl.partitions.fetcher import fill_gap
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
+from sprawl.routing.topic_client import LATEST, Leader, check, offsets_of
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
@@ -49,6 +51,7 @@ class FollowerServices:
     """Tells the controller that a mirror cannot go on. Raises `ApiError`, `ClientError`."""
     note: Callable[[str, str, str], None]
     follows_start: Callable[[str], bool]
+    stale: Callable[[Partition, str], Awaitable[None]]
 
 
 class LinkFollower:
@@ -56,7 +59,7 @@ class LinkFollower:
         self._source = source
         self._services = services
         self._events = MirrorEvents(
-            self.locate_again, self._new_epoch, services.stop, services.note, services.follows_start
+            self.locate_again, self._new_epoch, services.stop, services.note, services.follows_start, services.stale
         )
         self.mirrors: dict[TopicIdPartition, MirrorPartition] = {}
         """All partitions to follow."""
@@ -138,6 +141,7 @@ class LinkFollower:
             for topic in answer.topics
             for each in topic.partitions
         }
+        await self._leave_out_old({key: leaders[key][0] for key in keys if leaders.get(key, (-1,))[0] >= 0})
         too_low: dict[TopicIdPartition, int] = {}
         for key in self._lost.intersection(keys):
             leader, epoch = leaders.get(key, (-1, -1))
@@ -150,6 +154,28 @@ class LinkFollower:
                 self._fetch_from(key, leader, epoch)
         if too_low:
             await self._services.raise_epochs(too_low)
+
+    async def _leave_out_old(self, brokers: Mapping[TopicIdPartition, int]) -> None:
+        """Lets new mirrors begin at the link's `start`. Raises `ApiError`, `ClientError`."""
+        start_ms = self._source.settings.start_ms
+        known = {key: self.mirrors[key] for key in brokers if key in self.mirrors}
+        new = {key: each for key, each in known.items() if not each.next_offset and not each.partition.config.compacts}
+        if start_ms is None or not new:
+            return
+        leaders = {(each.partition.topic, key[1]): Leader(brokers[key]) for key, each in new.items()}
+        ends, found = await offsets_of(self._source, leaders, LATEST), await offsets_of(self._source, leaders, start_ms)
+        for place, mirror in zip(leaders, new.values(), strict=True):
+            check(ends[place].error_code or found[place].error_code, "the source does not tell where to start")
+            partition, first = mirror.partition, found[place].offset
+            async with partition.replica.lock:
+                if mirror.next_offset or not partition.leading or not partition.config.sprawl_link:
+                    continue
+                if not partition.config.diskless_enable:
+                    await partition.replica.reset_to(ends[place].offset if first < 0 else first)
+                elif first < 0:
+                    fill_gap(partition, ends[place].offset)
+                else:
+                    mirror.skip_to = first
 
     def _fetch_from(self, key: TopicIdPartition, broker: int, epoch: int) -> None:
         before, mirror = self._at.get(key), self.mirrors[key]

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
-from sprawl.quorum.image import MetadataImage
-from sprawl.routing.topic_client import BrokerRequests
+from sprawl.links.producer_ids import may_be_own
+from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.quorum.mirrors import PROMOTED, promoted_from
+from sprawl.routing.topic_client import LATEST, BrokerRequests, Leader, offsets_of
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
@@ -21,35 +23,49 @@ from sprawl_protocol.messages import (
     WriteTxnMarkersResponse,
 )
 
-_SECONDS: Final = 5.0
-"""Time for a leader to begin the epoch in which it takes markers."""
+_SECONDS: Final = 10.0
 _PAUSE: Final = 0.1
+_AT_ONCE: Final = 50
 
 
-async def abort_open(image: MetadataImage, topic: str, nodes: BrokerRequests, clock: Clock) -> str:
-    """Writes abort markers. Returns what is left to do."""
-    until, left = clock.monotonic() + _SECONDS, [each.index for each in image.topics[topic].partitions]
+async def abort_open(
+    image: Callable[[], MetadataImage], topics: Sequence[str], nodes: BrokerRequests, clock: Clock
+) -> set[str]:
+    """Writes abort markers to those of the topics that are promoted. Returns topics for which that failed."""
+    until = clock.monotonic() + _SECONDS
+    promoted = [topic for topic in topics if PROMOTED in image().config(ConfigKind.TOPIC, topic)]
+    left = [(topic, each.index) for topic in promoted for each in image().topics[topic].partitions]
     while left and clock.monotonic() < until:
-        done = await asyncio.gather(*(_abort(image, topic, index, nodes) for index in left))
-        left = [index for index, ended in zip(left, done, strict=True) if not ended]
-        if left:
+        asked, left = left[:_AT_ONCE], left[_AT_ONCE:]
+        done = await asyncio.gather(*(_abort(image(), *place, nodes) for place in asked))
+        if not all(done):
+            left += [place for place, ended in zip(asked, done, strict=True) if not ended]
             await asyncio.sleep(_PAUSE)
-    if not left:
-        return ""
-    return f"partitions {', '.join(map(str, left))}: abort open transactions (`txn hanging`)"
+    return {topic for topic, _ in left}
 
 
 async def _abort(image: MetadataImage, topic: str, index: int, nodes: BrokerRequests) -> bool:
-    """Returns True if no transaction is open in the partition any more."""
-    leader = image.topics[topic].partitions[index].leader
+    """Returns True if no transaction of the source is open in the partition any more."""
+    _, ends = promoted_from(image.config(ConfigKind.TOPIC, topic))
+    if index >= len(ends):
+        return True  # the partition was added, or the topic was deleted, after the promotion
+    now = image.topics[topic].partitions[index]
     place = [TopicPartitionIndexes(name=topic, partition_indexes=[index])]
     try:
-        answer = await nodes.ask(DescribeProducersRequest(topics=place), DescribeProducersResponse, leader)
+        bounds = await offsets_of(nodes, {(topic, index): Leader(now.leader, now.leader_epoch)}, LATEST)
+        if bounds[topic, index].error_code:
+            return False  # in its former epoch, the leader may still copy the beginning of a transaction
+        answer = await nodes.ask(DescribeProducersRequest(topics=place), DescribeProducersResponse, now.leader)
         (told,) = answer.topics[0].partitions
-        markers = [_marker(each, place) for each in told.active_producers if each.current_txn_start_offset >= 0]
+        markers = [
+            _marker(each, place)
+            for each in told.active_producers
+            if each.current_txn_start_offset >= 0
+            and (each.current_txn_start_offset < ends[index] or not may_be_own(image, each.producer_id))
+        ]
         if told.error_code or not markers:
             return not told.error_code
-        written = await nodes.ask(WriteTxnMarkersRequest(markers=markers), WriteTxnMarkersResponse, leader)
+        written = await nodes.ask(WriteTxnMarkersRequest(markers=markers), WriteTxnMarkersResponse, now.leader)
     except (ApiError, ClientError):
         return False
     return not any(each.topics[0].partitions[0].error_code for each in written.markers)

@@ -5,26 +5,26 @@ The active controller answers, but for `LinkService.progress`, which every node 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from typing import Any
 from uuid import UUID
 
 from sprawl.links import changes
-from sprawl.links.home_change import Conditions
-from sprawl.links.promotion import Promotion
-from sprawl.links.returning import TopicReturn
+from sprawl.links.home_orders import HomeOrders, Rows, refuse_any
+from sprawl.links.producer_ids import has_older_ids, why_not_forwarded
+from sprawl.links.refresh import plan_refresh
 from sprawl.links.secrets import LinkSecrets, without_secrets
 from sprawl.links.service import LinkService
-from sprawl.links.settings import LinkSettings, check_link_name
+from sprawl.links.settings import FORWARD, LinkSettings, check_link_name, with_start_time
 from sprawl.links.source import SourceCluster
-from sprawl.links.takeover import take_over
-from sprawl.links.topic_leaders import AskLeader, TopicLeaders
-from sprawl.links.watcher import check_source, missing_rights, source_topic, topics_to_follow
+from sprawl.links.survey import missing_rights, survey
+from sprawl.links.topic_leaders import AskLeader
 from sprawl.quorum.controller import Controller
+from sprawl.quorum.features import LINKS
 from sprawl.quorum.image import ConfigKind
+from sprawl.quorum.mirrors import STALE
 from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.quorum.records import MetadataRecord
-from sprawl.quorum.topic_changes import Ground
 from sprawl.routing.topic_client import BrokerRequests
 from sprawl.runtime import Runtime
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
@@ -48,9 +48,7 @@ class LinkOrders:
         """`service` returns None while the cluster has no links. `note` gets the acts that the audit records."""
         self._note = note
         self._nodes = nodes
-        self._ask_leader = ask_leader
-        self._refusals: dict[tuple[str, str], str] = {}
-        """Reasons why topics of links were not promoted."""
+        self._homes = HomeOrders(quorum, controller, nodes, ask_leader, runtime.clock)
         self._secrets = secrets
         self._quorum = quorum
         self._controller = controller
@@ -66,7 +64,9 @@ class LinkOrders:
             "alter": (Operation.ALTER, self._alter),
             "refresh": (Operation.ALTER, self._refresh),
             "promote": (Operation.ALTER, self._promote),
-            "return": (Operation.ALTER, self._return),
+            "return": (Operation.ALTER, self._homes.return_topics),
+            "failover": (Operation.ALTER, self._homes.fail_over),
+            "stale": (Operation.CLUSTER_ACTION, self._stale),
             "stop": (Operation.CLUSTER_ACTION, self._stop),
             "raise": (Operation.CLUSTER_ACTION, self._raise),
         }
@@ -91,49 +91,63 @@ class LinkOrders:
         return self._describe_now(str(given["link_name"]))
 
     def _describe_now(self, name: str) -> dict[str, Any]:
-        settings = changes.link_settings(self._quorum.image, name)
-        service, topics = self._service(), changes.mirrors_of(self._quorum.image, name)
-        watched = {} if service is None else service.watched(name)
+        image, service = self._quorum.image, self._service()
+        settings, topics = changes.link_settings(image, name), changes.mirrors_of(image, name)
+        watched, promoted = {} if service is None else service.watched(name), set(changes.promoted_topics(image, name))
         return {
             "name": name,
             "settings": without_secrets(settings),
             "source_id": None,
             "looked_at": None,
             "problem": "the link is paused" if settings.get(changes.PAUSED) == "true" else "",
-            "left_out": {},
             **watched,
+            "left_out": {topic: why for topic, why in watched.get("left_out", {}).items() if topic not in promoted},
             "topics": topics,
-            "refusals": {topic: why for topic in topics if (why := self._refusals.get((name, topic)))},
+            "stale": {each: why for each in topics if (why := image.config(ConfigKind.TOPIC, each).get(STALE))},
+            "promoted": sorted(promoted),
+            "refusals": {topic: why for topic in topics if (why := self._homes.refusals.get((name, topic)))},
         }
 
-    async def _plan(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        """Asks the source for its topics, and changes nothing."""
-        name, settings = str(given["link_name"]), dict(given["settings"])
-        check_link_name(name)
-        checked = LinkSettings.of(settings)
-        await self._runtime.in_thread(checked.check_security)
-        source = SourceCluster(name, checked, self._runtime)
+    @asynccontextmanager
+    async def _source(self, name: str, settings: Mapping[str, str] | None = None) -> AsyncIterator[SourceCluster]:
+        """Connects with these settings, or with those of the link. Raises `ApiError`."""
+        if settings is None:
+            settings = self._secrets.open(changes.link_settings(self._quorum.proposed, name))
+        source = SourceCluster(name, LinkSettings.of(settings), self._runtime)
         try:
-            answer = await source.metadata(None, with_rights=True)
+            yield source
         except ClientError as problem:
             raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, f"The source does not answer: {problem}") from None
         finally:
             await source.close()
-        image = self._quorum.proposed
-        check_source(answer, image.cluster_id)
-        changes.create_link(image, name, settings)
-        topics = []
-        for told in topics_to_follow(source, answer):
-            topic = source_topic(told)
-            why = changes.why_not_followed(image, name, topic)
-            if lacks := missing_rights(told):
-                why = why or f"the link's user lacks {lacks} at the source"
-            topics.append({"topic": topic.name, "partitions": len(topic.epochs), "problem": why})
-        return {"name": name, "source_id": answer.cluster_id, "topics": sorted(topics, key=lambda each: each["topic"])}
+
+    async def _checked(self, name: str, settings: Mapping[str, str], before: Mapping[str, str]) -> None:
+        """Raises `ApiError` if a link cannot have these settings."""
+        check_link_name(name)
+        wanted, image = LinkSettings.of(settings), self._quorum.proposed
+        await self._runtime.in_thread(wanted.check_security)
+        if wanted.writes == FORWARD and before.get("writes") != FORWARD and has_older_ids(image):
+            first = "This cluster has producers whose ids the source may give out, too: set writes=forward later."
+            if reason := why_not_forwarded(await self._homes.low_ids()) if image.features.get(LINKS) else first:
+                raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
+
+    def _settings(self, given: Mapping[str, Any]) -> dict[str, Any]:
+        return with_start_time(given["settings"], self._runtime.clock.wall_ms())
+
+    async def _plan(self, given: Mapping[str, Any]) -> dict[str, Any]:
+        """Asks the source for its topics, and changes nothing."""
+        name, settings = str(given["link_name"]), self._settings(given)
+        changes.create_link(self._quorum.proposed, name, settings)
+        await self._checked(name, settings, {})
+        async with self._source(name, settings) as source:
+            return await survey(self._controller.ground(), self._nodes, name, source)
 
     async def _create(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        name, settings = str(given["link_name"]), self._secrets.seal(given["settings"])
-        await self._controller.commit(lambda ground: changes.create_link(ground.image, name, settings))
+        name, settings = str(given["link_name"]), self._settings(given)
+        await self._checked(name, settings, {})
+        await self._controller.commit(
+            lambda ground: changes.create_link(ground.image, name, self._secrets.seal(settings))
+        )
         return self._describe_now(name)
 
     async def _delete(self, given: Mapping[str, Any]) -> dict[str, Any]:
@@ -143,68 +157,43 @@ class LinkOrders:
         return found
 
     async def _alter(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        name, wanted = str(given["link_name"]), dict(given["settings"])
-        removed = {key: None for key, value in wanted.items() if value is None}
-        sealed = self._secrets.seal({key: value for key, value in wanted.items() if value is not None})
-        await self._controller.commit(lambda ground: changes.alter_link(ground.image, name, {**removed, **sealed}))
+        name, wanted = str(given["link_name"]), self._settings(given)
+        before = changes.link_settings(self._quorum.proposed, name)
+        values = {key: value for key, value in wanted.items() if value is not None}
+        if wanted.keys() != {changes.PAUSED}:
+            after = self._secrets.open({key: value for key, value in before.items() if key not in wanted}) | values
+            await self._checked(name, after, before)
+            if values.get("writes") == FORWARD != before.get("writes"):
+                await self._check_rights(name, after)
+        sealed = dict.fromkeys(wanted) | self._secrets.seal(values)
+        if not given.get("plan"):
+            await self._controller.commit(lambda ground: changes.alter_link(ground.image, name, sealed))
         return self._describe_now(name)
 
-    async def _refresh(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        name, topics = str(given["link_name"]), [str(each) for each in given["topics"]]
-        found = self._describe_now(name)
+    async def _check_rights(self, name: str, settings: Mapping[str, str]) -> None:
+        """Raises `ApiError` if the link's user lacks a right on one of its topics."""
+        async with self._source(name, settings) as source:
+            answer = await source.metadata(changes.mirrors_of(self._quorum.proposed, name), with_rights=True)
+        for each in answer.topics:
+            if not each.error_code and (lacks := missing_rights(each, source.settings)):
+                raise ApiError(ErrorCode.POLICY_VIOLATION, f"{each.name}: {lacks}.")
 
-        def decide(ground: Ground) -> list[MetadataRecord]:
-            return [record for topic in topics for record in changes.refresh_topic(ground.image, name, topic)]
+    async def _refresh(self, given: Mapping[str, Any]) -> Rows:
+        name, image, topics = str(given["link_name"]), self._quorum.proposed, sorted(set(map(str, given["topics"])))
+        async with self._source(name) as source:
+            rows = await plan_refresh(image, name, topics, source, self._nodes, force=bool(given.get("force")))
+        if not given.get("plan"):
+            refuse_any({each["topic"]: each["problem"] for each in rows}, "deleted")
+            await self._controller.commit(lambda ground: changes.refresh_topics(ground.image, image, topics))
+        return rows
 
-        await self._controller.commit(decide)
-        return found
+    async def _promote(self, given: Mapping[str, Any]) -> Rows:
+        async with self._source(str(given["link_name"])) as source:
+            return await self._homes.promote(given, source)
 
-    async def _promote(self, given: Mapping[str, Any]) -> list[dict[str, str]]:
-        """Returns the topics with their problems. Promotes them if there are none, unless only the plan is wanted."""
-        name, image, clock = str(given["link_name"]), self._quorum.proposed, self._runtime.clock
-        topics = [str(each) for each in given["topics"] or changes.mirrors_of(image, name)]
-        changes.check_mirrors(image, name, topics)
-        if given["source_lost"]:
-            left = await take_over(image, topics, self._controller, self._nodes, clock, only_check=bool(given["plan"]))
-            return _rows(left)
-        conditions = Conditions(int(given["quiet"]), bool(given.get("force")))
-        source = SourceCluster(
-            name, LinkSettings.of(self._secrets.open(changes.link_settings(image, name))), self._runtime
-        )
-        promotion = Promotion(name, source, self._leaders(name), self._nodes, clock)
-        try:
-            problems = await promotion.problems(image, topics, conditions)
-            if not given["plan"]:
-                refused = next((f"{topic}: {reason}" for topic, reason in problems.items() if reason), "")
-                if refused:
-                    raise ApiError(ErrorCode.POLICY_VIOLATION, f"Nothing was promoted. {refused}")
-                problems = await promotion.promote(self._quorum.proposed, topics, conditions)
-                self._refusals |= {(name, topic): reason for topic, reason in problems.items()}
-                promotion.notes.clear()
-        except ClientError as problem:
-            raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, f"The source does not answer: {problem}") from None
-        finally:
-            await source.close()
-        return _rows(problems, promotion.notes)
-
-    async def _return(self, given: Mapping[str, Any]) -> list[dict[str, str]]:
-        """Returns the topics with their problems, and to their former source unless only the plan is wanted."""
-        name, image = str(given["link_name"]), self._quorum.proposed
-        promoted = changes.promoted_topics(image, name)
-        topics = [str(each) for each in given["topics"] or promoted]
-        if other := next((each for each in topics if each not in promoted), None):
-            why = f"The topic {other!r} was not promoted from the link {name!r}."
-            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, why)
-        returning = TopicReturn(name, self._leaders(name))
-        problems = await returning.problems(image, topics)
-        if not given["plan"]:
-            if refused := next((f"{topic}: {reason}" for topic, reason in problems.items() if reason), ""):
-                raise ApiError(ErrorCode.POLICY_VIOLATION, f"Nothing was returned. {refused}")
-            problems = await returning.return_all(self._quorum.proposed, topics)
-        return _rows(problems)
-
-    def _leaders(self, link: str) -> TopicLeaders:
-        return TopicLeaders(link, self._controller, self._ask_leader, self._runtime.clock)
+    async def _stale(self, given: Mapping[str, Any]) -> None:
+        topic, reason = str(given["topic"]), str(given["reason"])
+        await self._controller.commit(lambda ground: changes.mark_stale(ground.image, topic, reason))
 
     async def _stop(self, given: Mapping[str, Any]) -> None:
         topic, reason = str(given["topic"]), str(given["reason"])
@@ -213,10 +202,3 @@ class LinkOrders:
     async def _raise(self, given: Mapping[str, Any]) -> None:
         least = {(UUID(topic_id), int(index)): int(epoch) for topic_id, index, epoch in given["epochs"]}
         await self._controller.commit(lambda ground: changes.raise_epochs(ground.image, least))
-
-
-def _rows(problems: Mapping[str, str], notes: Mapping[str, str] | None = None) -> list[dict[str, str]]:
-    return [
-        {"topic": topic, "problem": reason, "note": (notes or {}).get(topic, "")}
-        for topic, reason in sorted(problems.items())
-    ]

@@ -14,13 +14,12 @@ from typing import Final
 
 from sprawl.links.changes import link_settings, mirrors_of, promote_topic
 from sprawl.links.home_change import Conditions
-from sprawl.links.open_transactions import abort_open
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
 from sprawl.links.topic_leaders import PreparedTopic, TopicLeaders
-from sprawl.quorum.image import MetadataImage
-from sprawl.routing.topic_client import LATEST, BrokerRequests, Leader, offsets_of
-from sprawl.runtime import Clock
+from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.quorum.mirrors import STALE
+from sprawl.routing.topic_client import LATEST, Leader, offsets_of
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import ListTransactionsRequest, ListTransactionsResponse
@@ -29,14 +28,10 @@ _RETENTION: Final = ("retention.ms", "retention.bytes")
 
 
 class Promotion:
-    def __init__(
-        self, link: str, source: SourceCluster, leaders: TopicLeaders, nodes: BrokerRequests, clock: Clock
-    ) -> None:
+    def __init__(self, link: str, source: SourceCluster, leaders: TopicLeaders) -> None:
         self._link = link
         self._source = source
         self._leaders = leaders
-        self._nodes = nodes
-        self._clock = clock
         self.notes: dict[str, str] = {}
         """Effects that operators should know before, by topic."""
 
@@ -44,10 +39,13 @@ class Promotion:
         """Returns each topic with the reason why it cannot be promoted now. Raises `ApiError`, `ClientError`."""
         mirrors = mirrors_of(image, self._link)
         found = {
-            topic: f"it no longer follows: {mirrors[topic]}; --source-lost promotes it"
+            topic: f"it no longer follows: {mirrors[topic]}; `link failover` promotes it"
             for topic in topics
             if mirrors[topic]
         }
+        for topic in topics:
+            if (stale := image.config(ConfigKind.TOPIC, topic).get(STALE)) and not conditions.force:
+                found.setdefault(topic, f"{stale}: use `link refresh`, or --force")
         if asked := [topic for topic in topics if topic not in found]:
             for told in (await self._source.metadata(asked)).topics:
                 name = told.name or ""
@@ -88,8 +86,6 @@ class Promotion:
         )
         if problem:
             return f"not promoted: {problem}"
-        if conditions.force:
-            return await abort_open(image, topic, self._nodes, self._clock)
         return "" if given.get("writes") == FORWARD else await self._left_behind(topic, ends)
 
     async def _prepare(self, image: MetadataImage, topic: str, conditions: Conditions, *, hold: bool) -> PreparedTopic:

@@ -12,7 +12,8 @@ from collections.abc import Mapping, Sequence
 from sprawl.links.changes import link_settings, return_topic
 from sprawl.links.settings import FORWARD
 from sprawl.links.topic_leaders import TopicLeaders
-from sprawl.quorum.image import MetadataImage
+from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.quorum.mirrors import has_failed_over
 
 
 class TopicReturn:
@@ -24,8 +25,10 @@ class TopicReturn:
         """Returns each topic with the reason why it cannot return now. Raises `ApiError`."""
         if link_settings(image, self._link).get("writes") != FORWARD:
             return dict.fromkeys(topics, "the former source gets new records only with --set writes=forward")
-        asking = (self._leaders.prepare(image, topic, returning=True, hold=False) for topic in topics)
-        return {topic: state.problem for topic, state in zip(topics, await asyncio.gather(*asking), strict=True)}
+        asked = [topic for topic in topics if not has_failed_over(image.config(ConfigKind.TOPIC, topic))]
+        asking = (self._leaders.prepare(image, topic, returning=True, hold=False) for topic in asked)
+        found = dict.fromkeys(topics, "there is no way back from a failover: `link refresh --force` copies it anew")
+        return found | {topic: state.problem for topic, state in zip(asked, await asyncio.gather(*asking), strict=True)}
 
     async def return_all(self, image: MetadataImage, topics: Sequence[str]) -> dict[str, str]:
         """Returns each topic with the reason why it has not returned. Raises `ApiError`."""

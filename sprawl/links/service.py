@@ -9,9 +9,11 @@ import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
+from sprawl.links.acl_follower import AclFollower
 from sprawl.links.back_writer import BackWriter
 from sprawl.links.changes import EXCLUDED, PAUSED, mirrors_of
 from sprawl.links.epoch_shift import EpochShift
@@ -22,15 +24,17 @@ from sprawl.links.home_return import HomeReturn
 from sprawl.links.secrets import LinkSecrets
 from sprawl.links.settings import FORWARD, LinkSettings
 from sprawl.links.source import SourceCluster
+from sprawl.links.survey import Survey, until_room
 from sprawl.links.watcher import LinkWatcher
 from sprawl.links.write_forwarder import WriteForwarder
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import ConfigKind, MetadataImage, TopicIdPartition
-from sprawl.quorum.mirrors import EPOCHS, LINK, STOPPED, promoted_from
+from sprawl.quorum.mirrors import EPOCHS, LINK, STALE, STOPPED, has_failed_over, promoted_from
 from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.runtime import Runtime
+from sprawl.runtime import Clock, Runtime
+from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
 
@@ -56,6 +60,7 @@ class _RunningLink:
         cluster_id: str,
     ) -> None:
         """`given`: the settings, as the metadata have them."""
+        self._name = name
         self.given = given
         self.source = source
         self.follower = LinkFollower(self.source, services)
@@ -65,24 +70,37 @@ class _RunningLink:
         self.home_change = HomeChange(self.source, self.follower, self.forwarder, services.raise_epochs, services.clock)
         self.home_return = HomeReturn(self.back_writer, self.home_change.hold)
         self.watcher: LinkWatcher | None = None
+        self.acls: AclFollower | None = None
         self._following = (
             _started(self.follower.run, f"link {name}"),
             _started(self.forwarder.run, f"writes of link {name}"),
             _started(self.groups.run, f"groups of link {name}"),
             _started(self.back_writer.run, f"way back of link {name}"),
         )
-        self._watching: asyncio.Task[None] | None = None
+        self._watching: list[asyncio.Task[None]] = []
 
-    async def watch(self, watcher: LinkWatcher | None) -> None:
-        """Starts to watch the source, or stops it."""
-        if self._watching is not None:
-            self._watching.cancel()
-            await asyncio.wait({self._watching})
-        self.watcher = watcher
-        self._watching = None if watcher is None else _started(watcher.run, "watch a source")
+    def watch(self, image: Callable[[], MetadataImage], controller: Controller, clock: Clock, look: Survey) -> None:
+        """Does the work of the active controller."""
+        watcher = self.watcher = LinkWatcher(self._name, self.source, controller, image, clock)
+
+        async def run() -> None:
+            await until_room(self._name, self.source, image, look, partial(setattr, watcher, "problem"))
+            await watcher.run()
+
+        self._watching = [_started(run, f"topics of link {self._name}")]
+        if self.source.settings.acls_include:
+            self.source.forget_answers()
+            self.acls = AclFollower(self._name, self.source, controller, image)
+            self._watching.append(_started(self.acls.run, f"ACLs of link {self._name}"))
+
+    async def stop_watching(self) -> None:
+        for task in self._watching:
+            task.cancel()
+        await asyncio.gather(*self._watching, return_exceptions=True)
+        self._watching, self.watcher, self.acls = [], None, None
 
     async def stop(self) -> None:
-        await self.watch(None)
+        await self.stop_watching()
         for task in self._following:
             task.cancel()
         await asyncio.wait(self._following)
@@ -102,7 +120,9 @@ class LinkService:
         services: FollowerServices,
         group_services: GroupServices,
         secrets: LinkSecrets,
+        survey: Survey,
     ) -> None:
+        self._survey = survey
         self._secrets = secrets
         self._quorum = quorum
         self._controller = controller
@@ -111,6 +131,9 @@ class LinkService:
         self._services = services
         self._group_services = group_services
         self._links: dict[str, _RunningLink] = {}
+        self._unusable: dict[str, str] = {}
+        """Links that cannot run with their settings, with the reasons."""
+        self._failing_since: dict[str, float] = {}
         self._led: dict[str, tuple[LinkFollower | BackWriter, list[TopicIdPartition]]] = {}
         """The partitions of links that this node leads, by topic, with the object that copies them."""
         self._unready: set[str] = set()
@@ -146,7 +169,7 @@ class LinkService:
         wanted = {
             name: given for name, given in image.configs.get(ConfigKind.LINK, {}).items() if given.get(PAUSED) != "true"
         }
-        changed = False
+        changed, self._unusable = False, {}
         for name in [name for name, link in self._links.items() if wanted.get(name) != link.given]:
             await self._links.pop(name).stop()
             changed = True
@@ -156,18 +179,18 @@ class LinkService:
                     source = SourceCluster(name, LinkSettings.of(self._secrets.open(given)), self._runtime)
                 except ApiError as problem:
                     log.error("link %s cannot run with its settings: %s", name, problem)
+                    self._unusable[name] = problem.message
                     continue
                 self._links[name] = _RunningLink(
                     name, given, source, self._services, self._group_services, image.cluster_id
                 )
                 changed = True
-        for name, link in self._links.items():
-            if self._quorum.in_charge is (link.watcher is None):
-                await link.watch(self._watcher(name, link.source) if self._quorum.in_charge else None)
+        for link in self._links.values():
+            if not self._quorum.in_charge:
+                await link.stop_watching()
+            elif link.watcher is None:
+                link.watch(lambda: self._quorum.image, self._controller, self._runtime.clock, self._survey)
         return changed
-
-    def _watcher(self, name: str, source: SourceCluster) -> LinkWatcher:
-        return LinkWatcher(name, source, self._controller, lambda: self._quorum.image, self._runtime.clock)
 
     def _change_topic(self, image: MetadataImage, name: str) -> None:
         self._unready.discard(name)
@@ -204,7 +227,7 @@ class LinkService:
             return link.follower, []
         name, ends = promoted_from(own)
         link = self._links.get(name)
-        if link is None or link.source.settings.writes != FORWARD:
+        if link is None or link.source.settings.writes != FORWARD or has_failed_over(own):
             return None, []
         return link.back_writer, ends
 
@@ -251,38 +274,68 @@ class LinkService:
         conditions = Conditions(int(given["quiet"]), bool(given["force"]))
         return await asyncio.gather(*(link.home_change.prepare(key, conditions, hold=hold) for key in keys))
 
+    def written(self, name: str) -> list[dict[str, Any]]:
+        """Returns the offsets up to which the source has the promoted partitions that this node leads."""
+        link = self._links.get(name)
+        return [
+            {"place": each.place, "end": end}
+            for each in (() if link is None else link.back_writer.partitions.values())
+            if (end := each.end if each.left_behind is None else each.left_behind.first) is not None
+        ]
+
     # -- for operators ----------------------------------------------------------------------------------------------
 
     def watched(self, name: str) -> dict[str, Any]:
         """Returns what the controller has seen of a link's source; nothing on another node."""
         link = self._links.get(name)
-        watcher = None if link is None else link.watcher
-        if watcher is None:
-            return {}
+        if link is None or link.watcher is None:
+            return {"problem": self._unusable[name]} if name in self._unusable else {}
+        watcher, acls = link.watcher, link.acls
         return {
             "source_id": watcher.source_id or None,
             "looked_at": watcher.looked_at,
             "problem": watcher.problem,
             "left_out": dict(watcher.left_out),
+            "acl_problem": "" if acls is None else acls.problem,
+            "without_login": [] if acls is None else acls.without_login(),
         }
 
     def lags(self) -> dict[str, float]:
-        """Returns the time for which records of each link have been missing here, in seconds."""
+        """Returns the time for which records of each link have been missing here, in seconds.
+
+        A link that cannot look at its source counts as behind, because it may miss whole topics."""
         now = self._runtime.clock.monotonic()
+        failing = [
+            *self._unusable,
+            *(name for name, link in self._links.items() if link.watcher and link.watcher.problem),
+        ]
+        self._failing_since = {name: self._failing_since.get(name, now) for name in failing}
+        found = {name: now - since for name, since in self._failing_since.items()}
+        for name, link in self._links.items():
+            behind = (each.seconds_behind(now) for each in link.follower.mirrors.values())
+            found[name] = max(found.get(name, 0.0), max(behind, default=0.0))
+        return found
+
+    def missing_records(self) -> dict[str, int]:
+        """Returns the lag of the mirrors that this node leads, without links for which some lag is unknown."""
         return {
-            name: max((each.seconds_behind(now) for each in link.follower.mirrors.values()), default=0.0)
+            name: sum(max(each.source_end - each.next_offset, 0) for each in link.follower.mirrors.values())
             for name, link in self._links.items()
+            if all(each.source_end >= 0 and not each.problem for each in link.follower.mirrors.values())
         }
 
     def copied_bytes(self) -> dict[str, int]:
         return {name: link.follower.rate.total for name, link in self._links.items()}
 
-    def stopped(self) -> dict[str, str]:
-        """Returns topics that no longer follow, with the reasons, without those that an operator excluded. Only the
-        controller tells them."""
-        image = self._quorum.image
-        topics = image.configs.get(ConfigKind.TOPIC, {}) if self._quorum.in_charge else {}
-        return {topic: own[STOPPED] for topic, own in topics.items() if own.get(STOPPED, EXCLUDED) != EXCLUDED}
+    def stopped(self) -> dict[str, tuple[str, str]]:
+        """Returns topics that no longer follow or are stale, with the link and the reason, without those that an
+        operator excluded. Only the controller tells them."""
+        topics = self._quorum.image.configs.get(ConfigKind.TOPIC, {}) if self._quorum.in_charge else {}
+        return {
+            topic: (own[LINK], reason)
+            for topic, own in topics.items()
+            if (reason := own.get(STOPPED) or own.get(STALE)) and reason != EXCLUDED
+        }
 
     def left_behind(self) -> dict[tuple[str, int], tuple[str, str]]:
         """Returns partitions that are no longer written back to their former source, with the link and the reason."""
@@ -293,20 +346,22 @@ class LinkService:
             if each.stopped
         }
 
-    def progress(self, name: str) -> dict[str, Any]:
+    async def progress(self, name: str) -> dict[str, Any]:
         """Returns the partitions that this node follows through a link, and the groups that it coordinates."""
-        link = self._links.get(name)
+        link, now = self._links.get(name), self._runtime.clock.monotonic()
         if link is None:
             return {"partitions": [], "written_back": [], "groups": []}
         partitions = [
             {
                 "topic": each.partition.topic,
                 "partition": each.partition.index,
-                "end": each.partition.log.log_end_offset,
+                "end": each.next_offset,
                 "source_end": None if each.source_end < 0 else each.source_end,
+                "seconds": each.seconds_behind(now),
+                "direct": each.arrivals.rate(now),
                 "problem": each.problem,
             }
-            for each in link.follower.mirrors.values()
+            async for each in in_turns(list(link.follower.mirrors.values()))
         ]
         written = [
             {
@@ -322,7 +377,12 @@ class LinkService:
             }
             for each in link.back_writer.partitions.values()
         ]
-        return {"partitions": partitions, "written_back": written, "groups": link.groups.sides()}
+        return {
+            "partitions": partitions,
+            "written_back": written,
+            "groups": link.groups.sides(),
+            "group_problem": link.groups.problem,
+        }
 
 
 def _started(work: Callable[[], Coroutine[Any, Any, None]], name: str) -> asyncio.Task[None]:

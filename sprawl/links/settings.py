@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from datetime import UTC, datetime
 from functools import cached_property
 from typing import Any, Final
 
@@ -21,7 +22,7 @@ from sprawl.config.definitions import (
     one_of,
     setting,
 )
-from sprawl.wire.sasl import MECHANISMS, credentials_in
+from sprawl.wire.sasl import MECHANISMS, OAUTHBEARER
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -43,8 +44,12 @@ class LinkSettings(_DerivesPatterns):
         "Encryption and login of the source's listener.",
         one_of("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"),
     )
-    sasl_mechanism: str = setting(STRING, "", "Mechanism of the login.", one_of("", *MECHANISMS))
+    sasl_mechanism: str = setting(STRING, "", "Mechanism of the login.", one_of("", *MECHANISMS, OAUTHBEARER))
     sasl_jaas_config: str = setting(PASSWORD, "", 'The login: `username="..." password="..."`.')
+    sasl_oauthbearer_token_endpoint_url: str = setting(STRING, "", "Address that gives out tokens for OAUTHBEARER.")
+    sasl_oauthbearer_client_credentials_client_id: str = setting(STRING, "", "The link's client id there.")
+    sasl_oauthbearer_client_credentials_client_secret: str = setting(PASSWORD, "", "Its secret.")
+    sasl_oauthbearer_scope: str = setting(STRING, "", "Scope of the tokens.")
     ssl_truststore_certificates: str = setting(
         STRING, "", "Certificates of trusted authorities, as PEM. Empty: those that the nodes trust."
     )
@@ -58,7 +63,14 @@ class LinkSettings(_DerivesPatterns):
         LIST, (".*",), "Regular expressions for the consumer groups whose committed offsets are copied."
     )
     groups_exclude: tuple[str, ...] = setting(LIST, (), "The same for groups whose offsets are not copied.")
-
+    acls_include: tuple[str, ...] = setting(
+        LIST, (), "Regular expressions for the principals whose ACL entries are copied, such as `User:.*`."
+    )
+    start: str = setting(
+        STRING,
+        "earliest",
+        "`latest`, or a time such as `2026-12-01T00:00Z`: new copies leave out older records, unless compacted.",
+    )
     writes: str = setting(
         STRING,
         "refuse",
@@ -84,17 +96,18 @@ class LinkSettings(_DerivesPatterns):
         settings = cls(**values)
         if not settings.bootstrap_servers:
             raise _invalid("bootstrap.servers is missing: name brokers of the source as HOST:PORT")
-        _ = settings.addresses, settings._topics, settings._groups
+        _ = settings.addresses, settings._topics, settings._groups, settings._principals, settings.start_ms
         return settings
 
     def check_security(self) -> None:
         """Reads certificates, which may take long. Raises `ApiError`."""
+        from sprawl.links.login import login_in
         from sprawl.security.key_stores import client_context
 
         given = self.for_client()
         try:
             if self.has_login:
-                credentials_in(given)
+                login_in(given)
             if self.encrypted:
                 client_context(given)
         except (OSError, ValueError) as problem:
@@ -125,6 +138,24 @@ class LinkSettings(_DerivesPatterns):
     def _groups(self) -> _Names:
         return _Names.of("groups", self.groups_include, self.groups_exclude)
 
+    @cached_property
+    def _principals(self) -> _Names:
+        return _Names.of("acls", self.acls_include, ())
+
+    @cached_property
+    def start_ms(self) -> int | None:
+        """Returns the time of the first record to copy; None: all are copied."""
+        if self.start == "earliest":
+            return None
+        try:
+            time = datetime.fromisoformat(self.start)
+        except ValueError:
+            raise _invalid(f"start: {self.start!r} is not earliest, latest, or a time like 2026-12-01T00:00Z") from None
+        return max(round(time.replace(tzinfo=time.tzinfo or UTC).timestamp() * 1000), 0)
+
+    def follows_acls(self, principal: str) -> bool:
+        return self._principals.match(principal)
+
     def follows(self, topic: str) -> bool:
         return self._topics.match(topic)
 
@@ -150,6 +181,12 @@ class _Names:
 
 
 LINK_DEFINITIONS: Final[Mapping[str, Definition]] = definitions_of(LinkSettings)
+
+
+def with_start_time(given: Mapping[str, Any], now_ms: int) -> dict[str, Any]:
+    """Replaces `start=latest` with the present time, so that later topics are copied whole."""
+    now = datetime.fromtimestamp(now_ms / 1000, UTC).isoformat(timespec="milliseconds")
+    return {name: now if (name, value) == ("start", "latest") else value for name, value in given.items()}
 
 
 def check_link_name(name: str) -> None:

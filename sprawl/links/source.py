@@ -14,10 +14,11 @@ from functools import partial
 from hashlib import blake2b
 from typing import Final, TypeVar, cast
 
+from sprawl.links.login import LinkLogin
 from sprawl.links.settings import LinkSettings
 from sprawl.runtime import Runtime
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError
-from sprawl.wire.sasl import SaslError, credentials_in, prove
+from sprawl.wire.sasl import SaslError
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
@@ -64,6 +65,7 @@ class SourceCluster:
         self._clients: dict[tuple[int, str], KafkaClient] = {}
         self._connecting: defaultdict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
         self._for_client = settings.for_client()
+        self._login = LinkLogin(self._for_client, runtime) if settings.has_login else None
         self._context: ssl.SSLContext | None = None
         self._closed = False
         self._known_answers: dict[str, bytes] = {}
@@ -185,10 +187,10 @@ class SourceCluster:
     async def _first_of(self, addresses: Sequence[tuple[str, int]]) -> KafkaClient:
         """Raises `ClientError`."""
         problems: list[str] = []
-        tls, login = await self._tls(), credentials_in(self._for_client) if self.settings.has_login else None
+        tls = await self._tls()
         for host, port in addresses:
             client = KafkaClient(self._runtime, client_id=self._client_id, timeout=_CONNECT_SECONDS, tls=tls)
-            authenticate = None if login is None else partial(prove, client, login, self._runtime.token_bytes(32))
+            authenticate = None if self._login is None else partial(self._login.prove, client)
             try:
                 return await client.connect(host, port, authenticate)
             except SaslError as problem:

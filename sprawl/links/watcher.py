@@ -21,7 +21,6 @@ from sprawl.quorum.mirrors import FOLLOWED
 from sprawl.quorum.records import MetadataRecord
 from sprawl.quorum.topic_changes import Ground
 from sprawl.runtime import Clock
-from sprawl.security.access import Operation
 from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -37,7 +36,6 @@ log = logging.getLogger(__name__)
 _EVERY: Final = 5.0
 """Seconds between two looks."""
 _COMMITTED_AT_ONCE: Final = 50
-_NEEDED: Final = (Operation.READ, Operation.DESCRIBE_CONFIGS)
 _DEFAULT: Final = 5
 """DescribeConfigs' number for a value that was not set."""
 
@@ -161,7 +159,7 @@ class LinkWatcher:
         now = topic, image.topics.get(topic.name), image.config(ConfigKind.TOPIC, topic.name)
         if before is not None and before[0] == topic and before[1] is now[1] and before[2] is now[2]:
             return []
-        records = follow_topic(ground, self._name, topic)
+        records = follow_topic(ground, self._name, topic, self._clock.wall_ms())
         if not records:
             self._settled[topic.name] = now
         return records
@@ -206,12 +204,6 @@ def topics_to_follow(source: SourceCluster, answer: MetadataResponse) -> list[Me
         for each in answer.topics
         if each.name and not each.is_internal and not each.error_code and is_followed(source.settings, each.name)
     ]
-
-
-def missing_rights(told: MetadataResponseTopic) -> str:
-    """Returns the rights that the link's user lacks for a topic; empty if it has all, or if that is unknown."""
-    allowed = told.topic_authorized_operations
-    return " and ".join(each.name for each in _NEEDED if allowed >= 0 and not allowed >> each & 1)
 
 
 def source_topic(told: MetadataResponseTopic) -> SourceTopic:

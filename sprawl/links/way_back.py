@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from sprawl.links.changes import first_producer_id
+from sprawl.links.producer_ids import RANGE, first_producer_id
 from sprawl_protocol.batches import HEADER_SIZE, NO_PRODUCER_ID, BatchHeader, headers
 from sprawl_protocol.dataclass import dataclass
 
@@ -43,7 +43,7 @@ class LeftBehind:
 
 def spare_producer(cluster_id: str) -> int:
     """Returns the last of this cluster's producer ids, which no producer gets."""
-    return first_producer_id(cluster_id) + 2**32 - 1
+    return first_producer_id(cluster_id) + RANGE - 1
 
 
 def next_sequence(last: int) -> int:

@@ -204,6 +204,12 @@ def measure_links(registry: Registry, mirrors: Callable[[], LinkService | None])
             rows(lambda found: found.lags()),
         ),
         (
+            "sprawl_link_lag_records",
+            "Records of another cluster that are missing in partitions led by this node; absent while unknown.",
+            "link",
+            rows(lambda found: found.missing_records()),
+        ),
+        (
             "sprawl_link_copied_bytes",
             "Bytes that this node has copied from another cluster since its start.",
             "link",
@@ -211,7 +217,7 @@ def measure_links(registry: Registry, mirrors: Callable[[], LinkService | None])
         ),
         (
             "sprawl_link_stopped",
-            "1: the topic no longer follows another cluster. The controller reports it.",
+            "1: the topic no longer follows another cluster, or is stale. The controller reports it.",
             "topic",
             rows(lambda found: dict.fromkeys(found.stopped(), 1.0)),
         ),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Mapping
+from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
@@ -61,7 +62,7 @@ class LinksFeature(NodeFeature):
         node.quorum.on_leadership(lambda in_charge: self._changed.set())
         metadata.internal_rpc.add(ORDERS, self._order)
         metadata.internal_rpc.add(PROGRESS, self._progress, any_node=True)
-        metadata.internal_rpc.add(_PROMOTION, self._prepare_promotion, any_node=True)
+        metadata.internal_rpc.add(_PROMOTION, self._answer_node, any_node=True)
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"links": self._run()}
@@ -77,15 +78,23 @@ class LinksFeature(NodeFeature):
         from sprawl.links.follower import FollowerServices  # few clusters have links
         from sprawl.links.group_follower import GroupServices
         from sprawl.links.service import LinkService
+        from sprawl.links.survey import survey
 
+        nodes = NodeLane(self._metadata.topic_dependencies, ORDERS, _ORDER_SECONDS)
         followers = FollowerServices(
-            node.runtime.clock, self._raise_epochs, self._stop_mirror, self._metadata.events.note, self._follows_start
+            node.runtime.clock,
+            self._raise_epochs,
+            partial(self._mark, "stop", "mirror-stopped"),
+            self._metadata.events.note,
+            self._follows_start,
+            partial(self._mark, "stale", "mirror-stale"),
         )
         groups = GroupServices(
             node.identity.node_id,
             self._groups.service.coordinator,
             self._groups.service.topic,
             self._groups.consumer_lag.ends,
+            self._written,
             node.image,
             node.runtime.clock,
         )
@@ -97,6 +106,7 @@ class LinksFeature(NodeFeature):
             followers,
             groups,
             self._secrets(),
+            lambda link, source: survey(self._metadata.controller.ground(), nodes, link, source),
         )
         await service.run(self._changed)
 
@@ -128,7 +138,6 @@ class LinksFeature(NodeFeature):
                 log.warning("cannot follow %s yet, retrying: %s", addresses, problem)
                 await asyncio.sleep(_PAUSE)
             else:
-                log.info("following %s: `sprawl-admin link describe %s` shows the progress", addresses, FIRST_LINK)
                 return
         if not node.image().config(ConfigKind.LINK, FIRST_LINK):
             why = f"the link {FIRST_LINK} was deleted: `sprawl-admin link create`"
@@ -172,24 +181,45 @@ class LinksFeature(NodeFeature):
         mirrors = self.service
         if mirrors is None:
             return {"partitions": [], "written_back": [], "groups": []}
-        return mirrors.progress(str(given["link_name"]))
+        return await mirrors.progress(str(given["link_name"]))
 
-    async def _prepare_promotion(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
+    async def _answer_node(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
         """Raises `ApiError`."""
         check_access(self._metadata.authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
-        mirrors = self.service
-        if mirrors is None:
+        return await self._answer(given)
+
+    async def _answer(self, given: Mapping[str, Any]) -> list[dict[str, Any]]:
+        """Answers a question about the partitions that this node leads, or prepares some for a change of their home."""
+        if self.service is None:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "no link runs here yet")
-        return await mirrors.prepare_change(given)
+        if given.get("question") == "producers":
+            from sprawl.links.producer_ids import low_ids
+
+            return await low_ids(self._records.partitions, self._node.runtime.clock.wall_ms())
+        if given.get("question") == "written":
+            return self.service.written(str(given["link_name"]))
+        return await self.service.prepare_change(given)
+
+    async def _written(self, link: str) -> dict[tuple[str, int], int]:
+        found: dict[tuple[str, int], int] = {}
+        for node in [each.id for each in self._node.image().brokers.values() if not each.fenced]:
+            with suppress(ApiError, ClientError):  # offsets in its partitions wait for the next look
+                told = await self._ask_leader(node, question="written", link_name=link)
+                found |= {tuple(each["place"]): each["end"] for each in told}
+        return found
 
     async def _ask_leader(self, node: int, **given: Any) -> list[dict[str, Any]]:
-        """Asks a node to prepare partitions for their promotion. Raises `ApiError`, `ClientError`."""
-        mirrors, me = self.service, self._node.identity.node_id
-        if node == me and mirrors is not None:
-            return await mirrors.prepare_change(given)
+        """Returns a node's `_answer`. Raises `ApiError`, `ClientError`."""
+        me = self._node.identity.node_id
+        if node == me:
+            return await self._answer(given)
         request = envelope_of(Principal(NODE, str(me)), "", _PROMOTION, given)
         answer = await self._node.links.request(
-            node, request, expect=EnvelopeResponse, timeout=_PROMOTION_SECONDS, lane=_PROMOTION
+            node,
+            request,
+            expect=EnvelopeResponse,
+            timeout=_PROMOTION_SECONDS,
+            lane=f"{_PROMOTION} {given.get('question', '')}",
         )
         found: list[dict[str, Any]] = result_of(answer)
         return found
@@ -203,10 +233,10 @@ class LinksFeature(NodeFeature):
         """Raises `ApiError`, `ClientError`."""
         await self._ask("raise", epochs=[(str(topic_id), index, epoch) for (topic_id, index), epoch in least.items()])
 
-    async def _stop_mirror(self, partition: Partition, reason: str) -> None:
+    async def _mark(self, order: str, event: str, partition: Partition, reason: str) -> None:
         """Raises `ApiError`, `ClientError`."""
-        self._metadata.events.note("mirror-stopped", partition.topic, reason)
-        await self._ask("stop", topic=partition.topic, reason=reason)
+        await self._ask(order, topic=partition.topic, reason=reason)
+        self._metadata.events.note(event, partition.topic, reason)
 
     def _follows_start(self, topic: str) -> bool:
         from sprawl.quorum.mirrors import follows_retention

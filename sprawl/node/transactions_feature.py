@@ -22,7 +22,9 @@ class TransactionsFeature(NodeFeature):
     def __init__(self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature) -> None:
         self._node, self._access, self._router = node, metadata.authorizer, records.router
         clock = node.runtime.clock
-        self._producer_ids = ProducerIds(metadata.any_controller.allocate_producer_ids)
+        self._producer_ids = ProducerIds(
+            metadata.any_controller.allocate_producer_ids, lambda: node.image().next_producer_id
+        )
         self.service = TransactionService(
             clock,
             TransactionSettings.of(node.config),

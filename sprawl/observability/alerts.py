@@ -86,8 +86,8 @@ class Readings:
     """Seconds for which records wait for their table, and the target, by topic."""
     link_lags: Mapping[str, float] = field(default_factory=dict)
     """Seconds for which records of other clusters have been missing here, by link."""
-    stopped_mirrors: Mapping[str, str] = field(default_factory=dict)
-    """Topics that no longer follow another cluster, with the reasons; known on the controller."""
+    stopped_mirrors: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    """Topics that no longer follow another cluster, or are stale, with link and reason; known on the controller."""
     left_behind: Mapping[tuple[str, int], tuple[str, str]] = field(default_factory=dict)
     """Promoted partitions that no longer reach their former source, with the link and the reason."""
     stuck_share_groups: Mapping[str, str] = field(default_factory=dict)

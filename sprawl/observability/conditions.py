@@ -264,9 +264,10 @@ def link_lagging(readings: Readings) -> Iterator[ActiveCondition]:
 
 
 def link_stopped(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds if a topic no longer follows another cluster."""
-    for topic, reason in readings.stopped_mirrors.items():
-        text = f"{topic} no longer follows its source: {reason}. `sprawl-admin link refresh` copies it anew"
+    """Holds if a topic no longer follows another cluster, or may have missed deletions."""
+    for topic, (link, reason) in readings.stopped_mirrors.items():
+        step = f"sprawl-admin link refresh {link} --topics {topic}"
+        text = f"{topic} differs from its source: {reason}. `{step}` copies it anew"
         yield ActiveCondition(topic, 1, text)
 
 

@@ -149,10 +149,12 @@ async def describe_cluster(cluster: BrokerQueries) -> dict[str, Any]:
 
 async def describe_topic(cluster: BrokerQueries, name: str) -> dict[str, Any]:
     placed = await layout(cluster, name)
+    settings = await _settings_of(cluster, name)
     return {
         "name": name,
         "id": str(placed[0].topic_id),
-        "settings": await _settings_of(cluster, name),
+        "settings": settings,
+        **_home(settings),
         "partitions": [
             {
                 "id": each.partition,
@@ -164,6 +166,14 @@ async def describe_topic(cluster: BrokerQueries, name: str) -> dict[str, Any]:
             for each in placed
         ],
     }
+
+
+def _home(settings: dict[str, Any]) -> dict[str, str]:
+    """Returns the cluster that assigns the offsets, for topics of links."""
+    if link := settings.get("sprawl.link"):
+        return {"home": f"the source of the link {link}"}
+    link = settings.get("sprawl.link.promoted", "").partition(":")[0]
+    return {"home": f"here, promoted from the link {link}"} if link else {}
 
 
 def is_diskless(found: dict[str, Any]) -> bool:

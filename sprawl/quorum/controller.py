@@ -292,6 +292,10 @@ class Controller:
         self._quorum.check_in_charge()
         return self._quorum.propose(decide(self._ground(self._quorum.proposed)))
 
+    def ground(self) -> Ground:
+        """Returns what `commit` would decide on."""
+        return self._ground(self._quorum.proposed)
+
     def _ground(self, image: MetadataImage) -> Ground:
         return Ground(image, self._settings.broker(image), self._placement)
 

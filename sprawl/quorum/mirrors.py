@@ -17,7 +17,9 @@ LINK: Final = "sprawl.link"
 STOPPED: Final = "sprawl.link.stopped"
 PROMOTED: Final = "sprawl.link.promoted"
 EPOCHS: Final = "sprawl.link.epochs"
-LINKS_OWN: Final = frozenset({LINK, STOPPED, PROMOTED, EPOCHS})
+STALE: Final = "sprawl.link.stale"
+BEGUN: Final = "sprawl.link.begun"
+LINKS_OWN: Final = frozenset({LINK, STOPPED, PROMOTED, EPOCHS, STALE, BEGUN})
 """Settings that only links change."""
 FOLLOWED: Final = frozenset(
     {
@@ -37,6 +39,7 @@ FOLLOWED: Final = frozenset(
     }
 )
 """Settings that a mirror takes from its source. All others, such as retention and replication, are this cluster's."""
+_LOST: Final = ":lost"
 _RETENTION: Final = ("retention.ms", "retention.bytes")
 
 
@@ -53,15 +56,20 @@ def check_mirror_settings(topic: str, before: Mapping[str, str], after: Mapping[
         )
 
 
-def promoted_setting(link: str, ends: Sequence[int]) -> str:
+def promoted_setting(link: str, ends: Sequence[int], *, lost: bool) -> str:
     """Returns the value of `sprawl.link.promoted`: the former link, and where each partition ended then."""
-    return f"{link}:{','.join(map(str, ends))}"
+    return f"{link}:{','.join(map(str, ends))}{_LOST if lost else ''}"
 
 
 def promoted_from(own: Mapping[str, str]) -> tuple[str, list[int]]:
     """Reads that value. The link is empty for all other topics."""
-    link, _, ends = own.get(PROMOTED, "").partition(":")
+    link, _, ends = own.get(PROMOTED, "").removesuffix(_LOST).partition(":")
     return link, [int(each) for each in ends.split(",")] if ends else []
+
+
+def has_failed_over(own: Mapping[str, str]) -> bool:
+    """Returns True for a topic that was promoted without its source. The link copies nothing of it any more."""
+    return own.get(PROMOTED, "").endswith(_LOST)
 
 
 def kept_settings(own: Mapping[str, str]) -> dict[str, str]:

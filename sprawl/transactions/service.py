@@ -70,10 +70,18 @@ def sweeps_of(settings: TransactionSettings) -> list[Sweep[TransactionShard]]:
     ]
 
 
+_OWN_RANGES: Final = 2**32
+"""The first link moves a cluster's producer ids above this number. Lower ones may be those of another cluster."""
+
+
 class ProducerIds:
     """Requests the next block when the present one is used up. A crash loses the unused ids of a block."""
 
-    def __init__(self, allocate_block: Callable[[], Awaitable[tuple[int, int]]]) -> None:
+    def __init__(
+        self, allocate_block: Callable[[], Awaitable[tuple[int, int]]], highest: Callable[[], int] = int
+    ) -> None:
+        """`highest` returns the end of the cluster's latest block."""
+        self._highest = highest
         self._allocate_block = allocate_block
         self._next = 0
         self._end = 0
@@ -82,7 +90,7 @@ class ProducerIds:
     async def take(self) -> int:
         """Returns the next producer id. Raises the controller's error if it assigns no block."""
         async with self._lock:
-            if self._next == self._end:
+            if self._next == self._end or self._end < _OWN_RANGES <= self._highest():
                 first, count = await self._allocate_block()
                 self._next, self._end = first, first + count
             producer_id = self._next

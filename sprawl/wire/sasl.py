@@ -1,4 +1,4 @@
-"""Logs a client in by SASL PLAIN (RFC 4616) or SCRAM (RFC 5802, RFC 7677).
+"""Logs a client in by SASL PLAIN (RFC 4616), SCRAM (RFC 5802, RFC 7677) or OAUTHBEARER (RFC 7628).
 
 `Scram` is a plain class: the server's messages go in, the client's come out. `prove` exchanges them over a
 connection. Exceptions contain no secrets. SCRAM also verifies the broker: one that does not know the password is
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 SCRAM: Final = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
 MECHANISMS: Final = ("PLAIN", *SCRAM)
+OAUTHBEARER: Final = "OAUTHBEARER"
 _NONCE_BYTES: Final = 24
 _MOST_ITERATIONS: Final = 1_000_000
 _VERSION: Final = 1
@@ -41,6 +42,14 @@ class Credentials:
     mechanism: str
     username: str
     password: str = field(repr=False)
+    """For OAUTHBEARER: the pairs of RFC 7628, with the token."""
+
+
+def jaas_options(given: Mapping[str, str]) -> dict[str, str]:
+    return {
+        name: re.sub(r"\\(.)", r"\1", double) if double else single or bare
+        for name, double, single, bare in _JAAS_OPTION.findall(given.get("sasl.jaas.config", ""))
+    }
 
 
 def credentials_in(given: Mapping[str, str]) -> Credentials:
@@ -48,11 +57,7 @@ def credentials_in(given: Mapping[str, str]) -> Credentials:
     mechanism = given.get("sasl.mechanism", _DEFAULT_MECHANISM).upper()
     if mechanism not in MECHANISMS:
         raise ValueError(f"sasl.mechanism={mechanism}: Sprawl's clients know {', '.join(MECHANISMS)}")
-    jaas = given.get("sasl.jaas.config", "")
-    options = {
-        name: re.sub(r"\\(.)", r"\1", double) if double else single or bare
-        for name, double, single, bare in _JAAS_OPTION.findall(jaas)
-    }
+    options = jaas_options(given)
     username = options.get("username", given.get("sasl.username"))
     password = options.get("password", given.get("sasl.password"))
     if username is None or password is None:
@@ -121,6 +126,11 @@ async def prove(client: KafkaClient, credentials: Credentials, random_bytes: byt
         raise SaslError(f"the broker does not accept {credentials.mechanism}; it accepts {offered}")
     if credentials.mechanism == "PLAIN":
         await _say(client, f"\0{credentials.username}\0{credentials.password}".encode())
+        return
+    if credentials.mechanism == OAUTHBEARER:
+        if await _say(client, f"n,,\1{credentials.password}\1".encode()):
+            await _say(client, b"\1")  # the broker tells its reason only after this
+            raise SaslError("the broker refuses the token")
         return
     scram = Scram(credentials, base64.b64encode(random_bytes[:_NONCE_BYTES]).decode())
     scram.check(await _say(client, scram.final(await _say(client, scram.first()))))

@@ -99,7 +99,7 @@ DECIDED_ON_SETTING = {"group.streams.assignors"}
 READ_BY_NAME = {
     "sprawl.weight.ramp": "quorum/brokers.py",
     "sprawl.version": "operations/listings.py",
-    "sprawl.link.promoted": "quorum/mirrors.py",
+    "sprawl.link.epochs": "quorum/mirrors.py",
 }
 """Keys that are read by name from the metadata, and where that name stands."""
 TOPIC_DEFAULTS = {synonym.name for one in TOPIC_DEFINITIONS.values() for synonym in one.synonyms}

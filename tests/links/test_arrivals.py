@@ -42,3 +42,13 @@ def test_old_records_do_not_count_although_they_came_often(every: float) -> None
     for number in range(count):
         arrivals.note_end(number, now=number * every)
     assert arrivals.direct(10, count - 1, now=count * every) == pytest.approx(10 / every, abs=2 + 2 / every)
+
+
+def test_the_rate_leaves_out_records_whose_answers_may_be_on_their_way() -> None:
+    arrivals = Arrivals()
+    assert arrivals.rate(0) is None
+    for second in range(21):
+        arrivals.note_end(10 * second, second)
+    assert arrivals.rate(20) == 10
+    arrivals.note_passed_on(0, 190)
+    assert arrivals.rate(20) == 0

@@ -11,6 +11,7 @@ import pytest
 from sprawl.config.broker import BrokerConfig
 from sprawl.links import changes
 from sprawl.links.changes import SourceTopic
+from sprawl.links.producer_ids import first_producer_id, has_older_ids
 from sprawl.links.settings import LinkSettings
 from sprawl.quorum import config_changes
 from sprawl.quorum.config_changes import ConfigChange, ConfigOperation, ConfigTarget
@@ -210,11 +211,12 @@ def test_a_topic_that_changed_meanwhile_is_not_promoted(cluster: Cluster) -> Non
         cluster.follow(ORDERS)
 
 
-def test_a_promoted_topic_without_a_source_takes_no_offsets_of_a_later_one(cluster: Cluster) -> None:
+def test_a_topic_that_has_failed_over_is_marked_so(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     cluster.follow(replace(ORDERS, id=UUID(int=8)))
-    cluster.change(lambda ground: changes.promote_topic(ground.image, "orders", [7, 8], {"retention.ms": "-1"}))
-    assert cluster.settings() == {"cleanup.policy": "compact", "retention.ms": "-1"}
+    cluster.change(lambda ground: changes.promote_topic(ground.image, "orders", [7, 8], {}, lost=True))
+    assert cluster.settings() == {"cleanup.policy": "compact", PROMOTED: "old:7,8:lost"}
+    assert promoted_from(cluster.settings()) == ("old", [7, 8])
 
 
 def test_a_promoted_topic_keeps_a_retention_of_its_own(cluster: Cluster) -> None:
@@ -227,14 +229,14 @@ def test_a_promoted_topic_keeps_a_retention_of_its_own(cluster: Cluster) -> None
 def test_producers_have_other_ids_than_those_of_the_source(cluster: Cluster) -> None:
     assert cluster.image.features[LINKS] == UNIQUE_PRODUCERS_SINCE
     assert 2**32 <= cluster.image.next_producer_id < 2**53
-    assert changes.first_producer_id("here") != changes.first_producer_id("there")
+    assert first_producer_id("here") != first_producer_id("there")
 
 
-def test_a_cluster_that_had_producers_before_its_first_link_cannot_promote() -> None:
+def test_a_cluster_that_had_producers_jumps_to_its_range_and_remembers_the_older_ids() -> None:
     image = MetadataImage("here", brokers={1: BROKER}, next_producer_id=1_000)
     image = apply(image, changes.create_link(image, "old", SETTINGS), offset=2)
-    assert image.features[LINKS] < UNIQUE_PRODUCERS_SINCE
-    assert image.next_producer_id == 1_000
+    assert has_older_ids(image)
+    assert image.next_producer_id == first_producer_id("here")
 
 
 def test_a_snapshot_has_links_and_mirrors(cluster: Cluster) -> None:
@@ -269,7 +271,7 @@ def test_users_add_partitions_at_the_source_only(cluster: Cluster) -> None:
 
 
 def test_a_restored_cluster_keeps_its_unique_producer_ids() -> None:
-    image = MetadataImage("here", offset=0, brokers={1: BROKER}, next_producer_id=changes.first_producer_id("here") + 5)
+    image = MetadataImage("here", offset=0, brokers={1: BROKER}, next_producer_id=first_producer_id("here") + 5)
     records = changes.create_link(image, "old", SETTINGS)
     assert [each.feature_level for each in records if isinstance(each, FeatureLevelRecord)] == [UNIQUE_PRODUCERS_SINCE]
     assert not any(isinstance(each, ProducerIdsRecord) for each in records)

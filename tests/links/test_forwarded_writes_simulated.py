@@ -61,7 +61,7 @@ def test_a_promotion_under_load_loses_and_doubles_nothing() -> None:
                 SimulatedProducer(world.driver.runtime, names, 0, passed_on, pause=0.002).run()
             )
             await asyncio.sleep(3)
-            wanted = {"topics": [TOPIC], "quiet": 0, "source_lost": False, "plan": False}
+            wanted = {"topics": [TOPIC], "quiet": 0, "plan": False}
             assert await order(both.copy, "promote", link_name="source", **wanted) == [
                 {"topic": TOPIC, "problem": "", "note": ""}
             ]

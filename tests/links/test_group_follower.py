@@ -25,7 +25,7 @@ from sprawl_protocol.messages import (
 class Source:
     """Has two groups, each with one committed offset."""
 
-    settings = SimpleNamespace(follows_group=lambda group: True)
+    settings = SimpleNamespace(follows_group=lambda group: True, writes="refuse")
 
     async def brokers(self) -> list[int]:
         return [1]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
-from sprawl.links.group_offsets import GroupHere, offsets_to_copy
+from sprawl.links.group_offsets import GroupHere, offsets_seen, offsets_to_copy, offsets_to_send
 
 AT = TopicNamePartition("orders", 0)
 DAY_MS = 86_400_000
@@ -63,3 +63,32 @@ def test_an_unchanged_offset_is_renewed_before_it_expires() -> None:
     ends = {("orders", 0): 100}
     assert offsets_to_copy(told, told, here(40), ends) == told
     assert offsets_to_copy({AT: replace(told[AT], committed_ms=DAY_MS - 1)}, told, here(40), ends) == {}
+
+
+def test_a_consumer_without_a_membership_keeps_its_progress_here() -> None:
+    assert copied(50, 50, here(70)) is None
+    assert copied(50, 50, here(70), end=60) == 50, "the source has lost records"
+
+
+def test_an_offset_above_the_high_watermark_is_taken_once_its_records_are_here() -> None:
+    told, before = {AT: committed(80)}, {AT: committed(50)}
+    seen = offsets_seen(told, before, {("orders", 0): 60})
+    assert offsets_to_copy(told, seen, here(60, had_members=True), {("orders", 0): 90}) == told
+
+
+def sent(own: int, own_before: int, told: int, before: int | None, end: int = 100) -> int | None:
+    there, earlier = {AT: committed(told)}, None if before is None else {AT: committed(before)}
+    found = offsets_to_send(there, earlier, {AT: committed(own)}, {AT: committed(own_before)}, {("orders", 0): end})
+    return found[AT].offset if found else None
+
+
+def test_offsets_go_back_as_far_as_the_source_has_the_records() -> None:
+    assert sent(70, 60, 50, 50) == 70
+    assert sent(70, 60, 50, 50, end=55) == 55
+    assert sent(30, 50, 50, 50) == 30, "the group was reset here"
+
+
+def test_no_offset_goes_back_that_may_be_older_than_that_of_the_source() -> None:
+    assert sent(70, 60, 55, 50) is None, "a consumer without a membership commits there"
+    assert sent(70, 60, 50, None) is None
+    assert sent(30, 30, 50, 50) is None

@@ -41,7 +41,7 @@ class Moved:
         while True:
             with suppress(ApiError, ClientError):
                 await order(self.copy, "alter", link_name=LINK, settings={"writes": "forward"})
-                wanted = {"topics": [TOPIC], "quiet": 0, "source_lost": False, "plan": False}
+                wanted = {"topics": [TOPIC], "quiet": 0, "plan": False}
                 await order(self.copy, "promote", link_name=LINK, **wanted)
                 return
             await asyncio.sleep(0.5)
@@ -113,7 +113,7 @@ def test_writing_back_ends_if_somebody_else_writes_there() -> None:
         while not (written and written[0]["stopped"]):
             await asyncio.sleep(0.2)
             services = moved.copy.up[0].node.services
-            written = services.mirrors.service.progress(LINK)["written_back"]
+            written = (await services.mirrors.service.progress(LINK))["written_back"]
         assert written[0]["left_behind"] == {"first": first, "count": 2}
         assert list(services.mirrors.service.left_behind()) == [(TOPIC, 0)]
 
@@ -132,7 +132,7 @@ def test_a_topic_returns_and_is_promoted_again_while_its_producer_goes_on() -> N
             for name in ("return", "promote", "return"):
                 await asyncio.sleep(3)
                 counts.append(len(seen.acknowledged))
-                wanted = {"topics": [TOPIC], "quiet": 0, "source_lost": False, "plan": False}
+                wanted = {"topics": [TOPIC], "quiet": 0, "plan": False}
                 assert await order(moved.copy, name, link_name=LINK, **wanted) == [
                     {"topic": TOPIC, "problem": "", "note": ""}
                 ]

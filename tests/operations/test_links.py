@@ -4,18 +4,25 @@ from __future__ import annotations
 
 from typing import Any
 
-from sprawl.operations.links import with_progress
+from sprawl.operations.links import with_losses, with_progress
 
 LINK: dict[str, Any] = {
     "name": "old",
     "settings": {"bootstrap.servers": "kafka:9092"},
     "topics": {"orders": "", "gone": "deleted at the source"},
     "left_out": {"x": "exists here"},
+    "source_id": "a",
+    "looked_at": 1,
+    "problem": "",
+    "stale": {},
+    "refusals": {},
+    "promoted": [],
 }
 
 
-def partition(end: int, source_end: int | None) -> dict[str, Any]:
-    return {"topic": "orders", "partition": 0, "end": end, "source_end": source_end, "problem": ""}
+def partition(end: int, source_end: int | None, **given: Any) -> dict[str, Any]:
+    told = {"topic": "orders", "partition": 0, "end": end, "source_end": source_end, "problem": ""}
+    return {**told, "seconds": 0, "direct": 0, **given}
 
 
 def lag(*partitions: dict[str, Any], silent: tuple[int, ...] = ()) -> int | None:
@@ -33,6 +40,33 @@ def test_an_unknown_lag_is_not_zero() -> None:
     assert lag() is None
     assert lag(partition(5, 9), partition(3, None)) is None
     assert lag(partition(5, 5), silent=(2,)) is None
+    assert lag(partition(5, 5, problem="the source does not answer")) is None
+
+
+def test_the_next_step_leads_through_a_move() -> None:
+    def step(*parts: dict[str, Any], at_source: bool = False, **link: Any) -> str:
+        groups = [{"group": "billing", "at_source": at_source, "here": False}]
+        told = [{"partitions": parts, "written_back": [], "groups": groups}]
+        found = with_progress({**LINK, "settings": {"writes": "forward"}, **link}, told)["next_step"]
+        return str(found["command"] or found["text"])
+
+    assert step(partition(5, 5), settings={}) == "sprawl-admin link alter old --set writes=forward"
+    assert step(partition(5, 5, direct=None)).startswith("Wait")
+    assert step(partition(5, 5), partition(5, 5, direct=3)).startswith("Move the producers of orders")
+    assert step(partition(5, 5)) == "sprawl-admin link promote old --topics orders"
+    assert step(partition(5, 5), stale={"orders": "why"}) == "sprawl-admin link refresh old --topics orders"
+    assert "link failover" in step(partition(5, 5), problem="no answer")
+    assert step(topics={}, promoted=["orders"], at_source=True).startswith("Move the consumers of billing")
+    assert step(topics={}, promoted=["orders"]) == "sprawl-admin link delete old"
+
+
+def test_the_plan_of_a_failover_tells_the_loss_as_far_as_it_is_known() -> None:
+    def note(*parts: dict[str, Any]) -> str:
+        return str(with_losses([{"topic": "orders", "note": ""}], [{"partitions": parts}])[0]["note"])
+
+    assert "unknown" in note()
+    assert "`link promote` would lose none" in note(partition(5, 9))
+    assert note(partition(5, 9, problem="no answer", seconds=70)).startswith("loses 4 records, and all that")
 
 
 def test_groups_are_told_with_the_side_on_which_they_read() -> None:

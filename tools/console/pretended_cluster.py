@@ -478,11 +478,25 @@ LINK: Final = {
     "looked_at": None,
     "problem": "",
     "topics": {"orders.placed": "", "gone": "the topic was deleted at the source"},
+    "stale": {},
+    "refusals": {},
+    "promoted": [],
     "left_out": {"payments": "a topic with this name exists here"},
 }
 LINKED: Final = [
     {
-        "partitions": [{"topic": "orders.placed", "partition": 0, "end": 7, "source_end": 4321, "problem": ""}],
+        "partitions": [
+            {
+                "topic": "orders.placed",
+                "partition": 0,
+                "end": 7,
+                "source_end": 4321,
+                "problem": "",
+                "seconds": 2.5,
+                "direct": 120,
+            }
+        ],
+        "written_back": [],
         "groups": [{"group": "orders-reader", "at_source": True, "here": False}],
     }
 ]

@@ -11,8 +11,9 @@ import typer
 from sprawl.admin.errors import fail
 from sprawl.admin.http_api import ask
 from sprawl.admin.options import NodeTarget, OutputOption, Yes, for_people, report, settings_in, show, show_rows
+from sprawl.admin.output import say, visible
 from sprawl.admin.times import utc
-from sprawl.operations.errors import NOT_FOUND, PARTIAL, USAGE
+from sprawl.operations.errors import PARTIAL, USAGE
 
 _SIDES: Final = {
     "source": "read at the source",
@@ -20,6 +21,7 @@ _SIDES: Final = {
     "both": "read on both sides",
     "none": "without members",
 }
+_PATIENCE: Final = 40.0
 _PEM: Final = "-----BEGIN"
 
 app = typer.Typer()
@@ -27,6 +29,8 @@ Name = Annotated[str, typer.Argument(help="Name of the link.")]
 Settings = Annotated[
     list[str] | None, typer.Option("--set", "-s", help="A setting of the link; may be repeated.", metavar="KEY=VALUE")
 ]
+Topics = Annotated[str, typer.Option("--topics", help="Names of topics.", metavar="TOPIC[,...]")]
+Everything = Annotated[bool, typer.Option("--all", help="All topics of the link.")]
 
 
 @app.command("create")
@@ -60,12 +64,13 @@ def link_create(
     chosen = {"topics.include": topics, "topics.exclude": exclude, **settings_in(settings or ())}
     wanted = {**_source(source), **{key: value for key, value in chosen.items() if value}}
     body = {"name": name, "settings": wanted, "plan": not yes}
-    found = ask(where, "POST", "/v1/links", body)
+    found = ask(where, "POST", "/v1/links", body, least_seconds=_PATIENCE)
     if yes:
         report(f"{name} follows {source}; `sprawl-admin link describe {name}` shows the progress", [found], output)
         return
     show_rows(found["topics"], output)
-    typer.echo("nothing is followed yet; --yes does it", err=True)
+    typer.echo(found["summary"], err=True)
+    typer.echo(found["problem"] or "nothing is followed yet; --yes does it", err=True)
 
 
 def _source(given: str) -> dict[str, str]:
@@ -97,7 +102,7 @@ def link_list(where: NodeTarget, output: OutputOption = None) -> None:
 
 @app.command("describe")
 def link_describe(where: NodeTarget, name: Name, output: OutputOption = None) -> None:
-    """Show a link, and the lag of each topic in records.
+    """Show a link, with the lag of each topic, the clients that still use the source, and the next step.
 
     Example: `sprawl-admin link describe old`
     """
@@ -109,16 +114,19 @@ def link_describe(where: NodeTarget, name: Name, output: OutputOption = None) ->
         )
         groups = {side: [each["group"] for each in found["groups"] if each["reads"] == side] for side in _SIDES}
         found["groups"] = "; ".join(f"{_SIDES[side]}: {', '.join(names)}" for side, names in groups.items() if names)
-        written_back = found.pop("written_back")
-        if written_back:
-            found["written_back"] = "; ".join(
-                f"{each['topic']}: " + (each["problem"] or f"{each['lag']} records to go") for each in written_back
-            )
-        if steps := [step for each in written_back for step in each["next_steps"]]:
-            found["next_steps"] = "\n".join(steps)
-        left_out = found.pop("left_out")
-        if left_out:
-            found["left_out"] = "; ".join(f"{each['topic']}: {each['reason']}" for each in left_out)
+        written_back, step = found["written_back"], found.pop("next_step")
+        found["written_back"] = "; ".join(
+            f"{each['topic']}: " + (each["problem"] or f"{each['lag']} records to go") for each in written_back
+        )
+        found["left_out"] = "; ".join(f"{each['topic']}: {each['reason']}" for each in found["left_out"])
+        found |= {key: ", ".join(found[key]) for key in ("promoted", "warnings", "without_login")}
+        found = {key: value for key, value in found.items() if value or key == "topics"}
+        show(found, output, "topics", wide=("stale",))
+        commands = [step["command"], *(command for each in written_back for command in each["next_steps"])]
+        say(f"\nnext: {visible(step['text'])}")
+        for command in filter(None, commands):
+            say(f"  {visible(command)}")
+        return
     show(found, output, "topics")
 
 
@@ -151,7 +159,7 @@ def link_pause(where: NodeTarget, name: Name) -> None:
 
     Example: `sprawl-admin link pause old`
     """
-    ask(where, "POST", f"{_path(name)}/pause")
+    ask(where, "POST", f"{_path(name)}/pause", {})
     typer.echo(f"the link {name} is paused")
 
 
@@ -161,8 +169,25 @@ def link_resume(where: NodeTarget, name: Name) -> None:
 
     Example: `sprawl-admin link resume old`
     """
-    ask(where, "POST", f"{_path(name)}/resume")
+    ask(where, "POST", f"{_path(name)}/resume", {})
     typer.echo(f"the link {name} copies again")
+
+
+def _change(
+    where: NodeTarget, name: str, action: str, topics: str, everything: bool, output: OutputOption, **body: Any
+) -> None:
+    """Sends a request about topics of a link, and shows a row for each."""
+    names = [each.strip() for each in topics.split(",") if each.strip()]
+    if bool(names) is everything:
+        fail("Choose one of --topics and --all.", USAGE)
+    found = ask(where, "POST", f"{_path(name)}/{action}", {"topics": names, **body}, least_seconds=_PATIENCE)
+    show_rows(found, output)
+    if body["plan"]:
+        typer.echo("nothing was changed; --yes does it", err=True)
+    elif any(each["problem"] for each in found):
+        fail("See the problems of these topics.", PARTIAL)
+    elif for_people(output):
+        typer.echo(f"done; `sprawl-admin link describe {name}` shows the next step")
 
 
 @app.command("refresh")
@@ -170,32 +195,24 @@ def link_refresh(
     where: NodeTarget,
     name: Name,
     topics: Annotated[str, typer.Option("--topics", help="Topics to copy anew.", metavar="TOPIC[,...]")],
+    force: Annotated[bool, typer.Option("--force", help="Also topics whose home is here.")] = False,
     yes: Yes = False,
+    output: OutputOption = None,
 ) -> None:
-    """Delete the copies of topics, and copy them anew. For topics that no longer follow. Without `--yes`, only show
-    them.
+    """Delete the copies of topics, and copy them anew. For topics that are stale or no longer follow. Without `--yes`,
+    only show them.
 
     Example: `sprawl-admin link refresh old --topics orders --yes`
     """
-    names = [each.strip() for each in topics.split(",") if each.strip()]
-    if not yes:
-        known = {each["topic"]: each for each in ask(where, "GET", _path(name))["topics"]}
-        unknown = [each for each in names if each not in known]
-        if unknown:
-            fail(f"{', '.join(unknown)}: no topic of the link {name}", NOT_FOUND)
-        show_rows([known[each] for each in names], None)
-        typer.echo("nothing was deleted; --yes copies these topics anew", err=True)
-        return
-    ask(where, "POST", f"{_path(name)}/refresh", {"topics": names})
-    typer.echo(f"copying anew: {', '.join(names)}")
+    _change(where, name, "refresh", topics, False, output, force=force, plan=not yes)
 
 
 @app.command("promote")
 def link_promote(
     where: NodeTarget,
     name: Name,
-    topics: Annotated[str, typer.Option("--topics", help="Topics to promote.", metavar="TOPIC[,...]")] = "",
-    everything: Annotated[bool, typer.Option("--all", help="Promote all topics of the link.")] = False,
+    topics: Topics = "",
+    everything: Everything = False,
     quiet: Annotated[
         int,
         typer.Option(
@@ -205,9 +222,8 @@ def link_promote(
             min=0,
         ),
     ] = 60,
-    force: Annotated[bool, typer.Option("--force", help="Abort open transactions of the source.")] = False,
-    source_lost: Annotated[
-        bool, typer.Option("--source-lost", help="The source does not come back: promote what is here.")
+    force: Annotated[
+        bool, typer.Option("--force", help="Abort open transactions; accept stale topics and equal producer ids.")
     ] = False,
     yes: Yes = False,
     output: OutputOption = None,
@@ -217,24 +233,32 @@ def link_promote(
 
     Example: `sprawl-admin link promote old --topics orders --yes`
     """
-    names = [each.strip() for each in topics.split(",") if each.strip()]
-    if bool(names) is everything:
-        fail("Choose one of --topics and --all.", USAGE)
-    wanted = {"topics": names, "quiet": quiet, "source_lost": source_lost, "force": force, "plan": not yes}
-    found = ask(where, "POST", f"{_path(name)}/promote", wanted)
-    show_rows(found, output)
-    if not yes:
-        typer.echo("nothing was promoted; --yes does it", err=True)
-    elif any(each["problem"] for each in found):
-        fail("See the problems of these topics.", PARTIAL)
+    _change(where, name, "promote", topics, everything, output, quiet=quiet, force=force, plan=not yes)
+
+
+@app.command("failover")
+def link_failover(
+    where: NodeTarget,
+    name: Name,
+    topics: Topics = "",
+    everything: Everything = False,
+    yes: Yes = False,
+    output: OutputOption = None,
+) -> None:
+    """Make copies ordinary topics although the source is lost, and abort its open transactions. There is no way back.
+    Without `--yes`, only show the records that would be lost.
+
+    Example: `sprawl-admin link failover old --all --yes`
+    """
+    _change(where, name, "failover", topics, everything, output, plan=not yes)
 
 
 @app.command("return")
 def link_return(
     where: NodeTarget,
     name: Name,
-    topics: Annotated[str, typer.Option("--topics", help="Topics to return.", metavar="TOPIC[,...]")] = "",
-    everything: Annotated[bool, typer.Option("--all", help="Return all promoted topics of the link.")] = False,
+    topics: Topics = "",
+    everything: Everything = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -243,15 +267,7 @@ def link_return(
 
     Example: `sprawl-admin link return old --topics orders --yes`
     """
-    names = [each.strip() for each in topics.split(",") if each.strip()]
-    if bool(names) is everything:
-        fail("Choose one of --topics and --all.", USAGE)
-    found = ask(where, "POST", f"{_path(name)}/return", {"topics": names, "plan": not yes})
-    show_rows(found, output)
-    if not yes:
-        typer.echo("nothing was returned; --yes does it", err=True)
-    elif any(each["problem"] for each in found):
-        fail("Some topics have not returned.", PARTIAL)
+    _change(where, name, "return", topics, everything, output, plan=not yes)
 
 
 @app.command("delete")

@@ -1,13 +1,13 @@
-// Shows links to other clusters, with the lag of their topics; creates, pauses and deletes them.
+// Shows links to other clusters, with the lag of their topics; offers the steps of a move.
 
 import { ask, at as path } from "../api.mjs";
 import { DeleteDialog, Field, FormDialog } from "../dialogs.mjs";
-import { html, useState } from "../html.mjs";
+import { html, useEffect, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel, Under } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
-import { ago, count, plural, visible } from "../text.mjs";
+import { ago, count, duration, plural, visible } from "../text.mjs";
 
 const LINKS = [
   {
@@ -26,6 +26,7 @@ const LINKS = [
   },
 ];
 
+const state = (row) => (row.stopped ? "stopped" : row.stale ? "stale" : row.problem ? "waits" : "follows");
 const TOPICS = [
   {
     title: "Topic",
@@ -33,13 +34,57 @@ const TOPICS = [
     by: (row) => row.topic,
     of: (row) => html`<a href=${path`#/topics/${row.topic}`}><${Name}>${row.topic}<//></a><${Under}>${visible(row.stopped || row.problem)}<//>`,
   },
-  { title: "Partitions", kind: "number", by: (row) => row.partitions, of: (row) => count(row.partitions) },
   { title: "Missing records", kind: "number", by: (row) => row.lag, of: (row) => count(row.lag) },
+  { title: "Behind", kind: "number", by: (row) => row.lag_seconds, of: (row) => (row.lag_seconds === null ? "–" : duration(row.lag_seconds)) },
   {
-    title: "State",
-    of: (row) => html`<${Badge} tone=${row.stopped || row.problem ? "warn" : "good"}>${row.stopped ? "stopped" : row.problem ? "waits" : "follows"}<//>`,
+    title: "Written at the source",
+    kind: "number",
+    by: (row) => row.direct_per_second,
+    of: ({ direct_per_second: rate }) => (rate === null ? "–" : rate ? `${rate < 10 ? rate : count(Math.round(rate))} records/s` : "nothing"),
   },
+  { title: "State", of: (row) => html`<${Badge} tone=${state(row) === "follows" ? "good" : "warn"}>${state(row)}<//>` },
 ];
+
+/** The verb and the effect of each change, and the request if it is not about topics. */
+const CHANGES = {
+  pause: ["Pause", "Nothing more is copied until you resume. Clients can still read the copies.", ["POST", "/pause", {}]],
+  resume: ["Resume", "The link continues where it stopped.", ["POST", "/resume", {}]],
+  forward: [
+    "Pass writes on",
+    "Producers may then write here, too. The link writes their records, and the offsets of groups, to the source.",
+    ["PATCH", "", { settings: { writes: "forward" } }],
+  ],
+  promote: ["Promote", "This cluster becomes the home of these topics. Producers that write here need not stop."],
+  return: ["Return", "The source becomes the home of these topics again. Producers that write here need not stop."],
+  refresh: ["Copy anew", "The copies of these topics are deleted, and copied anew if the source still has them."],
+  failover: ["Fail over", "For a source that is lost: this cluster becomes the home of all topics. There is no way back."],
+};
+const PLAN = [
+  { title: "Topic", kind: "lead", by: (row) => row.topic, of: (row) => html`<${Name}>${row.topic}<//>` },
+  { title: "Check", kind: "long", of: (row) => visible(row.problem || row.note || "ready") },
+];
+
+/** Shows the plan of a change before it is made. */
+function Change({ address, action, topics, close, done }) {
+  const [verb, effect, request] = CHANGES[action];
+  const [plan, setPlan] = useState({ rows: null, error: null });
+  const send = (only) => ask("POST", `${address}/${action}`, { topics, plan: only });
+  useEffect(() => {
+    if (!request) send(true).then((rows) => setPlan({ rows }), (error) => setPlan({ error }));
+  }, []);
+  const act = async () => {
+    const answer = await (request ? ask(request[0], address + request[1], request[2]) : send(false));
+    done();
+    const left = !request && answer.find((row) => row.problem);
+    if (left) throw new Error(`${left.topic}: ${left.problem}`);
+  };
+  const ready = Boolean(request || plan.rows?.every((row) => !row.problem));
+  return html`<${FormDialog} title=${`${verb}?`} verb=${verb} tone=${["refresh", "failover"].includes(action) ? "danger" : ""} act=${act} close=${close} ready=${ready}>
+    <p>${effect}</p>
+    ${plan.rows && html`<${Table} columns=${PLAN} rows=${plan.rows} label="Plan" />`}
+    ${!request && !plan.rows && html`<p class=${plan.error ? "error" : "muted"}>${plan.error ? visible(plan.error.message) : "Checking…"}</p>`}
+  <//>`;
+}
 
 const SIDES = { source: "at the source", here: "here", both: "on both sides", none: "no members" };
 const WRITTEN_BACK = [
@@ -91,36 +136,43 @@ export function Links() {
 export function Link({ at }) {
   const address = path`/v1/links/${at[1]}`;
   const live = useLive(address, 5);
-  const [dialog, setDialog] = useState("");
-  const close = () => setDialog("");
+  const [dialog, setDialog] = useState(null);
+  const close = () => setDialog(null);
   const allowed = useRights()("cluster", "alter");
-  const paused = live.data?.settings.paused === "true";
-  const act = async (what) => {
-    await ask("POST", `${address}/${what}`);
-    live.refresh();
-  };
+  const button = (action, topics = [], tone = "") =>
+    html`<button class=${tone} ...${allowed} onClick=${() => setDialog({ action, topics })}>${CHANGES[action]?.[0] ?? "Delete"}</button>`;
+  const each = (action) => ({ title: "Action", of: (row) => button(action(row), [row.topic]) });
   const remove = async () => {
     await ask("DELETE", address);
     location.hash = "#/links";
   };
   return html`<${Heading} title=${html`<${Name}>${at[1]}<//>`} back=${["#/links", "All links"]}>
       ${live.data &&
-      html`<button ...${allowed} onClick=${() => setDialog(paused ? "resume" : "pause")}>${paused ? "Resume" : "Pause"}</button>
-        <button class="danger" ...${allowed} onClick=${() => setDialog("delete")}>Delete</button>`}
+      html`${button(live.data.settings.paused === "true" ? "resume" : "pause")}
+        ${live.data.problem && live.data.topics.length > 0 && button("failover", [], "danger")} ${button("delete", [], "danger")}`}
     <//>
     <${Loaded} live=${live} what="the link">
       ${(link) => html`<${Facts}>
           <${Fact} label="Source">${visible(link.settings["bootstrap.servers"])}<//>
-          <${Fact} label="Topics">${count(link.topics.length)}<//>
+          <${Fact} label="Topics that follow">${count(link.topics.filter((row) => !row.stopped).length)}<//>
+          <${Fact} label="Promoted">${count(link.promoted.length)}<//>
           <${Fact} label="Last look">${ago(link.looked_at)}<//>
-          ${link.problem && html`<${Fact} label="Problem" tone="bad">${visible(link.problem)}<//>`}
         <//>
-        <${Panel} title="Topics"><${Table} columns=${TOPICS} rows=${link.topics} label="Topics of the link" /><//>
+        <${Panel} title="Next step">
+          ${[link.problem, ...link.warnings].filter(Boolean).map((text) => html`<p class="error">${visible(text)}</p>`)}
+          ${link.without_login.length > 0 && html`<p>Without a SCRAM password here: ${visible(link.without_login.join(", "))}</p>`}
+          <p>${visible(link.next_step.text)}</p>
+          ${link.next_step.action && html`<p>${button(link.next_step.action, link.next_step.topics, "primary")}</p>`}
+        <//>
+        ${link.topics.length > 0 &&
+        html`<${Panel} title="Topics">
+          <${Table} columns=${[...TOPICS, each((row) => (row.stopped || row.stale ? "refresh" : "promote"))]} rows=${link.topics} label="Topics of the link" />
+        <//>`}
         ${link.groups.length > 0 &&
         html`<${Panel} title="Groups"><${Table} columns=${GROUPS} rows=${link.groups} label="Groups of the link" /><//>`}
         ${link.written_back.length > 0 &&
         html`<${Panel} title="Promoted, and written back">
-          <${Table} columns=${WRITTEN_BACK} rows=${link.written_back} label="Topics that are written back" />
+          <${Table} columns=${[...WRITTEN_BACK, each(() => "return")]} rows=${link.written_back} label="Topics that are written back" />
         <//>`}
         ${link.left_out.length > 0 &&
         html`<${Panel} title="Not followed">
@@ -130,9 +182,6 @@ export function Link({ at }) {
           ]} rows=${link.left_out} label="Topics that are not followed" />
         <//>`}`}
     <//>
-    ${["pause", "resume"].includes(dialog) &&
-    html`<${FormDialog} title=${dialog === "pause" ? "Pause the link?" : "Resume the link?"} verb=${dialog === "pause" ? "Pause" : "Resume"} act=${() => act(dialog)} close=${close}>
-      <p>${dialog === "pause" ? "Nothing more is copied until you resume. Clients can still read the copies." : "The link continues where it stopped."}</p>
-    <//>`}
-    ${dialog === "delete" && html`<${DeleteDialog} what="the link" name=${at[1]} act=${remove} close=${close}>The topics stay here as read-only copies.<//>`}`;
+    ${CHANGES[dialog?.action] && html`<${Change} address=${address} ...${dialog} close=${close} done=${live.refresh} />`}
+    ${dialog?.action === "delete" && html`<${DeleteDialog} what="the link" name=${at[1]} act=${remove} close=${close}>The topics stay here as read-only copies.<//>`}`;
 }

@@ -1,0 +1,60 @@
+"""Makes mirrors ordinary topics although their source does not answer. Records that were not copied are lost.
+
+This also works after the link was deleted. So it does not need the nodes that followed the source.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from sprawl.links.changes import promote_topic
+from sprawl.quorum.controller import Controller
+from sprawl.quorum.image import MetadataImage
+from sprawl.quorum.records import MetadataRecord
+from sprawl.quorum.topic_changes import Ground
+from sprawl.routing.topic_client import LATEST, BrokerRequests, Leader, offsets_of
+from sprawl.wire.client import ClientError
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_KEEP_ALL: Final = {"retention.ms": "-1", "retention.bytes": "-1"}
+"""The source does not tell any more what it kept."""
+
+
+async def plan_failover(image: MetadataImage, topics: Sequence[str], nodes: BrokerRequests) -> dict[str, str]:
+    """Returns each topic with its open transactions. Raises `ApiError`."""
+    ends, stable = await ends_of(image, topics, nodes), await ends_of(image, topics, nodes, committed=True)
+    return {
+        topic: ", ".join(
+            f"partition {index}: the open transaction from offset {stable[topic][index]} on will be aborted"
+            for index, end in enumerate(ends[topic])
+            if stable[topic][index] < end
+        )
+        for topic in topics
+    }
+
+
+async def fail_over(image: MetadataImage, topics: Sequence[str], controller: Controller, nodes: BrokerRequests) -> None:
+    """Promotes mirrors with the records that are here. Raises `ApiError`."""
+    ends = await ends_of(image, topics, nodes)
+
+    def decide(ground: Ground) -> list[MetadataRecord]:
+        return [
+            record for each in topics for record in promote_topic(ground.image, each, ends[each], _KEEP_ALL, lost=True)
+        ]
+
+    await controller.commit(decide)
+
+
+async def ends_of(
+    image: MetadataImage, topics: Sequence[str], nodes: BrokerRequests, *, committed: bool = False
+) -> dict[str, list[int]]:
+    """Returns where the partitions of topics end. Raises `ApiError`."""
+    leaders = {(topic, each.index): Leader(each.leader) for topic in topics for each in image.topics[topic].partitions}
+    found = await offsets_of(nodes, leaders, LATEST, committed=committed, unless=(ClientError,))
+    ends: dict[str, list[int]] = {topic: [] for topic in topics}
+    for (topic, index), told in sorted(found.items()):
+        if told.error_code:
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"The leader of {topic}-{index} does not answer.")
+        ends[topic].append(told.offset)
+    return ends

@@ -1,0 +1,78 @@
+"""Keeps the producer ids of two clusters apart. Kafka counts them from 0, and so does a cluster without links.
+
+A broker would take two producers with the same id for one, and records of the second for repeated ones. So the first
+link moves this cluster's ids to a range of its own. Running producers keep their *older* ids until they restart.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+from sprawl.quorum.features import LINKS, UNIQUE_PRODUCERS_SINCE
+from sprawl.quorum.image import MetadataImage
+from sprawl.runtime.turns import in_turns
+
+if TYPE_CHECKING:
+    from sprawl.partitions.partition import Partition
+
+RANGE: Final = 2**32
+"""Number of ids of each cluster. The first range is that of Kafka, and of older ids."""
+_ACTIVE_MINUTES: Final = 10
+
+
+def first_producer_id(cluster_id: str) -> int:
+    """Returns the beginning of this cluster's own producer ids. They stay below 2^53, for JSON."""
+    number = int.from_bytes(hashlib.sha256(cluster_id.encode()).digest()[:8], "big")
+    return (1 + number % (2**21 - 1)) * RANGE
+
+
+def has_older_ids(image: MetadataImage) -> bool:
+    """Returns True if this cluster gave out ids before its first link."""
+    level = image.features.get(LINKS)
+    return level < UNIQUE_PRODUCERS_SINCE if level else 0 < image.next_producer_id < RANGE
+
+
+def may_be_own(image: MetadataImage, producer_id: int) -> bool:
+    """Returns True if this cluster may have given out the id."""
+    if producer_id < RANGE:
+        return has_older_ids(image)
+    return first_producer_id(image.cluster_id) <= producer_id < image.next_producer_id
+
+
+async def low_ids(partitions: Iterable[Partition], now_ms: int) -> list[dict[str, Any]]:
+    """Returns producers with ids of the first range: all in topics of links, and the active ones in other topics."""
+    found: dict[tuple[str, int], dict[str, Any]] = {}
+    async for partition in in_turns(list(partitions)):
+        is_linked = bool(partition.config.sprawl_link or partition.config.sprawl_link_promoted)
+        for number, each in partition.log.producers.items() if partition.leading else ():
+            if number < RANGE and (is_linked or not each.is_silent_since(now_ms - _ACTIVE_MINUTES * 60_000)):
+                transactional = each.coordinator_epoch >= 0 or each.transaction_start >= 0
+                told = {"topic": partition.topic, "id": number, "linked": is_linked, "transactional": transactional}
+                found[partition.topic, number] = told
+    return list(found.values())
+
+
+def why_ids_meet(producers: Sequence[Mapping[str, Any]], topics: Iterable[str]) -> dict[str, str]:
+    """Returns mirrors that have records of a producer with the id of an active one here. `producers`: `low_ids`."""
+    own, asked = {each["id"]: each for each in producers if not each["linked"]}, set(topics)
+    return {
+        each["topic"]: f"the source has a producer with the same id as {_restart(own[each['id']])}, or use --force"
+        for each in producers
+        if each["topic"] in asked and each["id"] in own
+    }
+
+
+def why_not_forwarded(producers: Sequence[Mapping[str, Any]]) -> str:
+    """Returns the reason why writes cannot be passed on yet. Those of transactions never are."""
+    own = next((each for each in producers if not each["linked"] and not each["transactional"]), None)
+    return "" if own is None else f"The source may give out the same id as that of {_restart(own)}."
+
+
+def _restart(producer: Mapping[str, Any]) -> str:
+    advice = "give it another transactional id" if producer["transactional"] else "restart it"
+    return (
+        f"producer {producer['id']} of the topic {producer['topic']} here, which is older than the first link: "
+        f"{advice} and wait {_ACTIVE_MINUTES} minutes"
+    )
