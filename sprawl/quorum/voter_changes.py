@@ -108,22 +108,9 @@ class VoterChanges:
             for each in {*brokers, *quorum.voters.ids}
             if each not in brokers or brokers[each].fenced
         }
-
-        def gone(node_id: int) -> bool:
-            return now - self._away.get(node_id, now) > self._grace
-
         if not quorum.voters_settled:
             return
-        wanted = next_voters(
-            quorum.voters,
-            brokers.values(),
-            quorum.me,
-            caught_up=lambda key: key not in self._unwanted and quorum.has_caught_up(key, _CAUGHT_UP_WITHIN),
-            gone=gone,
-            address_of=peer_address,
-            limit=self._most,
-            keep=self._wanted,
-        )
+        wanted = self._next(lambda key: quorum.has_caught_up(key, _CAUGHT_UP_WITHIN))
         if wanted is None:
             return
         try:
@@ -131,9 +118,24 @@ class VoterChanges:
         except ApiError as problem:
             log.warning("voters not changed, retrying: %s", problem)
 
+    def _next(self, caught_up: Callable[[ReplicaKey], bool]) -> Voters | None:
+        quorum, now = self._quorum, self._clock.monotonic()
+        return next_voters(
+            quorum.voters,
+            quorum.image.brokers.values(),
+            quorum.me,
+            caught_up=lambda key: key not in self._unwanted and caught_up(key),
+            gone=lambda node_id: now - self._away.get(node_id, now) > self._grace,
+            address_of=peer_address,
+            limit=self._most,
+            keep=self._wanted,
+        )
+
     async def hand_over(self, node_id: int) -> None:
-        """Lets another node vote in place of one that stops. Returns once that is committed, or cannot be done soon."""
-        quorum = self._quorum
+        """Lets another node vote in place of one that stops. Returns once that is committed, or cannot be done soon.
+
+        Waits for a moment until a successor has caught up, because other nodes must first find a new controller."""
+        quorum, patient_until = self._quorum, self._clock.monotonic() + _CAUGHT_UP_WITHIN
         with suppress(TimeoutError):
             async with asyncio.timeout(_HANDOVER_SECONDS):
                 while quorum.leading and any(
@@ -141,7 +143,8 @@ class VoterChanges:
                 ):
                     before = quorum.voters
                     await self.tend()
-                    if quorum.voters_settled and quorum.voters == before:
+                    awaited = self._clock.monotonic() < patient_until and self._next(lambda _: True) is not None
+                    if quorum.voters_settled and quorum.voters == before and not awaited:
                         return
                     await asyncio.sleep(_LOOK_AGAIN)
 
@@ -220,10 +223,10 @@ def next_voters(
             if fresh is not None and candidate.active and voters.key_of(candidate.id) is None and caught_up(fresh):
                 return voters.with_voter(fresh, address_of(candidate))
     if len(voters) > size:
-        if me in leaving and not lost:
+        if leaving == {me} and not lost:
             # The next leader removes it, if the others can elect one without it.
             return None if len(voters) > voters.majority else voters.without(me)
-        spare = leaving or voters.keys - {me}
+        spare = (leaving - {me}) or voters.keys - {me}
         return voters.without(lost[0] if lost else max(spare - frozenset(keep) or spare))
     return None
 

@@ -83,6 +83,11 @@ def test_a_leader_that_stops_leaves_its_removal_to_the_next_one() -> None:
     assert advised(voters(1, 2, 3, 4), nodes) is None
 
 
+def test_a_leader_that_stops_removes_its_stopped_predecessor() -> None:
+    nodes = [broker(1, shutting_down=True), broker(2, shutting_down=True, fenced=True), broker(3), broker(4)]
+    assert advised(voters(1, 2, 3, 4), nodes) == [1, 3, 4], "3 and 4 are no majority of four"
+
+
 def test_the_only_voter_of_two_nodes_gives_its_vote_to_the_other_one() -> None:
     nodes = [broker(1, shutting_down=True), broker(2)]
     assert advised(voters(1), nodes) == [1, 2]
