@@ -176,7 +176,7 @@ groups:
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.topic }} no longer follows its source: see sprawl-admin link describe"
+          summary: "{{ $labels.topic }} no longer follows its source, or is stale: see sprawl-admin link describe"
       - alert: SprawlLinkLeftBehind
         expr: sprawl_link_left_behind > 0
         for: 0s

@@ -62,7 +62,6 @@ BEFORE = {
     ],
     ("docs/cluster.md", "sprawl-admin"): [_CLUSTER, "sprawl-admin topic create orders --replicas 2"],
     ("docs/inside/forecast.md", ""): ["sprawl start --http 127.0.0.1:9644"],
-    ("docs/how-to/from-kafka.md", ""): [*_a_stopped_kafka("orders"), "echo num.partitions=3 > server.properties"],
     ("docs/how-to/diskless.md", ""): [
         "minio server --address 127.0.0.1:9000 minio-data",
         "export AWS_ENDPOINT_URL=http://127.0.0.1:9000 AWS_REGION=us-east-1",

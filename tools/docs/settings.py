@@ -12,6 +12,7 @@ from sprawl.config.groups import GROUP_DEFINITIONS
 from sprawl.config.ignored_settings import inert_definitions
 from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS
 from sprawl.config.topics import TOPIC_DEFINITIONS
+from sprawl.links.settings import LINK_DEFINITIONS
 
 _FOREVER: Final = str(2**63 - 1)
 
@@ -69,6 +70,8 @@ def page() -> str:
         _table({name: one for name, one in GROUP_DEFINITIONS.items() if not one.internal}),
         "## Client metrics subscriptions\n\n[Client telemetry](monitoring.md#client-telemetry) explains them.\n",
         _table(CLIENT_METRICS_DEFINITIONS),
+        "## Link settings\n\nSet them with `sprawl-admin link create` or `alter` ([links](how-to/from-kafka.md)).\n",
+        _table(LINK_DEFINITIONS),
         _WITHOUT_EFFECT,
         *_reasons([*BROKER_DEFINITIONS.values(), *inert_definitions().values()]),
     ]
