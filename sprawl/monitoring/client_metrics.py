@@ -15,8 +15,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.observability.metrics import Counter, Described, Family, Gauge, Registry, Rows, label_pairs
-from sprawl.telemetry.client_instance import ClientAttributes
-from sprawl.telemetry.otlp import Attributes, MetricKind, MetricPoint, PushedMetric
+from sprawl.telemetry.otlp import Attributes, MetricKind, PushedMetric
 from sprawl.telemetry.service import ClientPush
 from sprawl_protocol.dataclass import dataclass
 
@@ -96,7 +95,8 @@ class ClientMetrics:
                 return
             client = self._clients[push.instance_id] = _ClientSeries((), 0.0)
         resource = push.metrics.metrics[0].resource if push.metrics.metrics else {}
-        client.info = tuple(_cut(_told(name, push.client, resource)) for name in _INFO_LABELS)
+        told = {**resource, **push.client}
+        client.info = tuple(str(told.get(name, ""))[:LONGEST_LABEL] for name in _INFO_LABELS)
         client.expires = self._now() + max(_KEPT_INTERVALS * push.interval_ms / 1000, _KEPT_SECONDS)
         for metric in push.metrics.metrics:
             self._take(metric, client)
@@ -121,7 +121,8 @@ class ClientMetrics:
             elif (name, labels) in client.series or self._series < self._most_series:
                 if series is None:
                     series = self._by_name[name] = _Series(kind)
-                _set(series.values, labels, metric.kind, point)
+                before = series.values.get(labels, 0.0) if metric.kind is MetricKind.DELTA else 0.0
+                series.values[labels] = before + point.value
                 self._series += (name, labels) not in client.series
                 client.series.add((name, labels))
             else:
@@ -151,11 +152,6 @@ class ClientMetrics:
         return [(name, (series.kind, "Pushed by clients.", series)) for name, series in self._by_name.items()]
 
 
-def _set(values: dict[str, float], labels: str, kind: MetricKind, point: MetricPoint) -> None:
-    before = values.get(labels, 0.0) if kind is MetricKind.DELTA else 0.0
-    values[labels] = before + point.value
-
-
 def _labels(info: tuple[str, ...], attributes: Attributes) -> str | None:
     """Returns None if there are too many labels, or one is too long."""
     if len(attributes) > MOST_LABELS:
@@ -167,11 +163,3 @@ def _labels(info: tuple[str, ...], attributes: Attributes) -> str | None:
             return None
         named.setdefault(f"_{label}" if label[0].isdecimal() else label, str(value))
     return label_pairs(named, named.values())
-
-
-def _told(name: str, client: ClientAttributes, resource: Attributes) -> str:
-    return client[name] if name in client else str(resource.get(name, ""))
-
-
-def _cut(text: str) -> str:
-    return text[:LONGEST_LABEL]

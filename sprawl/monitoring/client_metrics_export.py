@@ -40,7 +40,7 @@ class ClientMetricsExport:
         self._arrived = asyncio.Event()
 
     def receive(self, push: ClientPush) -> None:
-        points = _count_points(push)
+        points = sum(len(metric.points) for metric in push.metrics.metrics)
         if self._points + points > MOST_WAITING:
             self._left_out.of("export queue full").add(points)
             return
@@ -107,7 +107,3 @@ class ClientMetricsExport:
             temporality = kit.AggregationTemporality.DELTA if delta else kit.AggregationTemporality.CUMULATIVE
             data = kit.Sum(data_points=points, aggregation_temporality=temporality, is_monotonic=metric.monotonic)
         return kit.Metric(name=metric.name, description=metric.description, unit=metric.unit, data=data)
-
-
-def _count_points(push: ClientPush) -> int:
-    return sum(len(metric.points) for metric in push.metrics.metrics)

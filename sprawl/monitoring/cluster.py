@@ -23,7 +23,7 @@ class ClusterMetrics:
         controller = "kafka_controller_kafkacontroller_"
         registry.gauge(f"{controller}activecontrollercount", "1 on the controller.", lambda: int(quorum.leading))
         for name, text, count in (
-            ("offlinepartitionscount", "Partitions without a leader.", offline),
+            ("offlinepartitionscount", "Partitions without a leader.", lambda image: len(_leaderless(image))),
             ("globaltopiccount", "Topics.", lambda image: len(image.topics)),
             ("globalpartitioncount", "Partitions.", lambda image: image.partition_count),
             ("activebrokercount", "Nodes that are active.", lambda image: len(_active(image))),
@@ -67,11 +67,12 @@ class ClusterMetrics:
 
     def leaderless(self) -> list[PartitionImage]:
         """Returns the partitions without a leader on the controller, and none on other nodes."""
-        return list(_leaderless(self._quorum.image)) if self._quorum.leading else []
+        return _leaderless(self._quorum.image) if self._quorum.leading else []
 
     def lost(self) -> tuple[int, ...]:
         """Returns the brokers without a session on the controller, and none on other nodes."""
-        return _fenced(self._quorum.image) if self._quorum.leading else ()
+        brokers = self._quorum.image.brokers.values() if self._quorum.leading else ()
+        return tuple(sorted(each.id for each in brokers if each.fenced))
 
     def too_few_replicas(self) -> dict[str, tuple[int, int]]:
         """Returns the topics whose own `min.insync.replicas` is higher than their number of replicas, with both."""
@@ -93,16 +94,12 @@ class ClusterMetrics:
         return lambda: rows(self._quorum.image) if self._quorum.leading else []
 
 
-def offline(image: MetadataImage) -> int:
-    return sum(1 for _ in _leaderless(image))
+def _partitions(image: MetadataImage) -> Iterator[PartitionImage]:
+    return (each for topic in image.topics.values() for each in topic.partitions)
 
 
-def _leaderless(image: MetadataImage) -> Iterator[PartitionImage]:
-    return (each for topic in image.topics.values() for each in topic.partitions if each.leader < 0)
-
-
-def _fenced(image: MetadataImage) -> tuple[int, ...]:
-    return tuple(sorted(each.id for each in image.brokers.values() if each.fenced))
+def _leaderless(image: MetadataImage) -> list[PartitionImage]:
+    return [each for each in _partitions(image) if each.leader < 0]
 
 
 def _too_few_replicas(image: MetadataImage) -> dict[str, tuple[int, int]]:
@@ -118,12 +115,11 @@ def _too_few_replicas(image: MetadataImage) -> dict[str, tuple[int, int]]:
 
 
 def moving(image: MetadataImage) -> int:
-    partitions = (each for topic in image.topics.values() for each in topic.partitions)
-    return sum(bool(each.adding_replicas or each.removing_replicas) for each in partitions)
+    return sum(bool(each.adding_replicas or each.removing_replicas) for each in _partitions(image))
 
 
 def _imbalanced(image: MetadataImage) -> int:
-    return sum(each.replicas[:1] != (each.leader,) for topic in image.topics.values() for each in topic.partitions)
+    return sum(each.replicas[:1] != (each.leader,) for each in _partitions(image))
 
 
 def _active(image: MetadataImage) -> list[int]:

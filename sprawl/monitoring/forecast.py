@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from sprawl.intelligence.balancer.projection import Outlook
 
 
-_MOST: Final = 10
+HOTTEST: Final = 10
 _WATCHED: Final = 1
 """Index of the horizon of 15 minutes."""
 
@@ -37,29 +37,18 @@ def measure_forecast(
 
     def expected() -> Rows:
         outlook = load_monitor.outlook()
-        rows = [] if outlook is None else hottest(outlook, image(), _MOST)
+        rows = [] if outlook is None else hottest(outlook, image(), HOTTEST)
         return [
             ((each.topic, str(each.partition), quantile), ahead[_WATCHED])
             for each in rows
             for quantile, ahead in (("0.5", each.median), ("0.9", each.upper))
         ]
 
-    for name, text, labels, rows in (
-        ("sprawl_forecast_by", "1 for the source of forecasts: model, baseline or now.", ("by",), foreseen_by),
-        (
-            "sprawl_forecast_error_ratio",
-            "Recent error of 15-minute forecasts, as a part of the actual load.",
-            ("of",),
-            lambda: [((whose,), part) for whose, part in load_monitor.errors().items()],
-        ),
-        (
-            "sprawl_forecast_bytes_per_second",
-            "Expected load of the busiest partitions in 15 minutes, in and out.",
-            ("topic", "partition", "quantile"),
-            expected,
-        ),
-    ):
-        registry.table(name, text, labels, rows)
+    registry.table("sprawl_forecast_by", "1 for the source of forecasts: model, baseline or now.", ("by",), foreseen_by)
+    error = "Recent error of 15-minute forecasts, as a part of the actual load."
+    registry.gauges_by("of", "sprawl_forecast_error_ratio", error, load_monitor.errors)
+    load = "Expected load of the busiest partitions in 15 minutes, in and out."
+    registry.table("sprawl_forecast_bytes_per_second", load, ("topic", "partition", "quantile"), expected)
     registry.gauge("sprawl_forecast_age_seconds", "Age of the latest load data in the forecasts.", age)
 
 
@@ -74,9 +63,6 @@ def measure_balance(registry: Registry, balancer: BalancerService, scaling: Scal
         "Moves of the last plan.",
         lambda: None if balancer.last is None else len(balancer.last.proposal.moves),
     )
-
-
-HOTTEST: Final = 10
 
 
 class ExpectedLoadMetrics:

@@ -76,10 +76,8 @@ class OtelExport:
         resources = importlib.import_module("opentelemetry.sdk.resources")
         scope = importlib.import_module("opentelemetry.sdk.util.instrumentation")
         given = {"service.name": "sprawl", "service.version": __version__, "service.instance.id": str(node_id)}
-        named = environment.get("OTEL_SERVICE_NAME") or "service.name=" in environment.get(
-            "OTEL_RESOURCE_ATTRIBUTES", ""
-        )
-        if named:
+        described = environment.get("OTEL_RESOURCE_ATTRIBUTES", "")
+        if environment.get("OTEL_SERVICE_NAME") or "service.name=" in described:
             del given["service.name"]
         self._resource = resources.Resource.create(given)
         self._scope = scope.InstrumentationScope("sprawl", __version__)
@@ -127,44 +125,29 @@ class OtelExport:
             )
             points.setdefault((name, grows), []).append(point)
         temporality = kit.AggregationTemporality.DELTA if self._delta else kit.AggregationTemporality.CUMULATIVE
-        metrics = [
-            kit.Metric(
-                name=name,
-                description="",
-                unit="",
-                data=kit.Sum(data_points=some, aggregation_temporality=temporality, is_monotonic=True)
-                if grows
-                else kit.Gauge(data_points=some),
-            )
+        found = [
+            (name, kit.Sum(some, temporality, is_monotonic=True) if grows else kit.Gauge(some))
             for (name, grows), some in points.items()
         ]
-        metrics += [
-            kit.Metric(
-                name=name,
-                description="",
-                unit="",
-                data=kit.Histogram(
-                    data_points=[
-                        kit.HistogramDataPoint(
-                            attributes=attributes(labels),
-                            start_time_unix_nano=self._began,
-                            time_unix_nano=now,
-                            count=parts.count,
-                            sum=parts.total,
-                            bucket_counts=parts.counts(),
-                            explicit_bounds=parts.bounds,
-                            min=None,
-                            max=None,
-                        )
-                        for labels, parts in by_labels.items()
-                    ],
-                    aggregation_temporality=temporality,
-                ),
-            )
-            for name, by_labels in histograms.items()
-        ]
+        for name, by_labels in histograms.items():
+            some = [self._histogram_point(labels, parts, now) for labels, parts in by_labels.items()]
+            found.append((name, kit.Histogram(some, temporality)))
+        metrics = [kit.Metric(name=name, description="", unit="", data=data) for name, data in found]
         scoped = kit.ScopeMetrics(scope=self._scope, metrics=metrics, schema_url="")
         return kit.MetricsData([kit.ResourceMetrics(resource=self._resource, scope_metrics=[scoped], schema_url="")])
+
+    def _histogram_point(self, labels: str, parts: _HistogramParts, now: int) -> Any:
+        return self._data.HistogramDataPoint(
+            attributes=attributes(labels),
+            start_time_unix_nano=self._began,
+            time_unix_nano=now,
+            count=parts.count,
+            sum=parts.total,
+            bucket_counts=parts.counts(),
+            explicit_bounds=parts.bounds,
+            min=None,
+            max=None,
+        )
 
 
 class _HistogramParts:

@@ -43,7 +43,9 @@ class PartitionMetrics:
         self._image = image
         broker = "kafka_server_replicamanager_"
         registry.gauge(f"{broker}partitioncount", "Replicas on this node.", lambda: self._count(lambda _: True))
-        registry.gauge(f"{broker}leadercount", "Partitions led by this node.", lambda: self._count(_leading))
+        registry.gauge(
+            f"{broker}leadercount", "Partitions led by this node.", lambda: self._count(attrgetter("leading"))
+        )
         registry.gauge(
             f"{broker}underreplicatedpartitions",
             "Led partitions with replicas out of sync.",
@@ -126,10 +128,6 @@ class PartitionMetrics:
 
     def _held(self, of: Callable[[Partition], float]) -> Callable[[], Rows]:
         return lambda: (((each.topic, str(each.index)), of(each)) for each in self._partitions())
-
-
-def _leading(partition: Partition) -> bool:
-    return partition.leading
 
 
 def _isr(partition: Partition) -> tuple[int, ...]:

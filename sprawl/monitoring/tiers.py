@@ -64,34 +64,33 @@ class TierMetrics:
             "Records of replaced leaders in the tier's topic, ignored.",
             lambda: tiering.catalogs.refused,
         )
-        labels = ("topic", "partition")
-        for name, text, rows in (
-            (f"{_KAFKA}logsizebytes", "Bytes of a partition in the cloud tier, reported by its leader.", self._sizes),
+        for name, text, of in (
+            (f"{_KAFKA}logsizebytes", "Bytes of a partition in the cloud tier, reported by its leader.", self._size),
             (f"{_KAFKA}copylagbytes", "Bytes of closed segments that are not uploaded yet.", self._lag_bytes),
             (f"{_KAFKA}copylagsegments", "Closed segments that are not uploaded yet.", self._lag_segments),
             ("sprawl_tier_segments_deleting", "Segments whose objects wait to be deleted.", self._deleting),
         ):
-            registry.table(name, text, labels, rows)
-
+            registry.table(name, text, ("topic", "partition"), partial(self._rows, of))
         _measure_journal(registry, tiering)
 
     def lag_bytes(self) -> int:
         """Returns the bytes of closed segments that are not uploaded yet, over all led partitions."""
-        return int(sum(size for _, size in self._lag_bytes()))
+        return sum(map(self._lag_bytes, self._tiered()))
 
     def _tiered(self) -> list[Partition]:
         return [each for each in self._partitions() if each.leading and each.config.remote_storage_enable]
 
-    def _sizes(self) -> Rows:
-        return [
-            (_labels(each), self._tiering.catalogs[(each.topic_id, each.index)].size_bytes) for each in self._tiered()
-        ]
+    def _rows(self, of: Callable[[Partition], int]) -> Rows:
+        return [((each.topic, str(each.index)), of(each)) for each in self._tiered()]
 
-    def _lag_bytes(self) -> Rows:
-        return [(_labels(each), sum(self._waiting(each))) for each in self._tiered()]
+    def _size(self, partition: Partition) -> int:
+        return self._tiering.catalogs[partition.topic_id, partition.index].size_bytes
 
-    def _lag_segments(self) -> Rows:
-        return [(_labels(each), len(self._waiting(each))) for each in self._tiered()]
+    def _lag_bytes(self, partition: Partition) -> int:
+        return sum(self._waiting(partition))
+
+    def _lag_segments(self, partition: Partition) -> int:
+        return len(self._waiting(partition))
 
     def _waiting(self, partition: Partition) -> list[int]:
         if partition.config.remote_log_copy_disable:
@@ -99,12 +98,8 @@ class TierMetrics:
         end = self._tiering.catalogs[(partition.topic_id, partition.index)].end_offset
         return [each.size for each in partition.log.segments.all[:-1] if each.next_offset > end]
 
-    def _deleting(self) -> Rows:
-        found = []
-        for each in self._tiered():
-            doomed = self._tiering.catalogs[(each.topic_id, each.index)].in_state(SegmentState.DELETE_STARTED)
-            found.append((_labels(each), float(len(doomed))))
-        return found
+    def _deleting(self, partition: Partition) -> int:
+        return len(self._tiering.catalogs[partition.topic_id, partition.index].in_state(SegmentState.DELETE_STARTED))
 
 
 def _measure_journal(registry: Registry, tiering: TierService) -> None:
@@ -121,10 +116,6 @@ def _measure_journal(registry: Registry, tiering: TierService) -> None:
         ("objects", "Objects with records that are not in segments yet.", read(lambda now: now.writer.kept)),
     ):
         registry.gauge(f"sprawl_journal_{name}", text, value)
-
-
-def _labels(partition: Partition) -> tuple[str, str]:
-    return partition.topic, str(partition.index)
 
 
 _NAME: Final = "sprawl_tier_replica"

@@ -12,6 +12,7 @@ import logging
 from collections import Counter as Counts
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
@@ -24,7 +25,7 @@ from sprawl.monitoring.partitions import PartitionMetrics, measure_delays, measu
 from sprawl.monitoring.traffic import QuotaMetrics, Traffic
 from sprawl.observability.alerts import NODE, Alert, AlertChange, Alerts, AudibleAlerts, ClusterSize, Readings
 from sprawl.observability.conditions import built_in
-from sprawl.observability.metrics import Registry, Rows
+from sprawl.observability.metrics import Registry
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import finish_in_turns, sum_in_turns
 from sprawl.wire.dispatch import Handler
@@ -69,7 +70,7 @@ class Watch:
         self._webhook: Webhook | None = None
         self.client_metrics_export: ClientMetricsExport | None = None
         self._gossip = gossip
-        self._services: Services | None = None
+        self._installed = False
         self._tasks: list[asyncio.Task[None]] = []
         self._starting: asyncio.Task[None] | None = None
         self._idle = 1.0
@@ -79,7 +80,7 @@ class Watch:
     def installed(self, services: Services, routes: dict[ApiKey, Handler], listeners: Listeners) -> None:
         """Registers the metrics of the services. Call it before clients are served."""
         registry, clock = self._registry, self._runtime.clock
-        self._services = services
+        self._services, self._installed = services, True
         self.traffic = Traffic(
             registry,
             services.image,
@@ -147,7 +148,7 @@ class Watch:
             self._starting.cancel()
             self._starting = None
             self._report(self.alerts.evaluate(Readings(self._runtime.clock.monotonic())))
-        if self._services is not None:
+        if self._installed:
             self._tasks.append(asyncio.create_task(self._run(), name="watch"))
             if otel is not None:
                 self._tasks.append(asyncio.create_task(otel.run(), name="metrics by OpenTelemetry"))
@@ -163,7 +164,6 @@ class Watch:
 
     async def measure(self) -> None:
         """Takes all measurements once, evaluates the alerts and reports their changes."""
-        assert self._services is not None, "installed() comes first"
         self._measure_cpu()
         await finish_in_turns(self.traffic.updating())
         self.traffic.forget_deleted(self._services.image())
@@ -188,20 +188,14 @@ class Watch:
     def _report(self, changes: Sequence[AlertChange]) -> None:
         """Writes the changes to the log, and sends them to the webhook."""
         for change in changes:
-            level = logging.WARNING if change.firing else logging.INFO
-            log.log(
-                level,
-                "alert %s %s: %s",
-                change.alert.name,
-                "firing" if change.firing else "resolved",
-                change.alert.text,
-            )
+            level, state = (logging.WARNING, "firing") if change.firing else (logging.INFO, "resolved")
+            log.log(level, "alert %s %s: %s", change.alert.name, state, change.alert.text)
         if self._webhook is not None:
             audible = self._audible.changes(self.alerts.firing, self._is_silenced)
             self._webhook.notify(audible, self._runtime.clock.monotonic(), self._runtime.clock.wall_ms())
 
     def _is_silenced(self, alert: Alert) -> bool:
-        if self._services is None:
+        if not self._installed:
             return False
         entries = self._services.settings.broker(self._services.image()).sprawl_alerts_silenced
         silences = map(AlertSilence.parse, entries)
@@ -209,16 +203,15 @@ class Watch:
 
     def _record(self, change: AlertChange) -> None:
         """Adds the alert to the events of the cluster."""
-        assert self._services is not None, "installed() comes first"
         alert = change.alert
         subject = f"node {self._services.identity.node_id}" if alert.subject == NODE else alert.subject
         kind, severity = "alert" if change.firing else "alert-over", str(alert.severity)
         self._services.metadata.events.note(kind, subject, alert.text, alert=alert.name, severity=severity)
 
     async def _readings(self) -> Readings:
-        assert self._services is not None, "installed() comes first"
         scaling, tables = self._services.balancer.scaling, self._services.tables.service
-        mirrors = self._services.mirrors.service
+        mirrors, tiering = self._services.mirrors.service, self._services.tiers.service
+        region, diskless = (None, None) if tiering is None else (tiering.second_region, tiering.diskless)
         leaderless, lost = self.cluster.leaderless(), set(self.cluster.lost())
         behind: dict[tuple[str, str], float] = {}
         records: Counts[tuple[str, str]] = Counts()
@@ -239,8 +232,8 @@ class Watch:
             quorum_voters=len(self._services.quorum.voters),
             quorum_margin=self.cluster.margin(),
             without_controller=self._services.records.lifecycle.seconds_without_controller,
-            free_bytes=self.free_bytes(),
-            total_bytes=self.total_bytes(),
+            free_bytes=self._disk(self._runtime.files.free_bytes),
+            total_bytes=self._disk(self._runtime.files.total_bytes),
             clock_in_doubt=self._runtime.clock.in_doubt and not self._runtime.clock.jumped_likely,
             clock_alone=self._runtime.clock.memory is not None,
             clock_ahead_ms=self._runtime.clock.ahead_ms,
@@ -261,8 +254,8 @@ class Watch:
             if scaling.advice is None
             else ClusterSize(scaling.nodes, scaling.advice.nodes, scaling.advice.reason),
             tier_lag=None if self.tiers is None else self.tiers.lag_bytes(),
-            second_region_lag=self._second_region_lag(),
-            journal_waits=self._journal_waits(),
+            second_region_lag=None if region is None else region.behind.bytes,
+            journal_waits=0.0 if diskless is None else diskless.writer.waiting_seconds,
             certificates=self._certificates(),
             refused_certificates=self._refused_certificates(),
             connections_full=self._services.listeners.admission.full,
@@ -272,14 +265,6 @@ class Watch:
             stopped_mirrors={} if mirrors is None else mirrors.stopped(),
             left_behind={} if mirrors is None else mirrors.left_behind(),
         )
-
-    def _journal_waits(self) -> float:
-        tiering = None if self._services is None else self._services.tiers.service
-        return 0.0 if tiering is None or tiering.diskless is None else tiering.diskless.writer.waiting_seconds
-
-    def _second_region_lag(self) -> int | None:
-        tiering = None if self._services is None else self._services.tiers.service
-        return None if tiering is None or tiering.second_region is None else tiering.second_region.behind.bytes
 
     async def _run(self) -> None:
         while True:
@@ -291,7 +276,6 @@ class Watch:
 
     async def _until_next_look(self) -> None:
         """Waits for ten seconds, or until the disk is full, because that alert must not wait."""
-        assert self._services is not None, "installed() comes first"
         logs = self._services.logs
         if logs.full:
             await asyncio.sleep(LOOK_SECONDS)
@@ -309,13 +293,9 @@ class Watch:
             self._cpu_before = (now, used)
 
     def _register_node_metrics(self, services: Services, listeners: Listeners) -> None:
-        registry = self._registry
-        registry.table(
-            "kafka_server_socket_server_metrics_connection_count",
-            "Open connections.",
-            ("listener",),
-            lambda: [((name,), count) for name, count in listeners.connections().items()],
-        )
+        registry, files = self._registry, self._runtime.files
+        name = "kafka_server_socket_server_metrics_connection_count"
+        registry.gauges_by("listener", name, "Open connections.", listeners.connections)
         registry.gauge(
             "sprawl_connections_waiting",
             "Clients that wait until others disconnect, because too many are connected.",
@@ -330,9 +310,9 @@ class Watch:
             "sprawl_alerts_firing",
             "Alerts of this node that are firing.",
             ("alertname", "severity"),
-            self._alerts_firing,
+            lambda: Counts((each.name, str(each.severity)) for each in self.alerts.firing).items(),
         )
-        registry.table("sprawl_gossip_members", "Members known by gossip.", ("state",), self._members)
+        registry.gauges_by("state", "sprawl_gossip_members", "Members known by gossip.", self._members)
         registry.gauge(
             "sprawl_events_waiting", "Events not yet written to the event topic.", lambda: services.metadata.events.due
         )
@@ -351,12 +331,8 @@ class Watch:
             "Bytes of records on this node's disk.",
             lambda: sum(each.log.size_bytes for each in services.records.partitions),
         )
-        registry.table(
-            "sprawl_certificate_expiry_seconds",
-            "Seconds until the certificate of a listener expires.",
-            ("listener",),
-            lambda: [((name,), seconds) for name, seconds in self._certificates().items()],
-        )
+        expiry = "Seconds until the certificate of a listener expires."
+        registry.gauges_by("listener", "sprawl_certificate_expiry_seconds", expiry, self._certificates)
         registry.table(
             "sprawl_certificate_refused",
             "1 for each listener that keeps its certificate, because it cannot use the new one in its file.",
@@ -364,8 +340,9 @@ class Watch:
             lambda: [((name,), 1) for name in self._refused_certificates()],
         )
         registry.gauge("sprawl_store_memory_bytes", "Bytes of records in memory.", lambda: services.logs.budget.used)
-        registry.gauge("sprawl_disk_free_bytes", "Free bytes on the disk of the data directory.", self.free_bytes)
-        registry.gauge("sprawl_disk_total_bytes", "Size of the disk of the data directory.", self.total_bytes)
+        free, total = partial(self._disk, files.free_bytes), partial(self._disk, files.total_bytes)
+        registry.gauge("sprawl_disk_free_bytes", "Free bytes on the disk of the data directory.", free)
+        registry.gauge("sprawl_disk_total_bytes", "Size of the disk of the data directory.", total)
         registry.gauge(
             "sprawl_clock_in_doubt",
             "1 while the nodes do not agree on the time of this one.",
@@ -380,26 +357,12 @@ class Watch:
             "sprawl_disk_full", "1 while writes are refused because the disk is full.", lambda: int(services.logs.full)
         )
 
-    def _alerts_firing(self) -> Rows:
-        counts = Counts((each.name, str(each.severity)) for each in self.alerts.firing)
-        return list(counts.items())
+    def _members(self) -> dict[str, int]:
+        counts = Counts(state for _, state in self._gossip())
+        return {state.name.lower(): counts[state] for state in State}
 
-    def _members(self) -> list[tuple[tuple[str, ...], float]]:
-        counts = dict.fromkeys((state.name.lower() for state in State), 0)
-        for _, state in self._gossip():
-            counts[state.name.lower()] += 1
-        return [((name,), count) for name, count in counts.items()]
-
-    def total_bytes(self) -> int | None:
-        assert self._services is not None, "installed() comes first"
+    def _disk(self, measure: Callable[[str], int]) -> int | None:
         try:
-            return self._runtime.files.total_bytes(self._services.logs.directory)
-        except OSError:
-            return None
-
-    def free_bytes(self) -> int | None:
-        assert self._services is not None, "installed() comes first"
-        try:
-            return self._runtime.files.free_bytes(self._services.logs.directory)
+            return measure(self._services.logs.directory)
         except OSError:
             return None

@@ -17,8 +17,8 @@ _NO_CONTROLLER_SECONDS: Final = 10.0
 _LEAST_FREE_PART: Final = 0.05
 _LATE_LOOP_SECONDS: Final = 0.25
 _LATE_TABLE_FACTOR: Final = 10.0
-_LATE_LINK_SECONDS: Final = 60.0
 """Records may wait for their table this many times longer than its target."""
+_LATE_LINK_SECONDS: Final = 60.0
 _JOURNAL_SECONDS: Final = 10.0
 _HOT_PARTITION_CORE: Final = 0.7
 """Part of a core. A leader has one core, and a partition cannot be split."""
@@ -74,7 +74,6 @@ def no_controller(readings: Readings) -> Iterator[ActiveCondition]:
 
 
 def not_started(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds until this node serves clients."""
     if readings.start_step:
         yield ActiveCondition(NODE, 1, f"this node does not serve clients yet: {readings.start_step}")
 
@@ -90,7 +89,6 @@ def broker_lost(readings: Readings) -> Iterator[ActiveCondition]:
 
 
 def client_throttled(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds for each client that is over a quota."""
     for client, seconds in readings.throttled.items():
         text = f"{client} is used up for {seconds / 60:.0f} min, and the client waits: raise it, or use less"
         yield ActiveCondition(client, seconds, text)
@@ -127,14 +125,12 @@ def clock_wrong(readings: Readings) -> Iterator[ActiveCondition]:
 
 
 def disk_full(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds while the node refuses records because its disk is full."""
     if readings.disk_full:
         text = "the disk is full, and writes are refused: trim topics, shorten their retention, or enlarge the disk"
         yield ActiveCondition(NODE, readings.free_bytes or 0, text)
 
 
 def disk_nearly_full(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds if little of the disk is free."""
     free, total = readings.free_bytes, readings.total_bytes
     if free is not None and total and free < _LEAST_FREE_PART * total:
         text = f"{free / total:.1%} of the disk is free: free or add disk space before writes are refused"
@@ -245,7 +241,6 @@ class CopyLagging:
 
 
 def table_late(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds if records wait long for their table."""
     for topic, (waiting, target) in readings.table_lags.items():
         if waiting > _LATE_TABLE_FACTOR * target:
             text = f"records of {topic} have been waiting for {waiting:.0f} s to be in its table: see the node's log"
@@ -296,7 +291,6 @@ def delivery_late(readings: Readings) -> Iterator[ActiveCondition]:
 
 
 def journal_waiting(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds if producers of diskless topics wait for the object store for long."""
     waits = readings.journal_waits
     if waits > _JOURNAL_SECONDS:
         yield ActiveCondition(
@@ -308,7 +302,6 @@ def journal_waiting(readings: Readings) -> Iterator[ActiveCondition]:
 
 
 def partition_hot(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds if one partition needs too large a part of a core."""
     for (topic, partition), share in readings.partition_cores.items():
         if share > _HOT_PARTITION_CORE:
             text = f"partition {partition} of {topic} alone is expected to need {share:.0%} of its leader's core"
@@ -316,7 +309,6 @@ def partition_hot(readings: Readings) -> Iterator[ActiveCondition]:
 
 
 def certificate_expiring(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds if the certificate of a listener expires soon, or has expired."""
     for listener, seconds in readings.certificates.items():
         left = seconds / DAY
         if left < _CERTIFICATE_DAYS:
@@ -329,7 +321,6 @@ def certificate_expiring(readings: Readings) -> Iterator[ActiveCondition]:
 
 
 def certificate_refused(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds if the file of a listener's certificate has one that the node does not use."""
     for listener, problem in readings.refused_certificates.items():
         yield ActiveCondition(
             listener, 1, f"listener {listener} keeps its certificate and refuses the new one: {problem}"
@@ -337,7 +328,6 @@ def certificate_refused(readings: Readings) -> Iterator[ActiveCondition]:
 
 
 def connections_full(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds while clients wait because too many others are connected."""
     if readings.connections_full:
         yield ActiveCondition(NODE, 1, f"{readings.connections_full}; raise it, or close connections")
 

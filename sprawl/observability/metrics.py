@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from math import isfinite, isnan
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 LATENCY_BUCKETS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """Upper bounds in seconds."""
@@ -117,10 +117,6 @@ class Family(Generic[M]):
             found = self._series.setdefault(values, self._make())
         return found
 
-    def forget(self, *values: str) -> None:
-        """Drops a series whose subject is gone, such as a deleted topic."""
-        self._series.pop(values, None)
-
     def samples(self) -> Iterator[Sample]:
         for values, metric in list(self._series.items()):
             pairs = label_pairs(self._labels, values)
@@ -191,6 +187,10 @@ class Registry:
     ) -> None:
         """Adds a table of gauges, or of counters by `kind`. The rows must not change while they are iterated."""
         self._add(name, kind, text, MetricTable(labels, read, self._max_series))
+
+    def gauges_by(self, label: str, name: str, text: str, read: Callable[[], Mapping[Any, float]]) -> None:
+        """Adds a table with one label. `read` returns the numbers by its values."""
+        self.table(name, text, (label,), lambda: [((str(key),), number) for key, number in read().items()])
 
     def render_also(self, read: Callable[[], Iterable[Described]]) -> None:
         """Adds metrics to the text for Prometheus, but not to `samples`. Their names may change with each read."""

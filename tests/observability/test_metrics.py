@@ -61,8 +61,6 @@ def test_the_number_of_series_is_bounded() -> None:
         f'x_total{{topic="{OTHER}"}} 3',
     ]
     assert f'{FOLDED}{{metric="x_total"}} 2' in registry.render().splitlines(), "c and d had no room"
-    family.forget("a")
-    assert 'topic="a"' not in registry.render()
 
 
 async def test_a_table_is_read_when_it_is_rendered_and_bounded_alike() -> None:
