@@ -13,9 +13,8 @@ import shutil
 import tempfile
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
@@ -123,24 +122,18 @@ class Cluster:
     def __enter__(self) -> Cluster:
         return self.start()
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.stop()
 
     async def __aenter__(self) -> Cluster:
         return await asyncio.to_thread(self.start)
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await asyncio.to_thread(self.stop)
 
     def _prepare(self) -> None:
-        if self._keep is None:
-            self._directory = Path(tempfile.mkdtemp(prefix="sprawl-", dir=_memory() if self._in_memory else None))
-        else:
-            self._directory = self._keep
+        parent = _memory() if self._in_memory else None
+        self._directory = self._keep or Path(tempfile.mkdtemp(prefix="sprawl-", dir=parent))
         self._ports = [ReservedPort(HOST) for _ in range(self._size)]
         configs = members(self._settings, str(self._directory), [port.number for port in self._ports])
         self.id, secret = _identity(configs)
@@ -298,34 +291,39 @@ class Cluster:
     def _wait_for_voters(self, running: Mapping[int, UUID], limit: int, deadline: float) -> None:
         """Waits until the metadata quorum has its full number of voters. Before, losing one node could lose the
         quorum."""
-        while True:
+
+        def lacking() -> str:
             try:
                 voters = self._ask(Control.voters)
-                problem = f"voters are {sorted(voters)}"
-                if len(voters) >= wanted_size(len(running), limit) and all(
-                    running.get(node, directory) == directory for node, directory in voters.items()
-                ):
-                    return
-            except (NotReadyError, RefusedError) as trouble:
-                problem = str(trouble)
-            if _CLOCK.monotonic() > deadline:
-                raise NotReadyError(f"timed out waiting for the voters of the metadata quorum; last state: {problem}")
-            time.sleep(_LOOK_SECONDS)
+            except RefusedError as trouble:
+                return str(trouble)
+            current = all(running.get(node, directory) == directory for node, directory in voters.items())
+            return "" if current and len(voters) >= wanted_size(len(running), limit) else f"voters are {sorted(voters)}"
+
+        _wait(lacking, "for the voters of the metadata quorum", deadline)
 
     def _wait_for(
         self, seen: Callable[[ClusterView], bool], what: str, deadline: float, node: ClusterNode | None = None
     ) -> None:
-        while True:
-            try:
-                view = self._ask(Control.view, node)
-                if seen(view):
-                    return
-                problem = str(view)
-            except NotReadyError as trouble:
-                problem = str(trouble)
-            if _CLOCK.monotonic() > deadline:
-                raise NotReadyError(f"timed out waiting until {what}; last state: {problem}")
-            time.sleep(_LOOK_SECONDS)
+        def lacking() -> str:
+            view = self._ask(Control.view, node)
+            return "" if seen(view) else str(view)
+
+        _wait(lacking, f"until {what}", deadline)
+
+
+def _wait(lacking: Callable[[], str], what: str, deadline: float) -> None:
+    """Waits until `lacking` returns no problem."""
+    while True:
+        try:
+            problem = lacking()
+        except NotReadyError as trouble:
+            problem = str(trouble)
+        if not problem:
+            return
+        if _CLOCK.monotonic() > deadline:
+            raise NotReadyError(f"timed out waiting {what}; last state: {problem}")
+        time.sleep(_LOOK_SECONDS)
 
 
 def _identity(configs: Sequence[BrokerConfig]) -> tuple[str, bytes]:
@@ -333,11 +331,8 @@ def _identity(configs: Sequence[BrokerConfig]) -> tuple[str, bytes]:
     for config in configs:
         if Path(config.secret_file).exists():
             return prepare(config).cluster_id, read_secret(config.secret_file)
-    runtime = RealRuntime()
-    try:
+    with closing(RealRuntime()) as runtime:
         return text_of(new_uuid(runtime.token_bytes)), new_secret(runtime)
-    finally:
-        runtime.close()
 
 
 def _memory() -> Path | None:

@@ -4,6 +4,7 @@ nothing."""
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 from uuid import UUID
 
 from sprawl.quorum.image import METADATA_TOPIC
@@ -92,7 +93,7 @@ class Control:
         partition = PartitionIndex(partition_index=0)
         metadata = DescribeQuorumRequestTopicData(topic_name=METADATA_TOPIC, partitions=[partition])
         answer = await self._client.request(DescribeQuorumRequest(topics=[metadata]), expect=DescribeQuorumResponse)
-        _check(answer.error_code, answer.error_message)
+        _check(answer)
         return {
             voter.replica_id: voter.replica_directory_id
             for topic in answer.topics
@@ -109,53 +110,35 @@ class Control:
             replication_factor=replication_factor,
             configs=[CreatableTopicConfig(name=key, value=value) for key, value in config.items()],
         )
-        answer = await self._client.request(
-            CreateTopicsRequest(topics=[topic], timeout_ms=_TIMEOUT_MS), expect=CreateTopicsResponse
-        )
-        for each in answer.topics:
-            _check(each.error_code, each.error_message)
+        request = CreateTopicsRequest(topics=[topic], timeout_ms=_TIMEOUT_MS)
+        _check(*(await self._client.request(request, expect=CreateTopicsResponse)).topics)
 
     async def delete_topic(self, name: str) -> None:
-        answer = await self._client.request(
-            DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], timeout_ms=_TIMEOUT_MS),
-            expect=DeleteTopicsResponse,
-        )
-        for each in answer.responses:
-            _check(each.error_code, each.error_message)
+        request = DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], timeout_ms=_TIMEOUT_MS)
+        _check(*(await self._client.request(request, expect=DeleteTopicsResponse)).responses)
 
     async def reassign(self, topic: str, partition: int, replicas: list[int]) -> None:
         reassigned = ReassignableTopic(
             name=topic, partitions=[ReassignablePartition(partition_index=partition, replicas=replicas)]
         )
-        answer = await self._client.request(
-            AlterPartitionReassignmentsRequest(topics=[reassigned], timeout_ms=_TIMEOUT_MS),
-            expect=AlterPartitionReassignmentsResponse,
-        )
-        _check(answer.error_code, answer.error_message)
-        for each in answer.responses:
-            for one in each.partitions:
-                _check(one.error_code, one.error_message)
+        request = AlterPartitionReassignmentsRequest(topics=[reassigned], timeout_ms=_TIMEOUT_MS)
+        answer = await self._client.request(request, expect=AlterPartitionReassignmentsResponse)
+        _check(answer, *(one for each in answer.responses for one in each.partitions))
 
     async def elect_first_replica(self, topic: str, partition: int) -> None:
         """Elects the preferred replica. Has no effect if it already leads."""
-        answer = await self._client.request(
-            ElectLeadersRequest(
-                election_type=_PREFERRED,
-                topic_partitions=[TopicPartition(topic=topic, partitions=[partition])],
-                timeout_ms=_TIMEOUT_MS,
-            ),
-            expect=ElectLeadersResponse,
-        )
-        _check(answer.error_code, "")
-        for each in answer.replica_election_results:
-            for one in each.partition_result:
-                if one.error_code != ErrorCode.ELECTION_NOT_NEEDED:
-                    _check(one.error_code, one.error_message)
+        asked = [TopicPartition(topic=topic, partitions=[partition])]
+        request = ElectLeadersRequest(election_type=_PREFERRED, topic_partitions=asked, timeout_ms=_TIMEOUT_MS)
+        answer = await self._client.request(request, expect=ElectLeadersResponse)
+        results = (one for each in answer.replica_election_results for one in each.partition_result)
+        _check(answer, *(one for one in results if one.error_code != ErrorCode.ELECTION_NOT_NEEDED))
 
 
-def _check(code: int, message: str | None) -> None:
-    if code != ErrorCode.NONE:
-        raise RefusedError(ErrorCode(code).name, message or "")
+def _check(*parts: Any) -> None:
+    """Raises the first error in these parts of an answer."""
+    for each in parts:
+        if each.error_code:
+            raise RefusedError(ErrorCode(each.error_code).name, getattr(each, "error_message", None) or "")
 
 
 class ClusterError(Exception):

@@ -226,10 +226,8 @@ class _NodeRun:
         if kill:
             self._runtime.life.over = True  # also kills a paused node
         self.resume()
-        try:
+        with suppress(RuntimeError):  # the node has ended by itself
             self._loop.call_soon_threadsafe(self._die if kill else self._ending.set)
-        except RuntimeError:
-            return  # the node has ended by itself
 
     def pause(self) -> None:
         if self._resumed is None:

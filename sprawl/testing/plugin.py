@@ -7,8 +7,9 @@ broker is imported only when a test requests a cluster.
 
 from __future__ import annotations
 
+import itertools
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 _MARKER = "sprawl"
 _TOPIC_NAME = 200
 """Longest name of a test's topic; Kafka allows 249 characters."""
+_NUMBERS = pytest.StashKey[Iterator[int]]()
+"""Keeps topics of a session apart, because their names cannot contain all characters of test parameters."""
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -61,7 +64,8 @@ def sprawl_session(_sprawl_session: Cluster) -> Iterator[Cluster]:
 @pytest.fixture
 def sprawl_topic(request: pytest.FixtureRequest, sprawl_session: Cluster) -> Iterator[str]:
     """The name of a topic of `sprawl_session` for this test only."""
-    name = f"{re.sub('[^A-Za-z0-9._-]', '-', request.node.name)[:_TOPIC_NAME]}-{_numbers(request.config)()}"
+    number = next(request.config.stash.setdefault(_NUMBERS, itertools.count(1)))
+    name = f"{re.sub('[^A-Za-z0-9._-]', '-', request.node.name)[:_TOPIC_NAME]}-{number}"
     sprawl_session.create_topic(name)
     yield name
     sprawl_session.heal()
@@ -79,13 +83,3 @@ def _marker_arguments(request: pytest.FixtureRequest) -> tuple[tuple[Any, ...], 
     if arguments:
         keywords.pop("nodes", None)
     return arguments, keywords
-
-
-_NUMBERS = pytest.StashKey[Callable[[], int]]()
-
-
-def _numbers(config: pytest.Config) -> Callable[[], int]:
-    """Numbers topics uniquely in a session, because topic names cannot contain all characters of test parameters."""
-    import itertools
-
-    return config.stash.setdefault(_NUMBERS, itertools.count(1).__next__)
