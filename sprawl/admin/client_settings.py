@@ -76,25 +76,18 @@ def client_settings(given: Mapping[str, str]) -> ClientSettings:
             bootstrap_address(text)
     except ValueError as problem:
         raise BadSettings(f"bootstrap.servers: {problem}") from None
-    return ClientSettings(
-        bootstrap,
-        _tls(given) if protocol.endswith("SSL") else None,
-        _credentials(given) if protocol.startswith("SASL") else None,
-    )
-
-
-def _credentials(given: Mapping[str, str]) -> Credentials:
-    """Raises `BadSettings`."""
+    tls = _tls(given) if protocol.endswith("SSL") else None
+    if not protocol.startswith("SASL"):
+        return ClientSettings(bootstrap, tls)
     from sprawl.wire.sasl import credentials_in
 
     try:
-        return credentials_in(given)
+        return ClientSettings(bootstrap, tls, credentials_in(given))
     except ValueError as problem:
         raise BadSettings(str(problem)) from None
 
 
 def _tls(given: Mapping[str, str]) -> ssl.SSLContext:
-    """Raises `BadSettings`."""
     from sprawl.security.key_stores import client_context
 
     try:

@@ -10,7 +10,7 @@ import io
 import json
 import platform
 import zipfile
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import asdict
 from functools import partial
 from typing import Any, Final
@@ -123,7 +123,7 @@ class BundleContents:
             *(self._node(each) for each in brokers),
         )
         await asyncio.gather(
-            self._file("groups.json", partial(self._persistently, self._groups)),
+            self._file("groups.json", partial(self._persistently, lambda: _as_dicts(group_lags(session)))),
             self._file("doctor.json", partial(self._persistently, self._findings)),
             self._file("events.json", partial(self._persistently, self._events)),
         )
@@ -160,8 +160,9 @@ class BundleContents:
         if await self._file(f"{folder}/apis.json", lambda: _apis(session, number)) is None:
             self._bundle.miss(f"{folder}/", f"broker {number} gave no answer: it was asked nothing else")
             return
-        await self._file(f"{folder}/settings.json", lambda: _settings(session, number))
-        await self._file(f"{folder}/disks.json", lambda: _disks(session, number))
+        settings = partial(describe_settings, session, "broker", str(number), everything=True)
+        await self._file(f"{folder}/settings.json", settings)
+        await self._file(f"{folder}/disks.json", lambda: _as_dicts(disks_of(session, number)))
         try:
             async with asyncio.timeout_at(self._deadline):
                 address = await self._http_address(number)
@@ -185,7 +186,6 @@ class BundleContents:
         return address
 
     async def _page(self, address: str, name: str, path: str) -> Any:
-        """Raises `ClusterRefusedError`."""
         now = asyncio.get_running_loop().time
         left = max(0.1, min(self._where.timeout, self._deadline - now()))
         data = await asyncio.to_thread(
@@ -218,9 +218,6 @@ class BundleContents:
             topics[each.topic].setdefault("partitions", []).append(partition)
         return list(topics.values())
 
-    async def _groups(self) -> list[dict[str, Any]]:
-        return [asdict(each) for each in await group_lags(self._session)]
-
     async def _events(self) -> list[dict[str, Any]]:
         return [each async for each in events(self._session, last=_EVENTS, follow=False, kinds=())]
 
@@ -228,12 +225,8 @@ class BundleContents:
         return [asdict(each) for each in diagnose(await facts_of(self._session))]
 
 
-async def _settings(session: Session, broker: int) -> list[dict[str, Any]]:
-    return await describe_settings(session, "broker", str(broker), everything=True)
-
-
-async def _disks(session: Session, broker: int) -> list[dict[str, Any]]:
-    return [asdict(each) for each in await disks_of(session, broker)]
+async def _as_dicts(work: Awaitable[Iterable[Any]]) -> list[dict[str, Any]]:
+    return [asdict(each) for each in await work]
 
 
 async def _apis(session: Session, broker: int) -> list[dict[str, Any]]:

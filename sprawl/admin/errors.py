@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import NoReturn
 
 import typer
 
-from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.errors import USAGE, ClusterRefusedError
 
 _harmless: ContextVar[int | None] = ContextVar("harmless", default=None)
 """The exit code that is no failure for this command, by `--if-exists` or `--if-not-exists`."""
@@ -25,6 +27,15 @@ def fail(message: str, code: int) -> NoReturn:
         raise typer.Exit
     typer.echo(f"Error: {message}", err=True)
     raise typer.Exit(code)
+
+
+@contextmanager
+def wrong_usage(*errors: type[Exception]) -> Iterator[None]:
+    """Ends the command with the text of these errors."""
+    try:
+        yield
+    except errors as problem:
+        fail(str(problem), USAGE)
 
 
 def fail_by(problem: ClusterRefusedError) -> NoReturn:

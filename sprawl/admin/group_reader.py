@@ -94,7 +94,6 @@ class GroupReader:
             await self._commit(place, reader)
 
     async def _join(self) -> _GenerationMembership:
-        """Raises `ClusterRefusedError`."""
         coordinator = await self._session.coordinator(self._group)
         while True:
             metadata = _VERSION + b"".join(ConsumerProtocolSubscription(topics=[self._topic]).build(0))
@@ -181,7 +180,7 @@ class GroupReader:
             await self._session.ask(request, OffsetCommitResponse, place.coordinator, version=_COMMIT_VERSION)
 
     async def _leave(self, place: _GenerationMembership, reader: Reader) -> None:
-        """A coordinator that does not answer will miss the heartbeats."""
+        """Ignores errors, because the coordinator also removes a member whose heartbeats end."""
         request = LeaveGroupRequest(group_id=self._group, members=[MemberIdentity(member_id=self._member)])
         await self._commit(place, reader)
         with suppress(ClusterRefusedError):

@@ -11,7 +11,8 @@ import http.client
 import ipaddress
 import json
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.admin.errors import fail_by
@@ -47,23 +48,27 @@ def request(where: Target, address: str, method: str, path: str, body: Any = Non
 
     Raises `ClusterRefusedError`.
     """
-    connection = connection_to(where, address, timeout)
-    headers = login_headers(where, connection.host, encrypted=isinstance(connection, http.client.HTTPSConnection))
-    if body is not None:
-        headers["Content-Type"] = "application/json"
-    sent = b"" if body is None else json.dumps(body).encode()
     try:
-        connection.request(method, path, sent, headers)
-        answer = connection.getresponse()
-        told = json.loads(answer.read() or b"null")
+        with _response(where, address, method, path, body, timeout) as answer:
+            told = json.loads(answer.read() or b"null")
     except (OSError, http.client.HTTPException, ValueError) as problem:
         raise ClusterRefusedError(f"{address} gives no answer: {problem}", UNREACHABLE) from None
-    finally:
-        connection.close()
     if answer.status >= 400:
         detail = told.get("detail", told.get("message", told)) if isinstance(told, dict) else told
         raise ClusterRefusedError(f"{detail}", _EXITS.get(answer.status, REFUSED))
     return told
+
+
+@contextmanager
+def _response(
+    where: Target, address: str, method: str, path: str, body: Any, timeout: float
+) -> Iterator[http.client.HTTPResponse]:
+    with closing(connection_to(where, address, timeout)) as connection:
+        headers = login_headers(where, connection.host, encrypted=isinstance(connection, http.client.HTTPSConnection))
+        if body is not None:
+            headers["Content-Type"] = "application/json"
+        connection.request(method, path, b"" if body is None else json.dumps(body).encode(), headers)
+        yield connection.getresponse()
 
 
 def login_headers(where: Target, host: str, *, encrypted: bool) -> dict[str, str]:
@@ -90,10 +95,9 @@ def connection_to(where: Target, address: str, timeout: float) -> http.client.HT
 
 async def address_at(session: Session, broker: int) -> str | None:
     """Returns the HTTP address of a broker; None if it has none. Raises `ClusterRefusedError`."""
-    from sprawl.operations.configs import describe_settings
+    from sprawl.operations.configs import setting_of
 
-    settings = await describe_settings(session, "broker", str(broker), everything=True)
-    address = next((each["value"] for each in settings if each["name"] == _LISTENER), None)
+    address = await setting_of(session, "broker", broker, _LISTENER)
     return _reachable(address, (await session.address(broker))[0]) if address else None
 
 
@@ -115,21 +119,16 @@ def read_page(
 
     Raises `ClusterRefusedError`.
     """
-    deadline = now() + seconds
-    connection = connection_to(where, address, seconds)
+    deadline, body = now() + seconds, bytearray()
     try:
-        encrypted = isinstance(connection, http.client.HTTPSConnection)
-        connection.request("GET", path, headers=login_headers(where, connection.host, encrypted=encrypted))
-        answer = connection.getresponse()
-        body = bytearray()
-        while len(body) < most_bytes and (chunk := answer.read1(_CHUNK)):
-            body += chunk
-            if now() > deadline:
-                raise ClusterRefusedError(f"{address}{path}: the answer takes longer than {seconds:.0f} s", UNREACHABLE)
+        with _response(where, address, "GET", path, None, seconds) as answer:
+            while len(body) < most_bytes and (chunk := answer.read1(_CHUNK)):
+                body += chunk
+                if now() > deadline:
+                    told = f"{address}{path}: the answer takes longer than {seconds:.0f} s"
+                    raise ClusterRefusedError(told, UNREACHABLE)
     except (OSError, http.client.HTTPException) as problem:
         raise ClusterRefusedError(f"{address}{path}: no answer: {problem}", UNREACHABLE) from None
-    finally:
-        connection.close()
     if answer.status >= 400:
         said = bytes(body[:500]).decode("utf-8", "replace").strip()
         exit_code = DENIED if answer.status in (401, 403) else REFUSED

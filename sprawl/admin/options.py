@@ -62,6 +62,8 @@ Yes = Annotated[
     bool,
     typer.Option("--yes/--dry-run", "-y", "--execute", help="Carry out the plan. Without it, only show the plan."),
 ]
+Confirmed = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Only check the change.")]
 LOCAL: Final = ""
 """No option names the brokers."""
 _CLEARED: Final = "\x1b[2J\x1b[H"

@@ -37,21 +37,17 @@ def show_rows(rows: list[dict[str, Any]], output: Output | None, *, wide: Sequen
 
 
 def show(found: dict[str, Any], output: Output | None, rows: str, *, wide: Sequence[str] = ()) -> None:
-    """A few lines of facts, then the rows; all of it as JSON or YAML; the rows alone as CSV or names."""
-    match chosen(output):
-        case Output.JSON:
-            print_json(found)
-            return
-        case Output.YAML:
-            print_yaml(found)
-            return
-        case Output.TABLE | Output.WIDE:
-            _facts(found, rows)
+    """Prints a thing that has rows. A table gets the other fields above it; CSV and names have the rows alone."""
+    if chosen(output) in (Output.JSON, Output.YAML):
+        show_one(found, output)
+        return
+    if for_people(output):
+        _facts(found, rows)
     show_rows(found[rows], output, wide=wide)
 
 
 def show_one(found: dict[str, Any], output: Output | None) -> None:
-    """A single thing: an object rather than a list of one."""
+    """Prints a single thing. JSON and YAML have an object rather than a list of one."""
     match chosen(output):
         case Output.JSON:
             print_json(found)

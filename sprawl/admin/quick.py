@@ -116,8 +116,7 @@ def _brokers(options: Mapping[str, str]) -> str | None:
         return None
     if file and not settings and not typed:
         return None
-    plain = settings.get("security.protocol", "PLAINTEXT").upper() == "PLAINTEXT"
-    if not plain:
+    if settings.get("security.protocol", "PLAINTEXT").upper() != "PLAINTEXT":
         return None
     return bootstrap_servers(typed, settings.get("bootstrap.servers"), settings_typed=bool(file or _PROFILE in options))
 
@@ -125,28 +124,20 @@ def _brokers(options: Mapping[str, str]) -> str | None:
 def _found(command: PlainCommand, brokers: str) -> dict[str, Any] | list[dict[str, Any]] | None:
     """Returns None if the cluster gives no answer at once."""
     from sprawl.admin.blocking_session import asked
+    from sprawl.operations import listings
 
     match command.words:
         case "topic", "list":
-            from sprawl.operations.listings import list_topics
-
-            return asked(brokers, lambda session: list_topics(session, internal="--internal" in command.flags))
+            internal = "--internal" in command.flags
+            return asked(brokers, lambda session: listings.list_topics(session, internal=internal))
         case "group", "list":
-            from sprawl.operations.listings import list_groups
-
-            return asked(brokers, list_groups)
+            return asked(brokers, listings.list_groups)
         case "broker", "list":
-            from sprawl.operations.listings import list_broker_versions
-
-            return asked(brokers, list_broker_versions)
+            return asked(brokers, listings.list_broker_versions)
         case "topic", "describe", name:
-            from sprawl.operations.listings import describe_topic, has_table, is_diskless
-
-            found = asked(brokers, lambda session: describe_topic(session, name))
-            if found is None or is_diskless(found) or has_table(found):
+            found = asked(brokers, lambda session: listings.describe_topic(session, name))
+            if found is None or listings.is_diskless(found) or listings.has_table(found):
                 return None  # more must be asked about it
             return found
         case _:
-            from sprawl.operations.listings import describe_cluster
-
-            return asked(brokers, describe_cluster)
+            return asked(brokers, listings.describe_cluster)

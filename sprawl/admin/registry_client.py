@@ -66,7 +66,6 @@ class RegistryClient:
 
 
 def _answer_of(settings: RegistrySettings, method: str, path: str, body: Any, seconds: float) -> Any:
-    """Raises `ClusterRefusedError`."""
     import asyncio
 
     from sprawl.runtime.real import RealRuntime

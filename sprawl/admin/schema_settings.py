@@ -14,9 +14,8 @@ from typing import Annotated, Final
 import typer
 
 from sprawl.admin.client_settings import BadSettings, client_settings
-from sprawl.admin.errors import fail
+from sprawl.admin.errors import wrong_usage
 from sprawl.admin.which_cluster import properties_for, settings_typed
-from sprawl.operations.errors import USAGE
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.settings import PREFIX, URL, RegistrySettings, is_registry_setting, registry_settings
 
@@ -39,11 +38,9 @@ _INHERITED: Final = "SASL_INHERIT"
 
 def registry_for(options: Sequence[str] | None, bootstrap: str) -> RegistrySettings | None:
     """Returns None for the cluster's own schemas. Exits where the settings cannot be used."""
-    try:
+    with wrong_usage(BadSettings, SchemaError):
         others = [_variables(environ), properties_for(bootstrap)]
         return registry_settings(chosen(_options(options or ()), *(reversed(others) if settings_typed() else others)))
-    except (BadSettings, SchemaError) as problem:
-        fail(str(problem), USAGE)
 
 
 def registry_of_profile(profile: Mapping[str, str]) -> RegistrySettings | None:
@@ -71,7 +68,6 @@ def _full(name: str) -> str:
 
 
 def _options(texts: Sequence[str]) -> dict[str, str]:
-    """Raises `BadSettings`."""
     found: dict[str, str] = {}
     for text in texts:
         name, separator, value = text.partition("=")

@@ -13,7 +13,6 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final, TypeVar
-from urllib.parse import quote
 
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.target import Target as Target
@@ -96,10 +95,7 @@ class Session:
         version: int | None = None,
         timeout: float | None = None,
     ) -> R:
-        """Any broker, or this one; no newer version than this.
-
-        Raises `ClusterRefusedError` if there is no such broker.
-        """
+        """Asks as `BrokerQueries.ask` does. `timeout` replaces the session's."""
         try:
             client = await self._any() if broker is None else await self._at(broker)
             newest = client.version_for(type(message))
@@ -166,8 +162,7 @@ class Session:
         return found.node_id
 
     async def address(self, broker: int) -> tuple[str, int]:
-        """Returns the broker's address in the metadata. Raises `ClusterRefusedError` if there is no such
-        broker."""
+        """Returns the broker's address in the metadata. Raises `ClusterRefusedError` for an unknown broker."""
         if broker not in self._addresses:
             await self.brokers()
         if broker not in self._addresses:
@@ -182,20 +177,6 @@ class Session:
         if await self._http_address(None) is None:
             return None
         found: list[dict[str, Any]] = await self.http("GET", "/v1/alerts?of=cluster")
-        return found
-
-    async def store_use(self) -> dict[str, Any] | None:
-        """Returns what this broker has waiting for the object store. None if no broker serves HTTP."""
-        if await self._http_address(None) is None:
-            return None
-        found: dict[str, Any] = await self.http("GET", "/v1/node/store")
-        return found
-
-    async def topic_table(self, topic: str) -> dict[str, Any] | None:
-        """Returns None if no broker serves HTTP."""
-        if await self._http_address(None) is None:
-            return None
-        found: dict[str, Any] = await self.http("GET", f"/v1/topics/{quote(topic, safe='')}/table")
         return found
 
     async def http(
@@ -236,10 +217,7 @@ class Session:
         return frozenset(self._client.versions)
 
     async def versions(self, broker: int) -> Mapping[int, VersionRange]:
-        """Returns the served versions by API key.
-
-        Raises `ClusterRefusedError` if there is no such broker.
-        """
+        """Returns the served versions by API key. Raises `ClusterRefusedError` for an unknown broker."""
         try:
             return (await self._at(broker)).versions
         except ClientError as problem:
@@ -292,8 +270,9 @@ class Session:
 
 
 def run(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool = False) -> T:
-    """Connect, do the work, disconnect. Exits with a message where that fails. What fails for a moment only is done
-    again from its beginning, unless it can be done `once`: where it prints or reads as it goes."""
+    """Connects, does the work and disconnects. Ends the command with a message if that fails.
+
+    Repeats the work after passing errors, unless it may run only `once` because it prints or reads as it goes."""
 
     async def whole() -> T:
         session = await connected(target)

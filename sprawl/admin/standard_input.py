@@ -27,11 +27,7 @@ _COMPRESSED: Final = {
 _LONGEST_MARK: Final = max(map(len, _COMPRESSED))
 
 
-def _no_limit() -> int:
-    return _READ
-
-
-async def input_lines(wanted: Callable[[], int] = _no_limit) -> AsyncGenerator[list[bytes], None]:
+async def input_lines(wanted: Callable[[], int] = lambda: _READ) -> AsyncGenerator[list[bytes], None]:
     """Leaves what stands behind the wanted lines to the next program, as `head` does with a file. `wanted` returns the
     number of lines that are still due. Raises `EncodingError`."""
     stream = TextStream()
@@ -53,7 +49,6 @@ async def input_lines(wanted: Callable[[], int] = _no_limit) -> AsyncGenerator[l
 
 
 def _refuse_compressed(beginning: bytes) -> None:
-    """Raises `EncodingError`."""
     for mark, program in _COMPRESSED.items():
         if beginning.startswith(mark):
             raise EncodingError(f"is compressed: pass it through `{program}` first")

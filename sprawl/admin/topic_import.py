@@ -72,7 +72,7 @@ class Source:
 
 
 def examined(partitions: tuple[KafkaPartition, ...], request: ImportRequest, read: Told) -> list[Source]:
-    """Read and checked, every byte. Raises `ClusterRefusedError`."""
+    """Reads and checks every byte. Raises `ClusterRefusedError`."""
     try:
         sources = [Source(each, examine(each, read)) for each in partitions]
     except (OSError, KafkaLogError) as problem:
@@ -80,8 +80,8 @@ def examined(partitions: tuple[KafkaPartition, ...], request: ImportRequest, rea
     damages = [each.found.damage for each in sources if each.found.damage is not None]
     if damages and not request.accept_loss:
         told = "; ".join(damages)
-        advice = "" if all(each.kafka.clean for each in sources) else " (the broker was not stopped in order: start it "
-        advice += "" if not advice else "once more, and stop it)"
+        clean = all(each.kafka.clean for each in sources)
+        advice = "" if clean else " (the broker was not stopped in order: start it once more, and stop it)"
         raise ClusterRefusedError(
             f"{told}{advice}. Nothing was imported. --accept-loss imports the records before the damage"
         )
@@ -120,13 +120,13 @@ async def _checked(
     except ClusterRefusedError as refusal:
         if refusal.exit_code != NOT_FOUND:
             raise
-        count = max(each.index for each in sources) + 1 if request.count is None else request.count
-        if count <= max(each.index for each in sources):
-            told = f"partition {max(each.index for each in sources)} needs a topic with more than {count} partitions"
+        last = max(each.index for each in sources)
+        count = last + 1 if request.count is None else request.count
+        if count <= last:
+            told = f"partition {last} needs a topic with more than {count} partitions"
             raise ClusterRefusedError(told, CONFLICT) from None
-        if not execute:
-            return [(each, 0) for each in sources]
-        await create_topic(session, NewTopic(topic, count, request.replicas, request.settings))
+        if execute:
+            await create_topic(session, NewTopic(topic, count, request.replicas, request.settings))
         return [(each, 0) for each in sources]
     missing = [each.index for each in sources if (topic, each.index) not in leaders]
     if missing:

@@ -15,13 +15,12 @@ from os import environ
 from pathlib import Path
 from typing import Any, Final
 
-from sprawl.admin.client_settings import BadSettings, ClientSettings, client_settings, read_settings
+from sprawl.admin.client_settings import BadSettings, ClientSettings, client_settings, load, read_settings
 from sprawl.admin.command_line import ModuleGroup
-from sprawl.admin.errors import fail
+from sprawl.admin.errors import wrong_usage
 from sprawl.admin.kafka_flags import command_words
 from sprawl.admin.output import shows_styles
 from sprawl.admin.target import PROFILE_VARIABLE, VARIABLE, bootstrap_servers
-from sprawl.operations.errors import USAGE
 from sprawl_protocol.dataclass import dataclass
 
 _ANYWHERE: Final = ("--profile", "--command-config")
@@ -104,16 +103,13 @@ def cluster_name(bootstrap: str) -> str | None:
 
 def settings_for(bootstrap: str) -> ClientSettings:
     """Takes the typed address, or an empty one. Ends the command if the settings cannot be used."""
-    try:
+    with wrong_usage(BadSettings):
         found = client_settings(properties_for(bootstrap))
-    except BadSettings as problem:
-        fail(str(problem), USAGE)
     return replace(found, bootstrap=bootstrap_servers(bootstrap, found.bootstrap, settings_typed=settings_typed()))
 
 
 def properties_for(bootstrap: str) -> Mapping[str, str]:
     """Returns the settings of a Java client that were chosen. Raises `BadSettings`."""
-    from sprawl.admin.client_settings import load
     from sprawl.admin.commands import profile
 
     said = _chosen.get()
@@ -128,7 +124,6 @@ def properties_for(bootstrap: str) -> Mapping[str, str]:
 
 def _profile(said: ClusterOptions, *, use_current: bool) -> str | None:
     """Raises `BadSettings`."""
-    from sprawl.admin.client_settings import load
     from sprawl.admin.commands import profile
 
     named = said.profile or environ.get(PROFILE_VARIABLE)

@@ -20,7 +20,7 @@ from sprawl.operations.users import (
 )
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Operation, ResourceType, word
-from sprawl.security.acl import ANY_HOST, Pattern, Permission
+from sprawl.security.acl import AclEntry, Pattern, Permission
 from sprawl.security.scram import LEAST_ITERATIONS
 
 _TYPES: Final = {word(each): each for each in ResourceType if each is not ResourceType.ANY}
@@ -59,18 +59,7 @@ class AclRoutes(HttpRoutes):
     async def list_acls(self, call: ApiCall) -> list[dict[str, str]]:
         """All entries of the access control list."""
         found = await entries(self._cluster.of(call.caller), [Rule(EVERYTHING)])
-        return [
-            {
-                "resource_type": word(each.type),
-                "resource": each.name,
-                "pattern": word(each.pattern),
-                "principal": each.principal,
-                "host": each.host,
-                "operation": word(each.operation),
-                "permission": word(each.permission),
-            }
-            async for each in in_turns(found)
-        ]
+        return [_acl(each) async for each in in_turns(found)]
 
     @route("POST", "/v1/acls", ACL, status=201, body=ACL, problems=(501,))
     async def create_acl(self, call: ApiCall) -> dict[str, Any]:
@@ -83,7 +72,7 @@ class AclRoutes(HttpRoutes):
         """Let a user read and write topics. Returns the entries that were added."""
         rules = _grant(call.body).rules(call.body["principal"])
         await create_acls(self._cluster.of(call.caller), rules)
-        return [_acl(rule) for rule in rules]
+        return [_acl(rule.entry()) for rule in rules]
 
     @route("POST", "/v1/acls/delete", body=ACL, problems=(404, 501))
     async def delete_acl(self, call: ApiCall) -> None:
@@ -101,16 +90,15 @@ def _grant(body: Mapping[str, Any]) -> Grant:
     )
 
 
-def _acl(rule: Rule) -> dict[str, str]:
-    """Returns the entry that fits a rule with all parts."""
+def _acl(entry: AclEntry) -> dict[str, str]:
     return {
-        "resource_type": word(rule.what.type),
-        "resource": rule.what.name or "",
-        "pattern": word(rule.what.pattern),
-        "principal": rule.principal or "",
-        "host": rule.host or ANY_HOST,
-        "operation": word(rule.operation),
-        "permission": word(rule.permission),
+        "resource_type": word(entry.type),
+        "resource": entry.name,
+        "pattern": word(entry.pattern),
+        "principal": entry.principal,
+        "host": entry.host,
+        "operation": word(entry.operation),
+        "permission": word(entry.permission),
     }
 
 

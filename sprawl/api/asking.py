@@ -15,13 +15,14 @@ from uuid import UUID
 
 from sprawl.api.declarations import Caller
 from sprawl.api.decoded_records import RecordDecoder, RecordMasks
+from sprawl.api.problems import Problem
 from sprawl.api.visible_topics import VisibleTopics
 from sprawl.config.http_settings import AlertSilence
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.handlers.encoded_metadata import plain
 from sprawl.handlers.forwarder import NOBODY, ask_controller, envelope_of, result_of
-from sprawl.handlers.local_queries import ALERTS, DELIVERIES, REBALANCES, SEGMENTS, WAITING
+from sprawl.handlers.local_queries import ALERTS, DELIVERIES, SEGMENTS, WAITING
 from sprawl.node.services import APIS, Services
 from sprawl.operations.alerts import merged
 from sprawl.operations.errors import ClusterRefusedError
@@ -29,6 +30,7 @@ from sprawl.operations.offsets import Partition, known_offsets
 from sprawl.operations.retries import patiently, refusal_of
 from sprawl.registry.service import OwnRegistry
 from sprawl.runtime import Runtime
+from sprawl.security.access import CLUSTER, Operation
 from sprawl.security.peers import PeerIdentity
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext, answer_of
@@ -53,7 +55,7 @@ _TIMEOUT: Final = 10.0
 _EVERY_TIMEOUT: Final = 2.0
 """Shorter, because one slow node should not hold up a view of all."""
 _SILENCE_KEPT: Final = 2.0
-"""Seconds for which an answer says that a node does."""
+"""Seconds for which the list of silent nodes is reused."""
 _REFUSALS: Final = (
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
@@ -66,7 +68,8 @@ class ClusterClient:
         """Raises `ConfigError`."""
         self.services = services
         self.runtime = runtime
-        self.visible = VisibleTopics(services.image, services.metadata.authorizer)
+        self.authorizer = services.metadata.authorizer
+        self.visible = VisibleTopics(services.image, self.authorizer)
         registry = services.settings.broker(services.image()).sprawl_schema_registry_url
         self.decoder = RecordDecoder(
             registry or OwnRegistry(services.registry.service, services.identity.node_id), runtime
@@ -86,6 +89,12 @@ class ClusterClient:
     def of(self, caller: Caller) -> CallerQueries:
         """Returns the interface for operations of this caller."""
         return CallerQueries(self, caller)
+
+    def require(self, caller: Caller, operation: Operation) -> None:
+        """Raises `Problem` unless the caller may do this on the cluster."""
+        if not self.authorizer.authorize(caller, operation, CLUSTER):
+            wanted = operation.name.replace("_", " ").lower()
+            raise Problem(403, f"{caller.principal} needs {wanted} on the cluster", "CLUSTER_AUTHORIZATION_FAILED")
 
     def leaders(self, caller: Caller, name: str) -> dict[Partition, int]:
         """Returns the leader of each partition of a topic; -1: none. Raises `Problem`."""
@@ -143,10 +152,6 @@ class ClusterClient:
     async def controller(self, caller: Caller, method: str, **given: Any) -> Any:
         """Calls an internal method of the active controller. Raises `ApiError`, `ClientError`."""
         return await ask_controller(self.services.metadata.link, caller.principal, caller.client_host, method, **given)
-
-    async def rebalances(self, caller: Caller, group: str) -> Any:
-        """Raises `ApiError`, `ClientError`."""
-        return await self.coordinator(caller, group, REBALANCES)
 
     async def coordinator(self, caller: Caller, group: str, method: str) -> Any:
         """Calls an internal method of the group's coordinator. Raises `ApiError`, `ClientError`."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, Parameter, route
-from sprawl.api.shapes import array, boolean, integer, nullable, number, obj, plain, text
+from sprawl.api.shapes import array, boolean, integer, mapping, nullable, number, obj, plain, text
 
 _PART: Final = nullable("number", "Used part of its capacity, 0 to 1; null: unknown.")
 MOVE = obj(
@@ -135,12 +135,11 @@ FORECAST = obj(
             "string", "Source: `model`, `baseline`, or `now` (the present load, while too little history is known)."
         ),
         "minutes": array(integer(), "Horizons of the forecasts."),
-        "errors": {
-            "type": "object",
-            "additionalProperties": number(),
-            "description": "Recent errors of 15-minute forecasts, as a part of the actual load: of the ones that were "
-            "`followed`, of the `model`, and of the best `baseline`.",
-        },
+        "errors": mapping(
+            number(),
+            "Recent errors of 15-minute forecasts, as a part of the actual load: of the ones that were `followed`, of "
+            "the `model`, and of the best `baseline`.",
+        ),
         "partitions": array(HOT),
     }
 )

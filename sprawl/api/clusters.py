@@ -6,7 +6,7 @@ from typing import Any
 
 from sprawl.api.declarations import ONLY_PLAN, ApiCall, HttpRoutes, route
 from sprawl.api.problems import Problem
-from sprawl.api.shapes import INT16, array, boolean, integer, nullable, obj, text
+from sprawl.api.shapes import INT16, array, boolean, integer, mapping, nullable, obj, text
 from sprawl.operations.brokers import unregister
 from sprawl.operations.features import list_features, set_levels
 from sprawl.operations.listings import registered_brokers
@@ -44,11 +44,7 @@ CLUSTER = obj(
 
 FEATURE = obj({"name": text(), "level": integer(), "lowest": integer(), "highest": integer()})
 CHANGED_LEVEL = obj({"name": text(), "level": integer("Present level."), "target": integer()})
-_LEVELS = {
-    "type": "object",
-    "additionalProperties": integer(minimum=0, maximum=INT16),
-    "description": "New levels by name. Default: the highest of each feature.",
-}
+_LEVELS = mapping(integer(minimum=0, maximum=INT16), "New levels by name. Default: the highest of each feature.")
 
 
 class ClusterRoutes(HttpRoutes):
@@ -81,8 +77,8 @@ class ClusterRoutes(HttpRoutes):
                 "state": "fenced" if each.is_fenced else "silent" if each.broker_id in silent else "active",
                 "fenced": each.is_fenced,
                 "controller": each.broker_id == controller,
-                "leaders": duties.leads.get(each.broker_id, 0),
-                "leads": duties.leads.get(each.broker_id, 0),
+                "leaders": duties.leaders.get(each.broker_id, 0),
+                "leads": duties.leaders.get(each.broker_id, 0),
                 "replicas": duties.replicas.get(each.broker_id, 0),
             }
             for each in brokers

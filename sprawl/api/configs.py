@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from sprawl.api.declarations import ApiCall, HttpOperation, HttpRoutes
-from sprawl.api.shapes import array, boolean, nullable, obj, text
+from sprawl.api.shapes import array, boolean, nullable, obj, settings, text
 from sprawl.operations.configs import alter_settings, settings_of
 
 _SOURCES: Final = {
@@ -29,12 +29,7 @@ CONFIG = obj(
         "sensitive": boolean(),
     }
 )
-CHANGES = {
-    "type": "object",
-    "additionalProperties": {"type": ["string", "null"]},
-    "minProperties": 1,
-    "description": "New values by name; null restores the default. Other settings stay.",
-}
+CHANGES = settings("New values by name; null restores the default. Other settings stay.", minProperties=1)
 
 
 class ConfigRoutes(HttpRoutes):

@@ -14,12 +14,12 @@ from urllib.parse import quote
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.api.problems import Problem
-from sprawl.api.shapes import array, integer, nullable, obj, text
+from sprawl.api.shapes import array, integer, nullable, obj, settings, text
 from sprawl.runtime.turns import in_turns
 from sprawl.schemas.errors import RegistryError, SchemaError
 from sprawl.schemas.registry import RegistryUrl, ask_first
 from sprawl.schemas.settings import RegistrySettings, registry_settings
-from sprawl.security.access import CLUSTER, Operation
+from sprawl.security.access import Operation
 
 _SECRET: Final = re.compile(
     r"password|passwd|passphrase|secret|token|credential|jaas|private|user\.info|\bkey\b.*pem"
@@ -33,7 +33,6 @@ _WITH_PASSWORD: Final = re.compile(
 _HIDDEN: Final = "(hidden)"
 _TURN: Final = 10
 """Connectors whose settings are looked through at once."""
-_ACTIONS: Final = {"pause": "PUT", "resume": "PUT", "stop": "PUT"}
 TASK = obj({"id": integer(), "state": text(), "worker": text(), "trace": nullable("string", "Error of a failed task.")})
 CONNECTOR = obj(
     {
@@ -43,39 +42,34 @@ CONNECTOR = obj(
         "worker": text(),
         "trace": nullable("string", "Error of a failed connector."),
         "tasks": array(TASK),
-        "config": {
-            "type": "object",
-            "additionalProperties": {"type": ["string", "null"]},
-            "description": "Values that may be secrets are hidden. Send `(hidden)` back to keep them.",
-        },
+        "config": settings("Values that may be secrets are hidden. Send `(hidden)` back to keep them."),
     }
 )
-CONFIG = {"type": "object", "additionalProperties": {"type": ["string", "null"]}}
-ACTION = obj({"action": text("`restart` also restarts the tasks.", enum=["restart", *_ACTIONS])})
+ACTION = obj({"action": text("`restart` also restarts the tasks.", enum=["restart", "pause", "resume", "stop"])})
 
 
 class ConnectorRoutes(HttpRoutes):
     @route("GET", "/v1/connectors", array(CONNECTOR), problems=(409, 501))
     async def list_connectors(self, call: ApiCall) -> list[dict[str, Any]]:
         """Connectors of the Kafka Connect cluster that `sprawl.connect.url` names."""
-        self._must(call, Operation.DESCRIBE)
+        self._cluster.require(call.caller, Operation.DESCRIBE)
         found = await self._ask("GET", "/connectors?expand=status&expand=info")
         return [_connector(name, found[name]) async for name in in_turns(sorted(found), _TURN)]
 
     @route("POST", "/v1/connectors/{connector}", body=ACTION, problems=(404, 501))
     async def control_connector(self, call: ApiCall) -> None:
         """Restart, pause, resume or stop."""
-        self._must(call, Operation.ALTER)
+        self._cluster.require(call.caller, Operation.ALTER)
         path, action = f"/connectors/{quote(call.path['connector'], safe='')}", call.body["action"]
         if action == "restart":
             await self._ask("POST", f"{path}/restart?includeTasks=true")
         else:
-            await self._ask(_ACTIONS[action], f"{path}/{action}")
+            await self._ask("PUT", f"{path}/{action}")
 
-    @route("PUT", "/v1/connectors/{connector}/config", body=CONFIG, problems=(404, 409, 422, 501))
+    @route("PUT", "/v1/connectors/{connector}/config", body=settings(), problems=(404, 409, 422, 501))
     async def configure_connector(self, call: ApiCall) -> None:
         """Create a connector, or replace its configuration."""
-        self._must(call, Operation.ALTER)
+        self._cluster.require(call.caller, Operation.ALTER)
         path = f"/connectors/{quote(call.path['connector'], safe='')}/config"
         config = dict(call.body)
         if _HIDDEN in config.values():
@@ -86,16 +80,10 @@ class ConnectorRoutes(HttpRoutes):
     @route("DELETE", "/v1/connectors/{connector}", problems=(404, 409, 501))
     async def delete_connector(self, call: ApiCall) -> None:
         """Delete a connector."""
-        self._must(call, Operation.ALTER)
+        self._cluster.require(call.caller, Operation.ALTER)
         await self._ask("DELETE", f"/connectors/{quote(call.path['connector'], safe='')}")
 
-    def _must(self, call: ApiCall, operation: Operation) -> None:
-        if not self._cluster.services.metadata.authorizer.authorize(call.caller, operation, CLUSTER):
-            told = f"{call.caller.principal} needs {operation.name.lower()} on the cluster"
-            raise Problem(403, told, "CLUSTER_AUTHORIZATION_FAILED")
-
     def _settings(self) -> RegistrySettings:
-        """Raises `Problem`."""
         services = self._cluster.services
         url = services.settings.broker(services.image()).sprawl_connect_url
         try:
@@ -107,9 +95,8 @@ class ConnectorRoutes(HttpRoutes):
         return found
 
     async def _ask(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
-        """Raises `Problem`."""
-        settings = self._settings()
-        workers = [RegistryUrl(url, settings, self._cluster.runtime) for url in settings.urls]
+        connect = self._settings()
+        workers = [RegistryUrl(url, connect, self._cluster.runtime) for url in connect.urls]
         try:
             answer = await ask_first(workers, method, path, b"" if body is None else json.dumps(body).encode())
             found = json.loads(answer.body) if answer.body else None

@@ -44,14 +44,8 @@ class ApiCall:
     """Request headers, by lower-case name."""
     silent: set[int] = field(default_factory=set)
     """Brokers whose part the answer lacks, because they did not answer. The header `SILENT_BROKERS` names them."""
-
-
-@dataclass(frozen=True, slots=True)
-class AnswerWithHeaders:
-    """An answer that sets response headers."""
-
-    answer: Any
-    headers: tuple[tuple[str, str], ...]
+    answer_headers: list[tuple[str, str]] = field(default_factory=list)
+    """The operation may add headers of the response here."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +71,7 @@ class HttpOperation:
     id: str
     text: str
     do: Callable[[ApiCall], Awaitable[Any]]
-    """Returns the answer, `EncodedAnswer` or `AnswerWithHeaders`. Raises `Problem`, `ApiError`, `ClientError`."""
+    """Returns the answer, or an `EncodedAnswer`. Raises `Problem`, `ApiError`, `ClientError`."""
     answer: Schema | None = None
     """None for an operation without an answer (status 204)."""
     status: int = 200

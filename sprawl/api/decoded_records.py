@@ -63,7 +63,6 @@ class RecordDecoder:
 
 
 def _settings(url: str) -> RegistrySettings:
-    """Raises `ConfigError`."""
     try:
         settings = registry_settings({"schema.registry.url": url})
     except SchemaError as problem:
@@ -81,22 +80,20 @@ class RecordMasks:
 
     def of(self, caller: Caller, name: str) -> TopicMask | None:
         """Returns None if no field of any topic is masked."""
-        services = self._services
-        rules = services.settings.broker(services.image()).sprawl_masked_fields
-        authorizer = services.metadata.authorizer
-
-        def may_alter(each: str) -> bool:
-            return authorizer.authorize(caller, Operation.ALTER, topic(each), quiet=True)
-
-        return TopicMask(name, list(map(MaskedField.parse, rules)), may_alter) if rules else None
+        rules = self._rules()
+        return TopicMask(name, rules, partial(self._may_alter, caller)) if rules else None
 
     def hides_key(self, caller: Caller, name: str) -> bool:
         """Returns True if the caller may not see all of the keys in a topic."""
-        services = self._services
-        rules = map(MaskedField.parse, services.settings.broker(services.image()).sprawl_masked_fields)
-        return any(
-            each.part == "key" and each.is_in(name) for each in rules
-        ) and not services.metadata.authorizer.authorize(caller, Operation.ALTER, topic(name), quiet=True)
+        hidden = any(each.part == "key" and each.is_in(name) for each in self._rules())
+        return hidden and not self._may_alter(caller, name)
+
+    def _rules(self) -> list[MaskedField]:
+        entries = self._services.settings.broker(self._services.image()).sprawl_masked_fields
+        return list(map(MaskedField.parse, entries))
+
+    def _may_alter(self, caller: Caller, name: str) -> bool:
+        return self._services.metadata.authorizer.authorize(caller, Operation.ALTER, topic(name), quiet=True)
 
     async def masked(self, caller: Caller, name: str, records: Sequence[Record]) -> Sequence[Record]:
         mask = self.of(caller, name)

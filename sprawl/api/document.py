@@ -64,22 +64,12 @@ def _operation(operation: HttpOperation) -> dict[str, Any]:
         schema = {"$ref": "#/components/schemas/Problem"}
         declared["responses"][str(status)] = {"description": words, "content": {CONTENT_TYPE: {"schema": schema}}}
     parameters = [
-        {
-            "name": name,
-            "in": "path",
-            "required": True,
-            "schema": path_parameter(name),
-        }
+        {"name": name, "in": "path", "required": True, "schema": path_parameter(name)}
         for name in re.findall(r"{(\w+)}", operation.path)
-    ] + [
-        {
-            "name": each.name,
-            "in": "query",
-            "description": each.text,
-            "schema": {**each.schema, "default": each.default},
-        }
-        for each in operation.query
     ]
+    for each in operation.query:
+        with_default = {**each.schema, "default": each.default}
+        parameters.append({"name": each.name, "in": "query", "description": each.text, "schema": with_default})
     if parameters:
         declared["parameters"] = parameters
     if operation.body is not None:

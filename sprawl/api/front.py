@@ -60,7 +60,7 @@ class HttpFront:
             return service.refusal(Problem(500, "internal error: see the log of this node"), request.path)
 
 
-_LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
+LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 def foreign_site(headers: Mapping[str, str], names: Collection[str] = ()) -> str:
@@ -85,7 +85,7 @@ def misdirected_host(headers: Mapping[str, str], names: Collection[str] = ()) ->
     """
     name = _name_in(headers.get("host", "localhost"))  # health checkers that speak HTTP/1.0 may leave it out
     direct = "keep-alive" in headers.get("connection", "") and not headers.keys() & {"sec-fetch-site", "via"}
-    return name if direct and name not in _LOOPBACK and name not in names else ""
+    return name if direct and name not in LOOPBACK and name not in names else ""
 
 
 def _name_in(host: str) -> str:

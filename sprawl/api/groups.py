@@ -8,7 +8,7 @@ from sprawl.api.declarations import ONLY_PLAN, ApiCall, HttpRoutes, Parameter, r
 from sprawl.api.problems import Problem
 from sprawl.api.shapes import INT64, array, integer, nullable, obj, text
 from sprawl.groups.rebalance_history import KEPT, NAMED, RebalanceOutcome
-from sprawl.handlers.local_queries import LAG_SECONDS
+from sprawl.handlers.local_queries import LAG_SECONDS, REBALANCES
 from sprawl.operations.groups import SHARE, GroupMembers, delete_groups, existing_group, group_progress
 from sprawl.operations.listings import all_groups
 from sprawl.operations.offsets import EARLIEST, LATEST
@@ -230,7 +230,7 @@ class GroupRoutes(HttpRoutes):
     async def list_rebalances(self, call: ApiCall) -> Any:
         """The last rebalances of a group, newest last."""
         await self._cluster.of(call.caller).coordinator(call.path["group"])  # refuses before the first group
-        return await self._cluster.rebalances(call.caller, call.path["group"])
+        return await self._cluster.coordinator(call.caller, call.path["group"], REBALANCES)
 
     @route("POST", "/v1/groups/{group}/seek", array(SOUGHT), body=SEEK, problems=(404, 409))
     async def seek_group(self, call: ApiCall) -> list[dict[str, Any]]:

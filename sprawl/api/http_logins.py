@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import binascii
 import hashlib
 import hmac
 import json
@@ -272,7 +271,7 @@ class HttpSessions:
 
     def token(self, session: HttpSession) -> str:
         content = json.dumps([session.id, session.user, session.began_ms, session.used_ms], ensure_ascii=False).encode()
-        return f"{_text(content)}.{_text(self._signature(session.user, content))}"
+        return f"{url_text(content)}.{url_text(self._signature(session.user, content))}"
 
     def find(self, token: str, now_ms: int) -> HttpSession | None:
         """Returns None if the token is not valid, or not any more."""
@@ -292,7 +291,7 @@ class HttpSessions:
     def token_of(self, user: str) -> str:
         """Returns a token without a time limit."""
         name = user.encode()
-        return f"{_text(name)}.{_text(self._signature(user, _BEARER + name))}"
+        return f"{url_text(name)}.{url_text(self._signature(user, _BEARER + name))}"
 
     def user_of(self, token: str) -> str | None:
         """Returns None if the token is not valid, or not any more."""
@@ -313,13 +312,10 @@ class HttpSessions:
         return hmac.digest(self._key, self._credentials_of(user) + content, "sha256")
 
 
-def _text(data: bytes) -> str:
+def url_text(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
 def _bytes(text: str) -> bytes:
     """Raises `ValueError`."""
-    try:
-        return base64.urlsafe_b64decode(text.encode("ascii") + b"=" * (-len(text) % 4))
-    except binascii.Error as problem:
-        raise ValueError(str(problem)) from None
+    return base64.urlsafe_b64decode(text.encode("ascii") + b"=" * (-len(text) % 4))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from sprawl.api.declarations import AnswerWithHeaders, ApiCall, HttpRoutes, Parameter, route
+from sprawl.api.declarations import ApiCall, HttpRoutes, Parameter, route
 from sprawl.api.http_logins import HttpLogins
 from sprawl.api.problems import Problem
 from sprawl.api.shapes import boolean, integer, nullable, obj, text
@@ -61,9 +61,9 @@ class LoginRoutes(HttpRoutes):
         return {"password": self._logins.has_users, "provider": provider}
 
     @route("GET", "/v1/session/openid", status=303, needs_login=False, problems=(501,))
-    async def begin_openid_login(self, call: ApiCall) -> AnswerWithHeaders:
+    async def begin_openid_login(self, call: ApiCall) -> None:
         """Send a browser to the identity provider."""
-        return AnswerWithHeaders(None, await self._provider().begin(call.headers, call.caller.client_host))
+        call.answer_headers.extend(await self._provider().begin(call.headers, call.caller.client_host))
 
     @route(
         "GET",
@@ -74,24 +74,23 @@ class LoginRoutes(HttpRoutes):
         query=tuple(Parameter(name, text(maxLength=8192), told, "") for name, told in _ANSWER.items()),
         other_query=True,
     )
-    async def end_openid_login(self, call: ApiCall) -> AnswerWithHeaders:
+    async def end_openid_login(self, call: ApiCall) -> None:
         """Take the answer of the identity provider, and send the browser to the console."""
-        return AnswerWithHeaders(None, await self._provider().end(call.headers, call.query, call.caller.client_host))
+        call.answer_headers.extend(await self._provider().end(call.headers, call.query, call.caller.client_host))
 
     def _provider(self) -> OpenIdLogin:
-        """Raises `Problem`."""
         if self._openid is None:
             raise Problem(501, "set sprawl.openid.issuer to the URL of an identity provider")
         return self._openid
 
     @route("POST", "/v1/session", body=_PASSWORD, needs_login=False, problems=(401,))
-    async def log_in(self, call: ApiCall) -> AnswerWithHeaders:
+    async def log_in(self, call: ApiCall) -> None:
         """Log in as a Kafka user. The answer sets a cookie for all nodes of the cluster."""
         body = call.body
         cookie = await self._logins.open_session(body["user"], body["password"], call.caller.client_host)
-        return AnswerWithHeaders(None, (("Set-Cookie", cookie),))
+        call.answer_headers.append(("Set-Cookie", cookie))
 
     @route("DELETE", "/v1/session", needs_login=False)
-    async def log_out(self, call: ApiCall) -> AnswerWithHeaders:
+    async def log_out(self, call: ApiCall) -> None:
         """End the session of the cookie."""
-        return AnswerWithHeaders(None, (("Set-Cookie", self._logins.close_session(call.headers)),))
+        call.answer_headers.append(("Set-Cookie", self._logins.close_session(call.headers)))

@@ -10,7 +10,7 @@ from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.api.problems import Problem
 from sprawl.api.shapes import array, integer, obj, text
 from sprawl.observability.logs import newest_lines, redacted
-from sprawl.security.access import CLUSTER, Operation
+from sprawl.security.access import Operation
 
 NODE = obj(
     {
@@ -36,7 +36,7 @@ class NodeRoutes(HttpRoutes):
     @route("GET", "/v1/node", NODE)
     async def describe_node(self, call: ApiCall) -> dict[str, Any]:
         """The node that answers."""
-        self._check(call, Operation.DESCRIBE)
+        self._cluster.require(call.caller, Operation.DESCRIBE)
         system = platform.uname()
         return {
             "id": self._cluster.services.identity.node_id,
@@ -49,20 +49,15 @@ class NodeRoutes(HttpRoutes):
     @route("GET", "/v1/node/log", array(text()))
     async def read_log(self, call: ApiCall) -> list[str]:
         """The newest log entries of the node that answers, the oldest first, without secrets."""
-        self._check(call, Operation.DESCRIBE_CONFIGS)
+        self._cluster.require(call.caller, Operation.DESCRIBE_CONFIGS)
         lines = newest_lines()
         return await self._cluster.runtime.in_thread(lambda: [redacted(each) for each in lines])
 
     @route("GET", "/v1/node/store", STORE, problems=(404,))
     async def describe_store_use(self, call: ApiCall) -> dict[str, int]:
         """What the node that answers has waiting for the object store, and its requests per month."""
-        self._check(call, Operation.DESCRIBE)
+        self._cluster.require(call.caller, Operation.DESCRIBE)
         tiering = self._cluster.services.tiers.service
         if tiering is None:
             raise Problem(404, "this node has no cloud tier: remote.log.storage.system.enable is false", "NOT_FOUND")
         return tiering.store_use()
-
-    def _check(self, call: ApiCall, operation: Operation) -> None:
-        if not self._cluster.services.metadata.authorizer.authorize(call.caller, operation, CLUSTER):
-            wanted = operation.name.replace("_", " ").lower()
-            raise Problem(403, f"{call.caller.principal} needs {wanted} on the cluster", "CLUSTER_AUTHORIZATION_FAILED")

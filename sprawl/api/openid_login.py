@@ -6,7 +6,6 @@ and the cluster's secret. So nodes keep nothing, and any node of the cluster can
 
 from __future__ import annotations
 
-import base64
 import hashlib
 import hmac
 import logging
@@ -14,7 +13,7 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import urlsplit
 
-from sprawl.api.http_logins import HttpLogins, cookie_in
+from sprawl.api.http_logins import HttpLogins, cookie_in, url_text
 from sprawl.config.openid import CALLBACK
 from sprawl.runtime import Runtime
 from sprawl.security.openid import CodeRefused, OpenIdProvider, ProviderUnavailable
@@ -47,7 +46,7 @@ class OpenIdLogin:
         if not self._logins.may_open(client_host):
             return self._back("insecure")
         state = f"{self._runtime.clock.wall_ms()}.{self._runtime.token_bytes(_RANDOM_BYTES).hex()}"
-        challenge = _text(hashlib.sha256(self._derived("verifier", state).encode()).digest())
+        challenge = url_text(hashlib.sha256(self._derived("verifier", state).encode()).digest())
         try:
             url = await self._provider.login_url(
                 self._redirect_url(headers), state, self._derived("nonce", state), challenge
@@ -100,8 +99,4 @@ class OpenIdLogin:
         return self._provider.rules.redirect_url or f"{scheme}://{headers.get('host', '')}{CALLBACK}"
 
     def _derived(self, what: str, state: str) -> str:
-        return _text(hmac.digest(self._key, f"{what} {state}".encode(), "sha256"))
-
-
-def _text(data: bytes) -> str:
-    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+        return url_text(hmac.digest(self._key, f"{what} {state}".encode(), "sha256"))

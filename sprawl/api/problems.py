@@ -28,78 +28,62 @@ _REASONS: Final = {
     503: "Not available now",
     504: "No answer in time",
 }
-_STATUS: Final[dict[ErrorCode, int]] = {
-    **dict.fromkeys(
-        (
-            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-            ErrorCode.UNKNOWN_TOPIC_ID,
-            ErrorCode.GROUP_ID_NOT_FOUND,
-            ErrorCode.RESOURCE_NOT_FOUND,
-            ErrorCode.BROKER_ID_NOT_REGISTERED,
-        ),
-        404,
+_ERRORS: Final = {
+    400: (
+        ErrorCode.INVALID_TOPIC_EXCEPTION,
+        ErrorCode.INVALID_PARTITIONS,
+        ErrorCode.INVALID_REPLICATION_FACTOR,
+        ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+        ErrorCode.INVALID_CONFIG,
+        ErrorCode.INVALID_REQUEST,
+        ErrorCode.INVALID_RECORD,
+        ErrorCode.INVALID_TIMESTAMP,
+        ErrorCode.INVALID_GROUP_ID,
+        ErrorCode.INVALID_REQUIRED_ACKS,
     ),
-    **dict.fromkeys(
-        (
-            ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-            ErrorCode.GROUP_AUTHORIZATION_FAILED,
-            ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
-            ErrorCode.TOPIC_DELETION_DISABLED,
-        ),
-        403,
+    403: (
+        ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+        ErrorCode.GROUP_AUTHORIZATION_FAILED,
+        ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+        ErrorCode.TOPIC_DELETION_DISABLED,
     ),
-    **dict.fromkeys(
-        (
-            ErrorCode.TOPIC_ALREADY_EXISTS,
-            ErrorCode.NON_EMPTY_GROUP,
-            ErrorCode.REASSIGNMENT_IN_PROGRESS,
-            ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
-            ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
-        ),
-        409,
+    404: (
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.GROUP_ID_NOT_FOUND,
+        ErrorCode.RESOURCE_NOT_FOUND,
+        ErrorCode.BROKER_ID_NOT_REGISTERED,
     ),
-    **dict.fromkeys(
-        (
-            ErrorCode.INVALID_TOPIC_EXCEPTION,
-            ErrorCode.INVALID_PARTITIONS,
-            ErrorCode.INVALID_REPLICATION_FACTOR,
-            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            ErrorCode.INVALID_CONFIG,
-            ErrorCode.INVALID_REQUEST,
-            ErrorCode.INVALID_RECORD,
-            ErrorCode.INVALID_TIMESTAMP,
-            ErrorCode.INVALID_GROUP_ID,
-            ErrorCode.INVALID_REQUIRED_ACKS,
-        ),
-        400,
+    409: (
+        ErrorCode.TOPIC_ALREADY_EXISTS,
+        ErrorCode.NON_EMPTY_GROUP,
+        ErrorCode.REASSIGNMENT_IN_PROGRESS,
+        ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
+        ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
     ),
-    **dict.fromkeys((ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE), 413),
-    **dict.fromkeys(
-        (
-            ErrorCode.LEADER_NOT_AVAILABLE,
-            ErrorCode.NOT_LEADER_OR_FOLLOWER,
-            ErrorCode.NOT_CONTROLLER,
-            ErrorCode.BROKER_NOT_AVAILABLE,
-            ErrorCode.REPLICA_NOT_AVAILABLE,
-            ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-            ErrorCode.COORDINATOR_NOT_AVAILABLE,
-            ErrorCode.NOT_COORDINATOR,
-            ErrorCode.NOT_ENOUGH_REPLICAS,
-            ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
-            ErrorCode.KAFKA_STORAGE_ERROR,
-            ErrorCode.NETWORK_EXCEPTION,
-            ErrorCode.OFFSET_NOT_AVAILABLE,
-        ),
-        503,
+    413: (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE),
+    416: (ErrorCode.OFFSET_OUT_OF_RANGE,),
+    422: (ErrorCode.POLICY_VIOLATION,),
+    429: (ErrorCode.THROTTLING_QUOTA_EXCEEDED,),
+    501: (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.SECURITY_DISABLED),
+    503: (
+        ErrorCode.LEADER_NOT_AVAILABLE,
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.NOT_CONTROLLER,
+        ErrorCode.BROKER_NOT_AVAILABLE,
+        ErrorCode.REPLICA_NOT_AVAILABLE,
+        ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+        ErrorCode.COORDINATOR_NOT_AVAILABLE,
+        ErrorCode.NOT_COORDINATOR,
+        ErrorCode.NOT_ENOUGH_REPLICAS,
+        ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+        ErrorCode.KAFKA_STORAGE_ERROR,
+        ErrorCode.NETWORK_EXCEPTION,
+        ErrorCode.OFFSET_NOT_AVAILABLE,
     ),
-    ErrorCode.OFFSET_OUT_OF_RANGE: 416,
-    ErrorCode.POLICY_VIOLATION: 422,
-    ErrorCode.THROTTLING_QUOTA_EXCEEDED: 429,
-    ErrorCode.UNSUPPORTED_VERSION: 501,
-    ErrorCode.SECURITY_DISABLED: 501,
-    ErrorCode.REQUEST_TIMED_OUT: 504,
+    504: (ErrorCode.REQUEST_TIMED_OUT,),
 }
-
+_STATUS: Final = {code: status for status, codes in _ERRORS.items() for code in codes}
 
 _STATUS_OF_KIND: Final = {USAGE: 400, NOT_FOUND: 404, DENIED: 403, CONFLICT: 409, UNREACHABLE: 503}
 
@@ -144,9 +128,3 @@ def problem_of_refusal(refusal: ClusterRefusedError) -> Problem:
     if code in _STATUS:
         return problem_of(ApiError(code, refusal.reason or str(refusal)))
     return Problem(_STATUS_OF_KIND.get(refusal.exit_code, 500), str(refusal), code.name if code else "")
-
-
-def check(code: int, message: str | None = None) -> None:
-    """Raises a `Problem` if a Kafka response has an error code."""
-    if code:
-        raise problem_of(ApiError(ErrorCode(code), message or ""))

@@ -323,7 +323,6 @@ class SearchRoutes(HttpRoutes):
         }
 
     def _matcher(self, call: ApiCall) -> RecordMatcher:
-        """Raises `Problem`."""
         try:
             wanted = RecordFilter.parse(call.body["filter"]) if call.body.get("filter") else None
         except FilterError as problem:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Final
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, Parameter, route
-from sprawl.api.problems import Problem, check, problem_of
+from sprawl.api.problems import Problem, problem_of
 from sprawl.api.shapes import INT32, INT64, array, boolean, integer, obj, text
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.events import read_events
@@ -29,7 +29,6 @@ from sprawl.security.access import Operation, topic
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
-from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
 
 MOST_RECORDS: Final = 1000
@@ -128,9 +127,7 @@ class RecordRoutes(HttpRoutes):
             if line.contents:
                 lines[at] = await self._encoded(name, line, f"the body.records[{at}]")
         if call.body.get("validate_only", False):
-            if not self._cluster.services.metadata.authorizer.authorize(
-                call.caller, Operation.WRITE, topic(name), quiet=True
-            ):
+            if not self._cluster.authorizer.authorize(call.caller, Operation.WRITE, topic(name), quiet=True):
                 told = f"{call.caller.principal} may not write to {name}"
                 raise Problem(403, told, "TOPIC_AUTHORIZATION_FAILED")
             return []
@@ -213,7 +210,8 @@ async def read_partition(
         raise problem_of(ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name} has no leader now"))
     found = await fetch_of(cluster, {part: Leader(leader)}, {part: offset}, wait_ms=wait_ms, partition_bytes=most_bytes)
     data = found[part]
-    check(data.error_code, f"{name} at offset {offset}: {ErrorCode(data.error_code).name}")
+    if code := ErrorCode(data.error_code):
+        raise problem_of(ApiError(code, f"{name} at offset {offset}: {code.name}"))
     return data
 
 
@@ -250,7 +248,6 @@ def names_schema(given: Any) -> bool:
 
 
 def _content(given: dict[str, str], position: str) -> Content:
-    """Raises `Problem`."""
     try:
         return Content(json.loads(given["text"], parse_float=exact_number), given["schema"])
     except (ValueError, RecursionError) as problem:
@@ -261,14 +258,13 @@ def record_json(record: Record) -> dict[str, Any]:
     return {
         "offset": record.offset,
         "timestamp": record.timestamp,
-        "key": _json(record.key),
-        "value": _json(record.value),
-        "headers": [{"name": name, "value": _json(value)} for name, value in record.headers],
+        "key": bytes_to_json(record.key),
+        "value": bytes_to_json(record.value),
+        "headers": [{"name": name, "value": bytes_to_json(value)} for name, value in record.headers],
     }
 
 
 def _bytes(given: Any, position: str) -> bytes | None:
-    """Raises `Problem`."""
     if given is None:
         return None
     try:
@@ -283,7 +279,3 @@ def _bytes(given: Any, position: str) -> bytes | None:
     except ValueError as problem:
         told = "contains a number that JSON does not have: NaN or infinity" if "json" in given else f"is {problem}"
     raise Problem(400, f"{position} {told}")
-
-
-def _json(data: Buffer | None) -> Any:
-    return None if data is None else bytes_to_json(bytes(data))

@@ -33,7 +33,7 @@ class RightsRoutes(HttpRoutes):
     )
     async def describe_rights(self, call: ApiCall) -> dict[str, Any]:
         """Permissions of the caller. Denials are not audited."""
-        authorizer, caller = self._cluster.services.metadata.authorizer, call.caller
+        authorizer, caller = self._cluster.authorizer, call.caller
         found: dict[str, Any] = {
             "cluster": self._allowed(call, CLUSTER),
             "create_topics": authorizer.authorize(caller, Operation.CREATE, CLUSTER, quiet=True)
@@ -49,12 +49,12 @@ class RightsRoutes(HttpRoutes):
         return found
 
     def _allowed(self, call: ApiCall, resource: Resource) -> list[str]:
-        may = self._cluster.services.metadata.authorizer.authorize
+        may = self._cluster.authorizer.authorize
         return [word(each) for each in OPERATIONS_ON[resource.type] if may(call.caller, each, resource, quiet=True)]
 
     def _sees_all(self, call: ApiCall, kind: ResourceType) -> bool:
         """Unknown counts as no: then a rule for any name may hide it."""
-        scope = self._cluster.services.metadata.authorizer.scope(call.caller, Operation.DESCRIBE, kind)
+        scope = self._cluster.authorizer.scope(call.caller, Operation.DESCRIBE, kind)
         return (
             scope is not None
             and "" in scope.allowed.prefixes

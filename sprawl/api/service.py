@@ -16,7 +16,6 @@ from urllib.parse import parse_qsl, unquote
 
 from sprawl.api.declarations import (
     SILENT_BROKERS,
-    AnswerWithHeaders,
     ApiCall,
     Caller,
     EncodedAnswer,
@@ -30,7 +29,7 @@ from sprawl.api.shapes import Schema, validate
 from sprawl.observability.http import HttpPage, HttpRequest
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.retries import patiently, refusal_of
-from sprawl.runtime.turns import TURN, in_turns
+from sprawl.runtime.turns import TURN, InThread, in_turns, without_thread
 from sprawl.schemas.exact_json import exact_number
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.wire.client import ClientError
@@ -51,20 +50,11 @@ Identify = Callable[[HttpRequest], Awaitable[Principal]]
 
 
 Renewal = Callable[[Mapping[str, str]], str]
-InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 MakeOperations = Callable[[], Awaitable[Iterable[HttpOperation]]]
 
 
 async def _anonymous(_: HttpRequest) -> Principal:
     return ANONYMOUS
-
-
-def _none(_: Mapping[str, str]) -> str:
-    return ""
-
-
-async def _at_once(work: Callable[[], Any]) -> Any:
-    return work()
 
 
 class ApiService:
@@ -75,11 +65,10 @@ class ApiService:
         version: str,
         *,
         identify: Identify = _anonymous,
-        renewal: Renewal = _none,
-        in_thread: InThread = _at_once,
+        renewal: Renewal = lambda _: "",
+        in_thread: InThread = without_thread,
     ) -> None:
-        """`renewal` returns a new cookie for the headers of a request, or an empty text. `in_thread`: as
-        `Runtime.in_thread`."""
+        """`renewal` returns a new cookie for the headers of a request, or an empty text."""
         self._renewal = renewal
         self._in_thread = in_thread
         self._version = version
@@ -148,13 +137,11 @@ class ApiService:
             answer = await patiently(lambda: operation.do(call), _PATIENCE, only_reads=True)
         else:
             answer = await operation.do(call)
-        headers: tuple[tuple[str, str], ...] = ()
-        if isinstance(answer, AnswerWithHeaders):
-            answer, headers = answer.answer, answer.headers
         if not is_open and (cookie := self._renewal(request.headers)):
-            headers = (*headers, ("Set-Cookie", cookie))
+            call.answer_headers.append(("Set-Cookie", cookie))
         if call.silent:
-            headers = (*headers, (SILENT_BROKERS, ", ".join(map(str, sorted(call.silent)))))
+            call.answer_headers.append((SILENT_BROKERS, ", ".join(map(str, sorted(call.silent)))))
+        headers = tuple(call.answer_headers)
         if operation.answer is None:
             return HttpPage(204 if operation.status == 200 else operation.status, _JSON, b"", headers)
         return await _page(operation.status, answer, headers)

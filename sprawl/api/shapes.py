@@ -116,5 +116,13 @@ def nullable(kind: str, description: str = "") -> Schema:
     return plain([kind, "null"], description)
 
 
+def mapping(values: Schema, description: str = "", **limits: int) -> Schema:
+    """Returns the schema of an object whose fields may have any names."""
+    return plain("object", description, additionalProperties=values, **limits)
+
+
+settings = partial(mapping, nullable("string"))
+
+
 def array(items: Schema, description: str = "", **limits: int) -> Schema:
     return plain("array", description, items=items, **limits)

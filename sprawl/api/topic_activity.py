@@ -11,7 +11,7 @@ from typing import Any, Final
 from sprawl.api.asking import ClusterClient, RecentFacts
 from sprawl.api.declarations import ApiCall, Caller, HttpRoutes, Parameter, route
 from sprawl.api.shapes import array, integer, nullable, obj, text
-from sprawl.api.topics import TOPIC, topic_json
+from sprawl.api.topics import ONLY, SEARCH, TOPIC, topic_json
 from sprawl.api.visible_topics import TopicHealth
 from sprawl.handlers.local_queries import TOPIC_ACTIVITY, TOPIC_WRITERS
 from sprawl.runtime.turns import in_turns
@@ -98,13 +98,8 @@ class TopicActivityRoutes(HttpRoutes):
         "/v1/topic-activity",
         array(ACTIVE_TOPIC),
         query=(
-            Parameter("search", text(maxLength=249), "Part of the name, in any case.", ""),
-            Parameter(
-                "only",
-                text(enum=["all", "own", "unhealthy"]),
-                "`own`: without internal topics. `unhealthy`: with partitions that lack a leader or replicas.",
-                "all",
-            ),
+            SEARCH,
+            ONLY,
             Parameter("sort", text(enum=list(_SORTS)), "Column that decides the order.", "name"),
             Parameter("order", text(enum=["up", "down"]), "`down`: the largest first.", "up"),
             Parameter("first", integer(minimum=0), "Number of topics to leave out, to continue a list.", 0),
@@ -113,7 +108,7 @@ class TopicActivityRoutes(HttpRoutes):
     )
     async def list_topic_activity(self, call: ApiCall) -> list[dict[str, Any]]:
         """Topics with their size, records, traffic and groups."""
-        search, only, sort = call.query["search"].lower(), call.query["only"], call.query["sort"]
+        search, only, sort = call.query["search"], call.query["only"], call.query["sort"]
         first, is_down = call.query["first"], call.query["order"] == "down"
         end = first + call.query["limit"]
         known = _UNKNOWN
@@ -122,7 +117,7 @@ class TopicActivityRoutes(HttpRoutes):
         value, in_order = _SORTS[sort], sort == "name" and not is_down
         found = []
         async for each in self._cluster.visible.by_name(call.caller):
-            if search in each.topic.name.lower() and _is_wanted(each, only):
+            if each.is_wanted(search, only):
                 found.append((value(each, known), each))
                 if in_order and len(found) == end:
                     break
@@ -174,12 +169,6 @@ class TopicActivityRoutes(HttpRoutes):
                 for name in topics:
                     groups[name].append(group)
         return TopicActivity(sums, {name: sorted(some) for name, some in groups.items()}, frozenset(silent))
-
-
-def _is_wanted(each: TopicHealth, only: str) -> bool:
-    if only == "own":
-        return not each.topic.internal
-    return only == "all" or bool(each.leaderless or each.under_replicated)
 
 
 def _fields(sums: TopicSums | None) -> dict[str, Any]:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from sprawl.api.declarations import ONLY_PLAN, ApiCall, HttpRoutes, Parameter, route
 from sprawl.api.problems import Problem
-from sprawl.api.shapes import INT16, INT32, array, boolean, integer, nullable, obj, plain, text
+from sprawl.api.shapes import INT16, INT32, array, boolean, integer, nullable, obj, plain, settings, text
 from sprawl.api.visible_topics import TopicHealth
 from sprawl.config.delays import target_of
 from sprawl.config.topics import TopicConfig
@@ -61,27 +61,25 @@ NEW_TOPIC = obj(
         "partitions": integer("Default: the cluster's setting.", minimum=1, maximum=INT32),
         "replicas": integer("Default: the cluster's setting.", minimum=1, maximum=INT16),
         "replication_factor": integer("The same as `replicas`.", minimum=1, maximum=INT16, deprecated=True),
-        "configs": {
-            "type": "object",
-            "additionalProperties": {"type": ["string", "null"]},
-            "description": "Topic settings by Kafka's names.",
-        },
+        "configs": settings("Topic settings by Kafka's names."),
         "validate_only": boolean("Only check the request, create nothing."),
     },
 )
 
 
 _ALL: Final = 1_000_000
+SEARCH: Final = Parameter("search", text(maxLength=249), "Part of the name, in any case.", "")
+ONLY: Final = Parameter(
+    "only",
+    text(enum=["all", "own", "unhealthy"]),
+    "`own`: without internal topics. `unhealthy`: with partitions that lack a leader or replicas.",
+    "all",
+)
 _LIST_QUERY: Final = (
-    Parameter("search", text(maxLength=249), "Part of the name, in any case.", ""),
+    SEARCH,
     Parameter("after", text(maxLength=249), "Lists only topics behind this name, to continue a list.", ""),
     Parameter("limit", integer(minimum=1, maximum=_ALL), "Number of topics.", _ALL),
-    Parameter(
-        "only",
-        text(enum=["all", "own", "unhealthy"]),
-        "`own`: without internal topics. `unhealthy`: with partitions that lack a leader or replicas.",
-        "all",
-    ),
+    ONLY,
 )
 _PARTITIONS_QUERY: Final = (
     Parameter("first", integer(minimum=0), "Number of the first partition.", 0),
@@ -93,15 +91,10 @@ class TopicRoutes(HttpRoutes):
     @route("GET", "/v1/topics", array(TOPIC), query=_LIST_QUERY)
     async def list_topics(self, call: ApiCall) -> list[dict[str, Any]]:
         """All topics, by name."""
-        search, after, only = call.query["search"].lower(), call.query["after"], call.query["only"]
+        search, after, only = call.query["search"], call.query["after"], call.query["only"]
         found: list[dict[str, Any]] = []
         async for each in self._cluster.visible.by_name(call.caller):
-            if (
-                each.topic.name > after
-                and search in each.topic.name.lower()
-                and not (only == "own" and each.topic.internal)
-                and not (only == "unhealthy" and not each.leaderless and not each.under_replicated)
-            ):
+            if each.topic.name > after and each.is_wanted(search, only):
                 found.append(topic_json(each))
                 if len(found) == call.query["limit"]:
                     break
@@ -116,14 +109,7 @@ class TopicRoutes(HttpRoutes):
             raise Problem(400, "`replicas` and `replication_factor` differ: give only `replicas`")
         wanted = NewTopic(body["name"], body.get("partitions", -1), replicas, body.get("configs", {}))
         made = await create_topic(self._cluster.of(call.caller), wanted, only_check=body.get("validate_only", False))
-        return {
-            "name": made["name"],
-            "id": made["id"],
-            "internal": False,
-            "partitions": made["partitions"],
-            "replicas": made["replicas"],
-            "replication_factor": made["replicas"],
-        }
+        return {**made, "internal": False, "replication_factor": made["replicas"]}
 
     @route("GET", "/v1/topics/{topic}", TOPIC, problems=(404,))
     async def describe_topic(self, call: ApiCall) -> dict[str, Any]:

@@ -25,10 +25,15 @@ class TopicHealth:
     under_replicated: int
     """Partitions with replicas out of sync."""
 
+    def is_wanted(self, search: str, only: str) -> bool:
+        """Takes the parameters of a list of topics."""
+        fits = {"all": True, "own": not self.topic.internal, "unhealthy": self.leaderless or self.under_replicated}
+        return bool(fits[only]) and search.lower() in self.topic.name.lower()
+
 
 @dataclass(frozen=True, slots=True)
 class BrokerDuties:
-    leads: Mapping[int, int]
+    leaders: Mapping[int, int]
     """Number of led partitions, by node id."""
     replicas: Mapping[int, int]
 
@@ -94,12 +99,12 @@ class VisibleTopics:
         """Counts the partitions that each broker leads and stores."""
         topics = self._image().topics
         if self._duties is None or self._duties[0] is not topics:
-            leads: Counter[int] = Counter()
+            leaders: Counter[int] = Counter()
             replicas: Counter[int] = Counter()
             async for partition in in_turns(each for found in topics.values() for each in found.partitions):
-                leads[partition.leader] += 1
+                leaders[partition.leader] += 1
                 replicas.update(partition.replicas)
-            self._duties = topics, BrokerDuties(leads, replicas)
+            self._duties = topics, BrokerDuties(leaders, replicas)
         return self._duties[1]
 
     def _may_see(self, caller: Caller, name: str, *, quiet: bool = False) -> bool:

@@ -29,7 +29,7 @@ from sprawl_protocol.messages import (
 
 @dataclass(frozen=True, slots=True)
 class What:
-    """A resource, or those that begin as it does. Without a name: each of its kind."""
+    """A resource, or all resources with a prefix. Without a name, all resources of the type."""
 
     type: ResourceType
     name: str | None
@@ -44,13 +44,20 @@ THE_CLUSTER: Final = What(ResourceType.CLUSTER, CLUSTER.name)
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """One entry; or, where something is left open, all that fit."""
+    """Describes one entry. A rule with open parts stands for all entries that fit."""
 
     what: What
     principal: str | None = None
     operation: Operation = Operation.ANY
     permission: Permission = Permission.ANY
     host: str | None = None
+
+    def entry(self) -> AclEntry:
+        """Returns the entry of a rule that leaves only the host open."""
+        what, host = self.what, self.host or ANY_HOST
+        return AclEntry(
+            what.type, what.name or "", what.pattern, self.principal or "", host, self.operation, self.permission
+        )
 
 
 def operation_named(text: str) -> Operation:
@@ -76,7 +83,6 @@ class Grant:
     """`PREFIXED`: all names begin so."""
 
     def rules(self, principal: str) -> list[Rule]:
-        """Raises `ClusterRefusedError`."""
         if not principal.partition(":")[2]:
             raise ClusterRefusedError(
                 f"{principal}: a principal is such as User:{principal.strip(':') or 'alice'}", USAGE
@@ -145,19 +151,7 @@ def _filter(rule: Rule) -> dict[str, Any]:
 
 
 async def create_acls(cluster: ClusterQueries, rules: Sequence[Rule]) -> list[dict[str, Any]]:
-    """Each must say whom, what and how."""
-    wanted = [
-        AclEntry(
-            rule.what.type,
-            rule.what.name or "",
-            rule.what.pattern,
-            rule.principal or "",
-            rule.host or ANY_HOST,
-            rule.operation,
-            rule.permission,
-        )
-        for rule in rules
-    ]
+    wanted = [rule.entry() for rule in rules]
     creations = [
         AclCreation(
             resource_type=int(each.type),

@@ -16,7 +16,7 @@ from sprawl.config.http_settings import AlertSilence, silenced_until
 from sprawl.observability.alerts import Severity
 from sprawl.observability.conditions import built_in
 from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.configs import alter_settings, settings_of
+from sprawl.operations.configs import alter_settings, setting_of
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError
 from sprawl.operations.events import read_events, time_text
 
@@ -95,8 +95,8 @@ async def silence_alert(cluster: ClusterQueries, name: str, subject: str, minute
     names = sorted(each.name for each in built_in())
     if name not in names:
         raise ClusterRefusedError(f"there is no alert {name}; there are: {', '.join(names)}", NOT_FOUND)
-    present = {each.name: each.value for each in await settings_of(cluster, "broker", _ALL_BROKERS)}
-    silences = [AlertSilence.parse(each) for each in (present.get(SETTING) or "").split(",") if each]
+    present = await setting_of(cluster, "broker", _ALL_BROKERS, SETTING) or ""
+    silences = [AlertSilence.parse(each) for each in present.split(",") if each]
     now = cluster.now_ms()
     valid = [each for each in silences if each.until_ms > now]
     kept = [each for each in valid if (each.name, each.subject) != (name, subject)]

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.configs import alter_settings, describe_settings
+from sprawl.operations.configs import alter_settings, describe_settings, setting_of
 from sprawl.operations.disks import disks_of
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.operations.layout import Placed, layout, led_by, replicas_on
@@ -93,12 +93,24 @@ async def check_drain(cluster: ClusterQueries, broker: int) -> list[Placed]:
     """Returns the present places of partitions. Raises `ClusterRefusedError` if the broker could never be emptied."""
     _, brokers = await registered_brokers(cluster)
     placed = await layout(cluster)
-    _refuse_if_too_few(broker, brokers, placed)
+    _refuse_if_unknown(broker, brokers)
+    others = sum(each.broker_id != broker and not each.is_fenced for each in brokers)
+    held = (each for each in placed if broker in each.replicas)
+    widest = max(held, key=lambda each: len(each.replicas), default=None)
+    if widest is not None and len(widest.replicas) > others:  # each replica needs a broker of its own
+        raise ClusterRefusedError(
+            f"{widest.topic}-{widest.partition} has {len(widest.replicas)} replicas, and without broker {broker} "
+            f"there are {others} active brokers. Add a broker, or reduce the replicas of the topic first"
+        )
     return placed
 
 
+async def is_drained(cluster: ClusterQueries, broker: int) -> bool:
+    return float(await setting_of(cluster, "broker", broker, WEIGHT) or 1) == 0
+
+
 async def resume(cluster: ClusterQueries, broker: int) -> None:
-    """Give a broker its share again."""
+    """Ends a drain, so that the broker gets its share of partitions again."""
     _refuse_if_unknown(broker, (await registered_brokers(cluster))[1])
     await _set_weight(cluster, broker, None)
 
@@ -128,20 +140,6 @@ def _refuse_if_unknown(broker: int, brokers: list[DescribeClusterBroker]) -> Non
 def _unknown(broker: int, ids: list[int]) -> ClusterRefusedError:
     there = ", ".join(map(str, ids)) or "none"
     return ClusterRefusedError(f"broker {broker} does not exist; existing: {there}", NOT_FOUND)
-
-
-def _refuse_if_too_few(broker: int, brokers: list[DescribeClusterBroker], placed: list[Placed]) -> None:
-    """A replica needs a broker of its own: with too few of them a drain would never end."""
-    _refuse_if_unknown(broker, brokers)
-    others = [each.broker_id for each in brokers if each.broker_id != broker and not each.is_fenced]
-    widest = max(
-        (each for each in placed if broker in each.replicas), key=lambda each: len(each.replicas), default=None
-    )
-    if widest is not None and len(widest.replicas) > len(others):
-        raise ClusterRefusedError(
-            f"{widest.topic}-{widest.partition} has {len(widest.replicas)} replicas, and without broker {broker} "
-            f"there are {len(others)} active brokers. Add a broker, or reduce the replicas of the topic first"
-        )
 
 
 async def _set_weight(cluster: ClusterQueries, broker: int, weight: str | None) -> None:

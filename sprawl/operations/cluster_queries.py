@@ -53,9 +53,7 @@ class ClusterQueries(BrokerQueries, Protocol):
         """Returns the coordinator of a group, once it has loaded its state. Raises `ClusterRefusedError`."""
         ...
 
-    async def coordinator_of_transaction(self, name: str) -> int:
-        """Raises `ClusterRefusedError`."""
-        ...
+    async def coordinator_of_transaction(self, name: str) -> int: ...
 
     async def patiently(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
         """Repeats work that fails for a moment, until the timeout. Raises the exceptions of the work."""
@@ -77,3 +75,8 @@ class ClusterQueries(BrokerQueries, Protocol):
         ...
 
     def random_bytes(self, count: int) -> bytes: ...
+
+
+class HttpQueries(ClusterQueries, Protocol):
+    async def http(self, method: str, path: str) -> Any:
+        """Asks the HTTP API of any node."""

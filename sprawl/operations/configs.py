@@ -62,6 +62,11 @@ async def settings_of(cluster: ClusterQueries, kind: str, name: str) -> list[Des
     return sorted(result.configs, key=lambda one: one.name)
 
 
+async def setting_of(cluster: ClusterQueries, kind: str, name: str | int, key: str) -> str | None:
+    """Returns None for a setting that the broker does not know or does not reveal."""
+    return next((one.value for one in await settings_of(cluster, kind, str(name)) if one.name == key), None)
+
+
 async def alter_settings(
     cluster: ClusterQueries,
     kind: str,
@@ -112,7 +117,7 @@ def _whom(kind: str, name: str) -> int | None:
 async def topic_settings(
     cluster: ClusterQueries, topics: Iterable[str], keys: Sequence[str]
 ) -> dict[str, dict[str, str]]:
-    """A topic that is gone by now is not in it."""
+    """Returns these settings of each topic that still exists."""
     names = sorted(set(topics))
     found: dict[str, dict[str, str]] = {}
     for at in range(0, len(names), _AT_ONCE):

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import aclosing
+from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError
 from sprawl.operations.offsets import Partition
-from sprawl.operations.record_lines import Header, RecordLine
+from sprawl.operations.record_lines import RecordLine
 from sprawl.operations.record_reading import Reader, StartPosition, begins
 from sprawl.operations.record_writing import Writer
 from sprawl_protocol.compression import Codec
@@ -67,59 +68,40 @@ class Letter:
 
 @dataclass(frozen=True, slots=True)
 class _Family:
+    """The headers that one kind of writer adds. Their names are without the common `prefix`."""
+
     prefix: str
-    """Common prefix of the added headers."""
-    topic: str
-    partition: str
-    offset: str
     who: Sequence[str]
     why: Sequence[str]
-    number: Callable[[bytes], int]
+    origin: str = ""
+    """Stands before `topic`, `partition` and `offset`."""
+    number: Callable[[bytes], int] = int
     tries: str = ""
     sparse: bool = False
 
 
-def _decimal(raw: bytes) -> int:
-    return int(raw)
-
-
-def _binary(raw: bytes) -> int:
-    return int.from_bytes(raw, "big", signed=True)
-
-
 _FAMILIES: Final = (
-    _Family(
-        "__dlq.errors.", "topic", "partition", "offset", ("group",), ("message",), _decimal, "delivery.count", True
-    ),
-    _Family(
-        "__connect.errors.",
-        "topic",
-        "partition",
-        "offset",
-        ("connector.name",),
-        ("exception.message", "exception.class.name", "stage"),
-        _decimal,
-    ),
-    _Family("__streams.errors.", "topic", "partition", "offset", (), ("message", "exception"), _decimal),
+    _Family("__dlq.errors.", ("group",), ("message",), tries="delivery.count", sparse=True),
+    _Family("__connect.errors.", ("connector.name",), ("exception.message", "exception.class.name", "stage")),
+    _Family("__streams.errors.", (), ("message", "exception")),
     _Family(
         "kafka_dlt-",
-        "original-topic",
-        "original-partition",
-        "original-offset",
         ("original-consumer-group",),
         ("exception-message", "exception-fqcn"),
-        _binary,
+        origin="original-",
+        number=partial(int.from_bytes, signed=True),
     ),
 )
-_TOPICS: Final = frozenset(f"{family.prefix}{family.topic}" for family in _FAMILIES)
+_PREFIXES: Final = tuple(family.prefix for family in _FAMILIES)
+_TOPICS: Final = frozenset(f"{family.prefix}{family.origin}topic" for family in _FAMILIES)
 """Headers that name the topic from which a record was copied."""
 
 
 def letter_of(part: Partition, record: Record) -> Letter:
-    """Any record can be one: what its headers do not tell stays unknown."""
+    """Reads any record as a dead letter. What its headers do not tell stays unknown."""
     given = {name: bytes(value or b"") for name, value in record.headers}
     for family in _FAMILIES:
-        told = {name.removeprefix(family.prefix): value for name, value in given.items() if _added(family, name)}
+        told = {name.removeprefix(family.prefix): raw for name, raw in given.items() if name.startswith(family.prefix)}
         if told:
             return _letter_of(part, record, family, told)
     return Letter(part, record, None, -1, "", "", None, False)
@@ -136,23 +118,10 @@ def schema_topic(topic: str, record: Record) -> str:
     return next(iter(origins_of(record)), topic) if record.headers else topic
 
 
-def own_headers(record: Record) -> tuple[Header, ...]:
-    """Returns the original headers, without the added ones."""
-    return tuple(
-        (name, None if value is None else bytes(value))
-        for name, value in record.headers
-        if not any(_added(family, name) for family in _FAMILIES)
-    )
-
-
-def _added(family: _Family, name: str) -> bool:
-    return name.startswith(family.prefix)
-
-
 def _letter_of(part: Partition, record: Record, family: _Family, told: Mapping[str, bytes]) -> Letter:
     try:
-        origin = told[family.topic].decode(), family.number(told[family.partition])
-        offset = family.number(told[family.offset])
+        origin = told[f"{family.origin}topic"].decode(), family.number(told[f"{family.origin}partition"])
+        offset = family.number(told[f"{family.origin}offset"])
     except (KeyError, ValueError):  # anybody may write to the topic
         origin, offset = None, -1
     tries = told.get(family.tries, b"")
@@ -195,11 +164,8 @@ async def read_letters(
     cluster: ClusterQueries, topic: str, begin: StartPosition, partition: int | None = None
 ) -> list[Letter]:
     """Returns at most `MOST` letters, ordered by partition."""
-    found: list[Letter] = []
     reader = Reader(cluster, await begins(cluster, topic, partition, begin), committed=True)
-    async with aclosing(reader.records(follow=False)) as records:
-        while len(found) < MOST and (one := await anext(records, None)) is not None:
-            found.append(letter_of(*one))
+    found = [letter_of(*one) for one in await reader.take(MOST)]
     return sorted(found, key=lambda each: (each.part, each.record.offset))
 
 
@@ -247,20 +213,15 @@ async def _planned(cluster: ClusterQueries, letter: Letter, into: str) -> Return
         if first is None and record.value is None:
             return Return(letter, target, None, f"{letter.came_from} is not there any more")
         record = first or record
-    line = RecordLine(
-        None if record.key is None else bytes(record.key),
-        None if record.value is None else bytes(record.value),
-        own_headers(record),
-        letter.origin[1] if letter.origin is not None and target == letter.origin[0] else None,
-    )
-    return Return(letter, target, line)
+    line = RecordLine.of(record)
+    own = tuple(header for header in line.headers if not header[0].startswith(_PREFIXES))
+    partition = letter.origin[1] if letter.origin is not None and target == letter.origin[0] else None
+    return Return(letter, target, replace(line, headers=own, partition=partition))
 
 
 async def _record_at(cluster: ClusterQueries, part: Partition, offset: int) -> Record | None:
-    reader = Reader(cluster, {part: offset}, committed=True)
     try:
-        async with aclosing(reader.records(follow=False)) as records:
-            found = await anext(records, None)
+        found = await Reader(cluster, {part: offset}, committed=True).take(1)
     except (ClusterRefusedError, KeyError):  # its topic or its partition is gone
         return None
-    return found[1] if found is not None and found[1].offset == offset else None
+    return next((record for _, record in found if record.offset == offset), None)

@@ -19,7 +19,7 @@ from sprawl.operations.layout import Placed
 from sprawl_protocol.dataclass import dataclass
 
 MOST_LAG: Final = 100_000
-"""Records. Warn about groups with a larger lag, in records."""
+"""Records. A group with a larger lag is worth a warning."""
 _CURRENT_MS: Final = 10_000
 """A voter that caught up longer ago than this is of no help if another one fails."""
 _SKEW_MS: Final = 5_000

@@ -128,7 +128,7 @@ async def facts_of(
 
 
 async def _start_command(cluster: ClusterQueries, broker: int) -> str:
-    """The finding about the broker stands without it."""
+    """Returns an empty text on errors, because the finding about the broker needs no command."""
     with suppress(ClusterRefusedError):
         return await start_command(cluster, broker)
     return ""

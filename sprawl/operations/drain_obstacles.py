@@ -8,13 +8,12 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
+from sprawl.operations.brokers import is_drained
 from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.configs import settings_of
 from sprawl.operations.disks import Disk, disks_of
 from sprawl.operations.layout import Placed
 from sprawl.operations.listings import registered_brokers
 from sprawl.operations.partitions import moves
-from sprawl.routing.healing import WEIGHT
 from sprawl.routing.healing_service import SPARE, NodeDisk, ReplicaCopy, without_room
 
 _MB: Final = 1_000_000
@@ -26,16 +25,11 @@ async def obstacle_of(cluster: ClusterQueries, broker: int, placed: Sequence[Pla
         return ""
     controller, brokers = await registered_brokers(cluster)
     active = [each.broker_id for each in brokers if not each.is_fenced]
-    others = [each for each in active if each != broker and not await _drained(cluster, each)]
+    others = [each for each in active if each != broker and not await is_drained(cluster, each)]
     disks = {each: await disks_of(cluster, each) for each in active}
     return obstacle([each for each in placed if broker in each.replicas], broker, others, disks) or (
         f"no replica moves although other brokers have room: read the log of the controller, broker {controller}"
     )
-
-
-async def _drained(cluster: ClusterQueries, broker: int) -> bool:
-    settings = {each.name: each.value for each in await settings_of(cluster, "broker", str(broker))}
-    return float(settings.get(WEIGHT) or 1) == 0
 
 
 def obstacle(left: Sequence[Placed], broker: int, others: Collection[int], disks: Mapping[int, Sequence[Disk]]) -> str:

@@ -21,30 +21,20 @@ UNHEALTHY: Final = 7
 PARTIAL: Final = 8
 
 _EXITS: Final = {
-    **dict.fromkeys(
-        (
-            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-            ErrorCode.UNKNOWN_TOPIC_ID,
-            ErrorCode.GROUP_ID_NOT_FOUND,
-            ErrorCode.RESOURCE_NOT_FOUND,
-            ErrorCode.VOTER_NOT_FOUND,
-            ErrorCode.TRANSACTIONAL_ID_NOT_FOUND,
-            ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
-        ),
-        NOT_FOUND,
-    ),
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: NOT_FOUND,
+    ErrorCode.UNKNOWN_TOPIC_ID: NOT_FOUND,
+    ErrorCode.GROUP_ID_NOT_FOUND: NOT_FOUND,
+    ErrorCode.RESOURCE_NOT_FOUND: NOT_FOUND,
+    ErrorCode.VOTER_NOT_FOUND: NOT_FOUND,
+    ErrorCode.TRANSACTIONAL_ID_NOT_FOUND: NOT_FOUND,
+    ErrorCode.NO_REASSIGNMENT_IN_PROGRESS: NOT_FOUND,
     **{code: DENIED for code in ErrorCode if code.name.endswith(("AUTHORIZATION_FAILED", "AUTHENTICATION_FAILED"))},
-    **dict.fromkeys(
-        (
-            ErrorCode.TOPIC_ALREADY_EXISTS,
-            ErrorCode.NON_EMPTY_GROUP,
-            ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
-            ErrorCode.UNKNOWN_MEMBER_ID,
-            ErrorCode.REBALANCE_IN_PROGRESS,
-            ErrorCode.REASSIGNMENT_IN_PROGRESS,
-        ),
-        CONFLICT,
-    ),
+    ErrorCode.TOPIC_ALREADY_EXISTS: CONFLICT,
+    ErrorCode.NON_EMPTY_GROUP: CONFLICT,
+    ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC: CONFLICT,
+    ErrorCode.UNKNOWN_MEMBER_ID: CONFLICT,
+    ErrorCode.REBALANCE_IN_PROGRESS: CONFLICT,
+    ErrorCode.REASSIGNMENT_IN_PROGRESS: CONFLICT,
 }
 FOR_A_MOMENT: Final = frozenset(
     {
@@ -119,10 +109,10 @@ def must_succeed(subject: str, answer: Any) -> None:
         raise _refusal(subject, answer)
 
 
-def must_all_succeed(answers: Iterable[tuple[str, Any]]) -> None:
+def must_all_succeed(answers: Iterable[tuple[str, Any]], harmless: ErrorCode = ErrorCode.NONE) -> None:
     """Takes the parts of an answer with their subjects. Raises `ClusterRefusedError` that names all refused ones."""
     asked = list(answers)
-    refused = [_refusal(subject, one) for subject, one in asked if one.error_code]
+    refused = [_refusal(subject, one) for subject, one in asked if one.error_code not in (ErrorCode.NONE, harmless)]
     if refused:
         raise ClusterRefusedError.of_several(refused, len(asked))
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError
+from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl_protocol.messages import (
     ApiVersionsRequest,
     ApiVersionsResponse,
@@ -39,29 +39,20 @@ async def list_features(cluster: ClusterQueries) -> list[dict[str, Any]]:
     ]
 
 
-async def plan_levels(cluster: ClusterQueries, wanted: Mapping[str, int]) -> list[dict[str, Any]]:
-    """Plans new levels; without any, the highest of each feature."""
+async def set_levels(cluster: ClusterQueries, wanted: Mapping[str, int], *, execute: bool) -> list[dict[str, Any]]:
+    """Returns the changes. Without any wanted level, each feature gets the highest."""
     known = {each["name"]: each for each in await list_features(cluster)}
     for name in wanted:
         if name not in known:
             raise ClusterRefusedError(f"there is no feature {name}; there are: {', '.join(known)}", NOT_FOUND)
     targets = wanted or {name: each["highest"] for name, each in known.items()}
-    return [
+    plan = [
         {"name": name, "level": known[name]["level"], "target": level}
         for name, level in targets.items()
         if level != known[name]["level"]
     ]
-
-
-async def set_levels(cluster: ClusterQueries, wanted: Mapping[str, int], *, execute: bool) -> list[dict[str, Any]]:
-    """Returns the changes. Without any wanted level, each feature gets the highest."""
-    plan = await plan_levels(cluster, wanted)
-    if execute and plan:
-        await change_levels(cluster, plan)
-    return plan
-
-
-async def change_levels(cluster: ClusterQueries, plan: list[dict[str, Any]]) -> None:
+    if not execute or not plan:
+        return plan
     updates = [
         FeatureUpdateKey(
             feature=each["name"],
@@ -72,8 +63,6 @@ async def change_levels(cluster: ClusterQueries, plan: list[dict[str, Any]]) -> 
     ]
     request = UpdateFeaturesRequest(timeout_ms=cluster.timeout_ms, feature_updates=updates)
     answer = await cluster.ask(request, UpdateFeaturesResponse)
-    refused = [(answer.error_code, answer.error_message)]
-    refused += [(each.error_code, each.error_message) for each in answer.results]
-    for code, message in refused:
-        if code:
-            raise ClusterRefusedError.of("features", code, message)
+    for part in (answer, *answer.results):
+        must_succeed("features", part)
+    return plan

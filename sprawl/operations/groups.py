@@ -6,7 +6,7 @@ Members and offsets come from the group's coordinator, log ends from the leaders
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -18,7 +18,7 @@ from sprawl.groups.subscription import (
     topics_of_tasks,
 )
 from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.configs import settings_of
+from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.listings import groups_by_coordinator
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets, leaders_of
@@ -128,11 +128,9 @@ async def membership(cluster: ClusterQueries, group: str, coordinator: int) -> G
         must_succeed(f"group {group}", found)
         if found.group_state == DEAD:
             continue
+        members = await _members(cluster, kind, found)
         if kind == CLASSIC:
-            members = tuple(_classic_members(found))
             return GroupMembers(kind, found.protocol_type, found.group_state, found.protocol_data, members)
-        topics = await cluster.ask(topics_of_tasks(found), MetadataResponse) if kind == STREAMS else None
-        members = tuple(_members(kind, found, topics))
         return GroupMembers(kind, kind, found.group_state, found.assignor_name or "", members)
     return GroupMembers(CLASSIC, "", DEAD, "", ())
 
@@ -143,16 +141,7 @@ async def group_members(
     """Returns the members of groups of one kind. Leaves out groups that cannot be described."""
     request, response = DESCRIBE[kind]
     answer: Any = await cluster.ask(request(list(names)), response, coordinator)
-    found = {}
-    for each in answer.groups:
-        if each.error_code:
-            continue
-        if kind == CLASSIC:
-            found[each.group_id] = tuple(_classic_members(each))
-        else:
-            topics = await cluster.ask(topics_of_tasks(each), MetadataResponse) if kind == STREAMS else None
-            found[each.group_id] = tuple(_members(kind, each, topics))
-    return found
+    return {each.group_id: await _members(cluster, kind, each) for each in answer.groups if not each.error_code}
 
 
 def new_partitions(
@@ -175,16 +164,12 @@ def new_partitions(
     return {(topic, index) for topic in topics for index in partitions.get(topic, ()) if (topic, index) not in commits}
 
 
-def _classic_members(group: Any) -> Iterator[MemberDescription]:
-    for each in group.members:
-        assigned = assigned_partitions(bytes(each.member_assignment))
-        yield MemberDescription(each.member_id, each.group_instance_id, each.client_id, each.client_host, assigned)
-
-
-def _members(kind: str, group: Any, topics: MetadataResponse | None) -> Iterator[MemberDescription]:
-    """`topics`: those of the tasks of a streams group."""
-    for each in group.members:
-        yield MemberDescription(
+async def _members(cluster: ClusterQueries, kind: str, group: Any) -> tuple[MemberDescription, ...]:
+    if kind == CLASSIC:
+        return tuple(map(_classic_member, group.members))
+    topics = await cluster.ask(topics_of_tasks(group), MetadataResponse) if kind == STREAMS else None
+    return tuple(
+        MemberDescription(
             each.member_id,
             getattr(each, "instance_id", None),
             each.client_id,
@@ -193,6 +178,13 @@ def _members(kind: str, group: Any, topics: MetadataResponse | None) -> Iterator
             each.member_epoch,
             _by_topic(each.target_assignment) if kind == CONSUMER_PROTOCOL_TYPE else None,
         )
+        for each in group.members
+    )
+
+
+def _classic_member(member: Any) -> MemberDescription:
+    assigned = assigned_partitions(bytes(member.member_assignment))
+    return MemberDescription(member.member_id, member.group_instance_id, member.client_id, member.client_host, assigned)
 
 
 def _by_topic(assignment: Any) -> Partitions:
@@ -310,10 +302,7 @@ async def list_share_groups(cluster: ClusterQueries) -> list[dict[str, Any]]:
 
 
 async def refuse_if_busy(cluster: ClusterQueries, name: str) -> int:
-    """Returns the coordinator of a group without members.
-
-    Raises `ClusterRefusedError` if it has some.
-    """
+    """Returns the coordinator of a group. Raises `ClusterRefusedError` if the group has members."""
     coordinator = await cluster.coordinator(name)
     found = await membership(cluster, name, coordinator)
     if not found.nobody:
@@ -399,10 +388,9 @@ async def share_lags(
 async def _reset_of(cluster: ClusterQueries, share_group: str) -> str | None:
     """Returns `share.auto.offset.reset`; None if the user may not read it."""
     try:
-        found = await settings_of(cluster, "group", share_group)
+        return await setting_of(cluster, "group", share_group, "share.auto.offset.reset")
     except ClusterRefusedError:
         return None
-    return next((each.value for each in found if each.name == "share.auto.offset.reset"), None)
 
 
 def _refuse_one(names: Sequence[str], codes: Sequence[int]) -> None:

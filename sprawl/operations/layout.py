@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 from uuid import UUID
 
-from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.errors import must_succeed
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages.metadata import (
     Cursor,
@@ -46,8 +46,7 @@ async def layout(cluster: BrokerQueries, *topics: str) -> list[Placed]:
         )
         answer = await cluster.ask(wanted, DescribeTopicPartitionsResponse)
         for topic in answer.topics:
-            if topic.error_code:
-                raise ClusterRefusedError.of(topic.name or "?", topic.error_code, None)
+            must_succeed(topic.name or "?", topic)
             found += [
                 Placed(
                     topic.name or "",

@@ -55,7 +55,6 @@ async def known_offsets(
 
     `committed`: the end of the log is the first record of an open transaction.
     """
-
     found = await offsets_of(
         cluster,
         {part: Leader(node) for part, node in leaders.items()},

@@ -62,7 +62,7 @@ async def moves(cluster: ClusterQueries) -> list[dict[str, Any]]:
 async def elect(
     cluster: ClusterQueries, topic: str | None, partition: int | None, *, unclean: bool
 ) -> list[dict[str, Any]]:
-    """The elections that were asked for or, without a topic, all that were needed."""
+    """Elects the leader of a partition, or of all that need one. Returns the elections."""
     asked = None
     if topic is not None and partition is not None:
         asked = [TopicPartition(topic=topic, partitions=[partition])]
@@ -70,13 +70,7 @@ async def elect(
     answer = await cluster.ask(request, ElectLeadersResponse)
     must_succeed("cluster", answer)
     results = [(each.topic, one) for each in answer.replica_election_results for one in each.partition_result]
-    refused = [
-        ClusterRefusedError.of(f"{name}-{one.partition_id}", one.error_code, one.error_message)
-        for name, one in results
-        if one.error_code not in (ErrorCode.NONE, ErrorCode.ELECTION_NOT_NEEDED)
-    ]
-    if refused:
-        raise ClusterRefusedError.of_several(refused, len(results))
+    must_all_succeed(((f"{name}-{one.partition_id}", one) for name, one in results), ErrorCode.ELECTION_NOT_NEEDED)
     return [
         {"topic": name, "partition": one.partition_id, "elected": one.error_code == ErrorCode.NONE}
         for name, one in results

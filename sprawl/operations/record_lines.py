@@ -17,14 +17,12 @@ from dataclasses import field
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from sprawl.schemas.exact_json import COMPACT, bytes_of_json, bytes_to_json, write_json
-from sprawl.schemas.framing import RecordPart
+from sprawl.schemas.framing import Header, RecordPart, headers_of
 from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     from sprawl_protocol.primitives import Buffer
     from sprawl_protocol.records import Record
-
-Header = tuple[str, bytes | None]
 
 _NO_TIMESTAMP: Final = -1
 _LARGEST: Final = (1 << 63) - 1
@@ -46,7 +44,7 @@ class InputFormat(enum.StrEnum):
 
 
 class LineError(ValueError):
-    """A line that says no record."""
+    """A line is no valid record."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +69,12 @@ class RecordLine:
     timestamp: int | None = field(default=None)
     contents: Mapping[RecordPart, Content] = field(default_factory=dict, compare=False)
     """Key and value as they stand in a line of JSON. A schema needs them."""
+
+    @classmethod
+    def of(cls, record: Record) -> RecordLine:
+        """Returns a copy of a record that was read, without its place and time."""
+        key, value = (None if each is None else bytes(each) for each in (record.key, record.value))
+        return cls(key, value, headers_of(record))
 
 
 _AT_ONCE: Final = 10_000
@@ -159,9 +163,9 @@ def write_line(
                 "partition": partition,
                 "offset": record.offset,
                 "timestamp": record.timestamp,
-                "key": _json_of(record.key) if key is None else key.json,
-                "value": _json_of(record.value) if value is None else value.json,
-                "headers": [{"name": name, "value": _json_of(value)} for name, value in record.headers],
+                "key": bytes_to_json(record.key) if key is None else key.json,
+                "value": bytes_to_json(record.value) if value is None else value.json,
+                "headers": [{"name": name, "value": bytes_to_json(value)} for name, value in record.headers],
                 **{f"{part}_schema": each.schema for part, each in decoded.items() if each.schema},
                 **{f"{part}_problem": each.problem for part, each in decoded.items() if each.problem},
             }
@@ -238,15 +242,9 @@ def _bytes(given: Any) -> bytes | None:
         except ValueError as problem:
             raise LineError(str(problem)) from None
     try:
-        return write_json(given, COMPACT).encode(
-            errors="backslashreplace"
-        )  # half of an emoji has an escape in JSON as well
+        return write_json(given, COMPACT).encode(errors="backslashreplace")  # JSON can escape half of an emoji
     except RecursionError:
         raise LineError("a value is nested too deeply") from None
-
-
-def _json_of(data: Buffer | None) -> Any:
-    return None if data is None else bytes_to_json(bytes(data))
 
 
 def _text(data: Buffer | None) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Iterator, Mapping
+from contextlib import aclosing
 from functools import partial
 from typing import Final
 
@@ -66,7 +67,7 @@ async def _begins(
 
 
 class Reader:
-    """`records` once; `position` tells how far it came."""
+    """Reads partitions from given offsets on. `position` has the next offset of each."""
 
     def __init__(self, cluster: ClusterQueries, position: Mapping[Partition, int], *, committed: bool) -> None:
         self._cluster = cluster
@@ -111,6 +112,14 @@ class Reader:
                 leaders = await self._leaders()
             else:
                 self._failing_since = None
+
+    async def take(self, most: int) -> list[tuple[Partition, Record]]:
+        """Returns the next records, at most up to the present ends."""
+        found: list[tuple[Partition, Record]] = []
+        async with aclosing(self.records(follow=False)) as records:
+            while len(found) < most and (one := await anext(records, None)) is not None:
+                found.append(one)
+        return found
 
     async def _leaders(self) -> dict[Partition, int]:
         """Waits for a broker if none can be reached: the only one may be restarting."""

@@ -9,15 +9,16 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError, must_succeed
 from sprawl.operations.offsets import Partition, PatientQueries
 from sprawl.operations.record_lines import RecordLine
 from sprawl.routing.topic_client import Leader, TopicClient
+from sprawl.runtime.turns import InThread, without_thread
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
@@ -42,13 +43,10 @@ class NoPartitionError(ClusterRefusedError):
         super().__init__(reason, NOT_FOUND, code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, reason=reason)
 
 
-async def _at_once(work: Callable[[], Any]) -> Any:
-    return work()
-
-
 class Writer:
-    """`write` as often as there are records; each returns when all of them are in. One that is cancelled is finished
-    first, so that Ctrl-C loses nothing that was read."""
+    """Writes records to one topic. `write` returns when the leaders have all its records.
+
+    A cancelled `write` finishes first, so that Ctrl-C loses nothing that was read."""
 
     def __init__(
         self,
@@ -56,7 +54,7 @@ class Writer:
         topic: str,
         codec: Codec,
         leaders: Mapping[Partition, int] | None = None,
-        in_thread: Callable[[Callable[[], Any]], Awaitable[Any]] = _at_once,
+        in_thread: InThread = without_thread,
     ) -> None:
         """`leaders` of all partitions; None: asks for them. `in_thread` makes the batches: a node serves others
         meanwhile."""
@@ -116,15 +114,11 @@ class Writer:
         self, partition: int, batches: Sequence[tuple[list[int], bytearray]], written: list[Written]
     ) -> None:
         """Adds each batch to `written` as soon as the leader has it, because a later one may fail."""
-        for places, batch in batches:
-            written.append(Written(partition, await self._send(partition, batch), places))
-
-    async def _send(self, partition: int, batch: bytearray) -> int:
-        """Returns the offset of the first record."""
         seconds = self._cluster.timeout_ms / 1000
-        found = await self._client.produce(partition, batch, seconds=seconds, patience=seconds)
-        must_succeed(f"{self._client.name}-{partition}", found)
-        return found.base_offset
+        for places, batch in batches:
+            found = await self._client.produce(partition, batch, seconds=seconds, patience=seconds)
+            must_succeed(f"{self._client.name}-{partition}", found)
+            written.append(Written(partition, found.base_offset, places))
 
 
 def _parts(records: Sequence[tuple[int, Record]]) -> Iterator[list[tuple[int, Record]]]:

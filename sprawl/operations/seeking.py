@@ -13,7 +13,7 @@ from typing import Any, Final
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.groups import committed, refuse_if_busy, share_offsets
-from sprawl.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, offsets_at
+from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, leaders_of, offsets_at
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages import (
     AlterShareGroupOffsetsRequest,
@@ -131,33 +131,31 @@ async def seek(cluster: ClusterQueries, group: str, rows: Sequence[Mapping[str, 
 
 
 def commit_request(group: str, offsets: Mapping[Partition, int]) -> OffsetCommitRequest:
-    by_topic: defaultdict[str, list[OffsetCommitRequestPartition]] = defaultdict(list)
+    grouped: defaultdict[str, list[OffsetCommitRequestPartition]] = defaultdict(list)
     for (topic, index), offset in offsets.items():
-        by_topic[topic].append(OffsetCommitRequestPartition(partition_index=index, committed_offset=offset))
-    topics = [OffsetCommitRequestTopic(name=name, partitions=parts) for name, parts in by_topic.items()]
+        grouped[topic].append(OffsetCommitRequestPartition(partition_index=index, committed_offset=offset))
+    topics = [OffsetCommitRequestTopic(name=name, partitions=parts) for name, parts in grouped.items()]
     return OffsetCommitRequest(group_id=group, topics=topics)
 
 
 def _start_offsets(group: str, offsets: Mapping[Partition, int]) -> AlterShareGroupOffsetsRequest:
-    by_topic: defaultdict[str, list[AlterShareGroupOffsetsRequestPartition]] = defaultdict(list)
+    grouped: defaultdict[str, list[AlterShareGroupOffsetsRequestPartition]] = defaultdict(list)
     for (topic, index), offset in offsets.items():
-        by_topic[topic].append(AlterShareGroupOffsetsRequestPartition(partition_index=index, start_offset=offset))
-    topics = [AlterShareGroupOffsetsRequestTopic(topic_name=name, partitions=some) for name, some in by_topic.items()]
+        grouped[topic].append(AlterShareGroupOffsetsRequestPartition(partition_index=index, start_offset=offset))
+    topics = [AlterShareGroupOffsetsRequestTopic(topic_name=name, partitions=some) for name, some in grouped.items()]
     return AlterShareGroupOffsetsRequest(group_id=group, topics=topics)
 
 
-async def forget(cluster: ClusterQueries, group: str, parts: Sequence[Partition]) -> dict[Partition, int]:
-    """Deletes the committed offsets of these partitions. Returns the error code of each."""
-    by_topic: defaultdict[str, list[PartitionIndex]] = defaultdict(list)
-    for topic, index in parts:
-        by_topic[topic].append(PartitionIndex(partition_index=index))
-    request = OffsetDeleteRequest(
-        group_id=group,
-        topics=[OffsetDeleteRequestTopic(name=name, partitions=some) for name, some in by_topic.items()],
-    )
+async def forget(cluster: ClusterQueries, group: str, parts: Sequence[Partition]) -> dict[Partition, Any]:
+    """Deletes the committed offsets of these partitions. Returns the answer about each."""
+    topics = [
+        OffsetDeleteRequestTopic(name=name, partitions=[PartitionIndex(partition_index=index) for index in indexes])
+        for name, indexes in by_topic(parts).items()
+    ]
+    request = OffsetDeleteRequest(group_id=group, topics=topics)
     answer = await cluster.ask(request, OffsetDeleteResponse, await cluster.coordinator(group))
     must_succeed(f"group {group}", answer)
-    return {(topic.name, one.partition_index): one.error_code for topic in answer.topics for one in topic.partitions}
+    return {(topic.name, one.partition_index): one for topic in answer.topics for one in topic.partitions}
 
 
 async def forget_topics(
@@ -165,30 +163,16 @@ async def forget_topics(
 ) -> None:
     """Deletes the offsets of groups in these topics. Raises `ClusterRefusedError`, also naming the partitions whose
     offsets remain."""
-    refused: list[ClusterRefusedError] = []
+    results: list[tuple[str, Any]] = []
     parts = [] if share else await named_partitions(cluster, topics)
     for group in groups:
         if share:
-            refused += await _forget_shared(cluster, group, topics)
-            continue
-        done = await forget(cluster, group, parts)
-        refused += [
-            ClusterRefusedError.of(f"group {group}, {topic}-{index}", code, None)
-            for (topic, index), code in done.items()
-            if code
-        ]
-    if refused:
-        raise ClusterRefusedError.of_several(refused, len(groups) * len(topics if share else parts))
-
-
-async def _forget_shared(cluster: ClusterQueries, group: str, topics: Sequence[str]) -> list[ClusterRefusedError]:
-    """Returns the refusals by topic."""
-    asked = [DeleteShareGroupOffsetsRequestTopic(topic_name=name) for name in topics]
-    request = DeleteShareGroupOffsetsRequest(group_id=group, topics=asked)
-    answer = await cluster.ask(request, DeleteShareGroupOffsetsResponse, await cluster.coordinator(group))
-    must_succeed(f"share group {group}", answer)
-    return [
-        ClusterRefusedError.of(f"share group {group}, {each.topic_name}", each.error_code, each.error_message)
-        for each in answer.responses
-        if each.error_code
-    ]
+            asked = [DeleteShareGroupOffsetsRequestTopic(topic_name=name) for name in topics]
+            request = DeleteShareGroupOffsetsRequest(group_id=group, topics=asked)
+            answer = await cluster.ask(request, DeleteShareGroupOffsetsResponse, await cluster.coordinator(group))
+            must_succeed(f"share group {group}", answer)
+            results += [(f"share group {group}, {one.topic_name}", one) for one in answer.responses]
+        else:
+            done = await forget(cluster, group, parts)
+            results += [(f"group {group}, {topic}-{index}", one) for (topic, index), one in done.items()]
+    must_all_succeed(results)

@@ -108,7 +108,6 @@ class TableRecords:
         self._titles = titles if of_value else [f"{_FIELD}{each.strip()}" for each in cells[: len(titles)]]
 
     def _record(self, cells: Sequence[str]) -> RecordLine:
-        """Raises `LineError`."""
         if len(cells) > len(self._titles) and any(cells[len(self._titles) :]):
             raise LineError(f"has {len(cells)} cells, but the table has {len(self._titles)} columns")
         row = dict(zip(self._titles, cells, strict=False))
@@ -127,7 +126,6 @@ def _title(text: str) -> str:
 
 
 def _object(text: str, title: str) -> dict[str, Any]:
-    """Raises `LineError`."""
     try:
         found = json.loads(text, parse_float=exact_number)
     except ValueError:

@@ -6,10 +6,11 @@ Uses only Kafka's protocol (KIP-405, KIP-1005), for topics with `remote.storage.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
+from urllib.parse import quote
 
-from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import topic_settings
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.layout import Placed, layout, leaders
@@ -50,19 +51,11 @@ async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None =
     return rows
 
 
-async def describe_with_places(
-    cluster: ClusterQueries,
-    name: str,
-    store_use: Callable[[], Awaitable[dict[str, Any] | None]],
-    topic_table: Callable[[str], Awaitable[dict[str, Any] | None]],
-) -> dict[str, Any]:
-    """Describes any topic. `store_use` and `topic_table` ask one broker; their answers are left out if there are none.
-
-    Raises `ClusterRefusedError`, `ClientError`.
-    """
+async def describe_with_places(cluster: HttpQueries, name: str) -> dict[str, Any]:
+    """Describes a topic. Adds its table and the use of the object store if a broker tells them over HTTP."""
     found = await describe_topic(cluster, name)
     if has_table(found):
-        table = await _answer_of(topic_table(name))
+        table = await _answer_of(cluster, f"/v1/topics/{quote(name, safe='')}/table")
         if table is not None:
             rest = {each["field"]: each["values"] for each in table["rest"] or ()}
             found["table"] = {**{part: table[part] for part in ("location", "rows", "files")}, "rest": rest}
@@ -81,14 +74,14 @@ async def describe_with_places(
         partitions.append(
             {**each, "start": first, "in_segments_to": in_segments, "in_journal": in_journal, "end": last}
         )
-    used = await _answer_of(store_use())
+    used = await _answer_of(cluster, "/v1/node/store")
     rest = {name: value for name, value in found.items() if name != "partitions"}
     return {**rest, **({} if used is None else {"store": used}), "partitions": partitions}
 
 
-async def _answer_of(question: Awaitable[dict[str, Any] | None]) -> dict[str, Any] | None:
-    """Returns None if nobody answers, because the rest of a description is worth showing."""
+async def _answer_of(cluster: HttpQueries, path: str) -> Any:
+    """Returns None if no broker answers, because the rest of a description is worth showing."""
     try:
-        return await question
+        return await cluster.http("GET", path)
     except (ClientError, ClusterRefusedError):
         return None

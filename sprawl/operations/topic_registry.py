@@ -6,9 +6,9 @@ from __future__ import annotations
 import json
 import logging
 from contextlib import aclosing
-from typing import Any, Final, Protocol
+from typing import Final
 
-from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import DEFAULT, KINDS
 from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError
 from sprawl.operations.offsets import leaders_of
@@ -26,12 +26,6 @@ from sprawl.wire.client import ClientError
 from sprawl_protocol.messages import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse
 
 log = logging.getLogger(__name__)
-
-
-class HttpQueries(ClusterQueries, Protocol):
-    async def http(self, method: str, path: str) -> Any:
-        """Asks the HTTP API of any node."""
-        ...
 
 
 async def schemas_of(cluster: HttpQueries, runtime: Runtime, timeout: float) -> RecordSchemas | None:

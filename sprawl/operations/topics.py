@@ -80,7 +80,7 @@ async def plan_delete(cluster: ClusterQueries, names: Sequence[str]) -> list[dic
 
 
 async def delete_topics(cluster: ClusterQueries, names: Sequence[str]) -> None:
-    """All that can be deleted are; raises `ClusterRefusedError` naming the others."""
+    """Deletes all topics that can be deleted. Raises `ClusterRefusedError` naming the others."""
     request = DeleteTopicsRequest(
         topics=[DeleteTopicState(name=name) for name in names],
         topic_names=list(names),
@@ -91,7 +91,7 @@ async def delete_topics(cluster: ClusterQueries, names: Sequence[str]) -> None:
 
 
 async def add_partitions(cluster: ClusterQueries, topic: str, count: int, *, only_check: bool) -> None:
-    """Up to `count`."""
+    """`count` is the new total."""
     request = CreatePartitionsRequest(
         topics=[CreatePartitionsTopic(name=topic, count=count, assignments=None)],
         timeout_ms=cluster.timeout_ms,
@@ -123,14 +123,8 @@ async def trim(
         if partition is None:  # some partitions may end before an offset that is meant for all
             begins_at = min(begins_at, ends[part])
         deleted = min(max(begins_at, starts[part]), ends[part]) - starts[part]
-        rows.append(
-            {
-                "id": part[1],
-                "begins_at": begins_at,
-                "deleted": deleted,
-                "kept": ends[part] - starts[part] - deleted,
-            }
-        )
+        kept = ends[part] - starts[part] - deleted
+        rows.append({"id": part[1], "begins_at": begins_at, "deleted": deleted, "kept": kept})
     if execute:
         await _delete_records(cluster, topic, [row for row in rows if row["begins_at"] is not None])
     return rows

@@ -29,7 +29,6 @@ from sprawl_protocol.messages import (
     MetadataRequestTopic,
     MetadataResponse,
     TopicPartitionIndexes,
-    TransactionState,
     WritableTxnMarker,
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
@@ -62,7 +61,9 @@ async def list_transactions(cluster: ClusterQueries, *states: str) -> list[dict[
 
 async def describe_transaction(cluster: ClusterQueries, name: str) -> dict[str, Any]:
     coordinator = await cluster.coordinator_of_transaction(name)
-    found = await _state(cluster, name, coordinator)
+    request = DescribeTransactionsRequest(transactional_ids=[name])
+    (found,) = (await cluster.ask(request, DescribeTransactionsResponse, coordinator)).transaction_states
+    must_succeed(f"transaction {name}", found)
     begun = found.transaction_start_time_ms
     return {
         "id": name,
@@ -81,7 +82,7 @@ async def describe_transaction(cluster: ClusterQueries, name: str) -> dict[str, 
 
 
 async def abort(cluster: ClusterQueries, name: str, *, execute: bool) -> dict[str, Any]:
-    """End what is open; its producer is fenced. What was open is returned."""
+    """Aborts the open transaction of this id, which fences its producer. Returns the transaction."""
     found = await describe_transaction(cluster, name)
     if found["state"] not in _OPEN:
         raise ClusterRefusedError(f"transaction {name} is not open: {found['state']}", CONFLICT)
@@ -175,7 +176,7 @@ async def _known_partitions(cluster: ClusterQueries, producers: Collection[int])
 async def abort_at(
     cluster: ClusterQueries, topic: str, partition: int, offset: int, *, execute: bool
 ) -> dict[str, Any]:
-    """The one that has been open in a partition since that offset."""
+    """Aborts the transaction that has been open in a partition since this offset. Returns its producer."""
     rows = await list_producers(cluster, topic, partition)
     found = next((row for row in rows if row["open_since_offset"] == offset), None)
     if found is None:
@@ -196,13 +197,6 @@ async def abort_at(
         answer = await cluster.ask(WriteTxnMarkersRequest(markers=[marker]), WriteTxnMarkersResponse, leader)
         (result,) = answer.markers[0].topics[0].partitions
         must_succeed(f"{topic}-{partition}", result)
-    return found
-
-
-async def _state(cluster: ClusterQueries, name: str, coordinator: int) -> TransactionState:
-    request = DescribeTransactionsRequest(transactional_ids=[name])
-    (found,) = (await cluster.ask(request, DescribeTransactionsResponse, coordinator)).transaction_states
-    must_succeed(f"transaction {name}", found)
     return found
 
 

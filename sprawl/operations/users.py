@@ -107,11 +107,6 @@ _EXACTLY: Final = 0
 _DEFAULT: Final = 1
 
 
-async def list_quotas(cluster: ClusterQueries, whom: Whom) -> list[dict[str, Any]]:
-    """Returns the quotas that name this entity, or all."""
-    return await _quotas(cluster, whom, strict=False)
-
-
 async def alter_quota(
     cluster: ClusterQueries, whom: Whom, changes: Mapping[str, float | None], *, only_check: bool
 ) -> None:
@@ -129,8 +124,8 @@ async def alter_quota(
 
 
 async def delete_quota(cluster: ClusterQueries, whom: Whom, *, execute: bool) -> list[dict[str, Any]]:
-    """All limits that are for exactly these. The deleted quotas, or those that would be deleted."""
-    rows = await _quotas(cluster, whom, strict=True)
+    """Deletes all limits of exactly this entity, and returns them."""
+    rows = await list_quotas(cluster, whom, strict=True)
     if not rows:
         raise ClusterRefusedError(f"there is no quota of {_spelled(whom)}", NOT_FOUND)
     if execute:
@@ -139,7 +134,8 @@ async def delete_quota(cluster: ClusterQueries, whom: Whom, *, execute: bool) ->
     return rows
 
 
-async def _quotas(cluster: ClusterQueries, whom: Whom, *, strict: bool) -> list[dict[str, Any]]:
+async def list_quotas(cluster: ClusterQueries, whom: Whom, *, strict: bool = False) -> list[dict[str, Any]]:
+    """Returns the quotas that name this entity, or all. `strict` leaves out quotas that name further entities."""
     components = [
         ComponentData(entity_type=kind, match_type=_DEFAULT, match=None)
         if name == OTHERS

@@ -9,7 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from sprawl.registry.avro_schema import PRIMITIVES, AvroNode, AvroNodeField, normalized_avro, parse_avro, write_avro
+from sprawl.registry.avro_schema import (
+    PART,
+    PRIMITIVES,
+    AvroNode,
+    AvroNodeField,
+    normalized_avro,
+    parse_avro,
+    write_avro,
+)
 from sprawl.registry.formats import ParsedSchema
 
 _PROMOTED: Final = {
@@ -21,10 +29,6 @@ _PROMOTED: Final = {
 }
 """Types that a reader of another type can read."""
 Path = tuple[str, ...]
-
-
-def avro_incompatibilities(reader: AvroNode, writer: AvroNode) -> list[str]:
-    return list(_AvroResolution().problems(reader, writer, ()))
 
 
 class _AvroResolution:
@@ -55,7 +59,7 @@ class _AvroResolution:
                 text = f"The type (path '{_text(path)}') of a field in the %s schema does not match with the %s schema"
                 yield _problem("TYPE_MISMATCH", text, kinds)
         elif reader.kind in ("array", "map"):
-            yield from self.problems(reader.parts[0], writer.parts[0], (*path, _PART[reader.kind]))
+            yield from self.problems(reader.parts[0], writer.parts[0], (*path, PART[reader.kind]))
         elif reader.kind not in PRIMITIVES:
             yield from self._compare_named(reader, writer, path)
 
@@ -91,9 +95,6 @@ class _AvroResolution:
             yield _problem("READER_FIELD_MISSING_DEFAULT_VALUE", text, field.name)
 
 
-_PART: Final = {"array": "items", "map": "values"}
-
-
 def _missing_branch(branch: AvroNode, path: Path) -> str:
     text = f"The %s schema is missing a type inside a union field at path '{_text(path)}' in the %s schema"
     return _problem("MISSING_UNION_BRANCH", text, f"reader union lacking writer type: {branch.kind.upper()}")
@@ -121,7 +122,7 @@ class ParsedAvro(ParsedSchema):
 
     def problems_reading(self, writer: ParsedSchema, *, lenient: bool = False) -> list[str]:
         assert isinstance(writer, ParsedAvro), "only schemas of one format are compared"
-        return avro_incompatibilities(self._node, writer._node)
+        return list(_AvroResolution().problems(self._node, writer._node, ()))
 
     def equals(self, other: ParsedSchema) -> bool:
         """A client may send a schema with all references resolved."""

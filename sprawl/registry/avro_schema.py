@@ -11,8 +11,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
 from typing import Any, Final
 
+from sprawl.schemas.avro import full_name
 from sprawl.schemas.errors import SchemaError
-from sprawl.schemas.exact_json import COMPACT, exact_number, write_json
+from sprawl.schemas.exact_json import COMPACT, exact_number, with_sorted_keys, write_json
 from sprawl_protocol.dataclass import dataclass
 
 PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
@@ -26,7 +27,7 @@ _NOT_FINITE: Final = ("NaN", "Infinity", "-Infinity")
 """Defaults of numbers that JSON cannot write in another way."""
 _SHOWN: Final = 200
 """Letters of a wrong schema in an error."""
-_PART: Final = {"array": "items", "map": "values"}
+PART: Final = {"array": "items", "map": "values"}
 
 
 @dataclass(slots=True, eq=False)
@@ -128,7 +129,7 @@ class _NodeParser:
         extra = {name: each for name, each in schema.items() if name not in own}
         match kind:
             case "array" | "map":
-                return AvroNode(kind, extra=extra, parts=[self.node(_attribute(schema, _PART[kind]), space)])
+                return AvroNode(kind, extra=extra, parts=[self.node(_attribute(schema, PART[kind]), space)])
             case "record" | "enum" | "fixed":
                 return self._define(AvroNode(kind, doc=schema.get("doc"), extra=extra), schema, space)
             case _ if kind in PRIMITIVES:
@@ -179,7 +180,6 @@ class _NodeParser:
         return node
 
     def _checked(self, name: Any, *, dotted: bool = False) -> str:
-        """Raises `SchemaError`."""
         if not isinstance(name, str) or not name:
             raise SchemaError("No name in schema")
         if self._new and not all(_NAME.fullmatch(part) for part in (name.split(".") if dotted else [name])):
@@ -198,14 +198,9 @@ class _NodeParser:
 
 
 def _attribute(schema: Mapping[str, Any], name: str) -> Any:
-    """Raises `SchemaError`."""
     if name not in schema:
         raise SchemaError(f"No {name} in schema: {write_json(schema)[:_SHOWN]}")
     return schema[name]
-
-
-def full_name(name: str, space: str | None) -> str:
-    return name if "." in name or not space else f"{space}.{name}"
 
 
 def _fits(node: AvroNode, value: Any) -> bool:
@@ -239,7 +234,7 @@ def _written(node: AvroNode, space: str, done: set[str]) -> Any:
         case "union":
             return [_written(each, space, done) for each in node.parts]
         case "array" | "map":
-            return {"type": node.kind, _PART[node.kind]: _written(node.parts[0], space, done), **node.extra}
+            return {"type": node.kind, PART[node.kind]: _written(node.parts[0], space, done), **node.extra}
         case "record" | "enum" | "fixed":
             return _written_definition(node, space, done)
     return {"type": node.kind, **node.extra} if node.extra else node.kind
@@ -292,7 +287,7 @@ def _normalized(node: AvroNode, done: set[str]) -> Any:
         case "union":
             return [_normalized(each, done) for each in node.parts]
         case "array" | "map":
-            return {"type": node.kind, _PART[node.kind]: _normalized(node.parts[0], done), **extra}
+            return {"type": node.kind, PART[node.kind]: _normalized(node.parts[0], done), **extra}
         case "record" | "enum" | "fixed" if node.name in done:
             return node.name
         case "record" | "enum" | "fixed":
@@ -323,10 +318,6 @@ def _normalized_field(each: AvroNodeField, done: set[str]) -> dict[str, Any]:
 
 def _sorted(extra: Mapping[str, Any]) -> dict[str, Any]:
     """Puts the logical type in front, as Avro's Java library does."""
-    return {name: _ordered(extra[name]) for name in sorted(extra, key=lambda each: (each != "logicalType", each))}
-
-
-def _ordered(value: Any) -> Any:
-    if isinstance(value, dict):
-        return {name: _ordered(value[name]) for name in sorted(value)}
-    return [_ordered(each) for each in value] if isinstance(value, list) else value
+    return {
+        name: with_sorted_keys(extra[name]) for name in sorted(extra, key=lambda each: (each != "logicalType", each))
+    }

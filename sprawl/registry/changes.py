@@ -7,11 +7,11 @@ twice.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import astuple, replace
 from typing import Any, Final
 
 from sprawl.registry import refusals
-from sprawl.registry.formats import FORMATS, LEVELS, ComparedSchema, ParsedSchema, compatibility_problems, parse_schema
+from sprawl.registry.formats import FORMATS, LEVELS, ParsedSchema, compatibility_problems, parse_schema
 from sprawl.registry.rules import (
     VERSION,
     check_rules,
@@ -199,7 +199,7 @@ class RegistryChanges:
             parsed = parse_schema(given.kind, given.text, sources, new=new)
             if normalize:
                 parsed = parse_schema(given.kind, parsed.normalized(), sources)
-                given = replace(given, references=tuple(sorted(set(given.references), key=_reference_order)))
+                given = replace(given, references=tuple(sorted(set(given.references), key=astuple)))
         except SchemaError as problem:
             raise refusals.invalid_schema(f"Invalid schema of type {given.kind}, details: {problem}") from None
         return parsed, replace(given, text=parsed.text)
@@ -290,8 +290,7 @@ class RegistryChanges:
             wanted = property_of(given.metadata, group)
             older = [each for each in older if property_of(each.metadata, group) == wanted]
         try:
-            new = ComparedSchema(given.kind, parsed, lenient)
-            found = reserved + compatibility_problems(level, new, older, self.parse)
+            found = reserved + compatibility_problems(level, given.kind, parsed, older, self.parse, lenient=lenient)
         except SchemaError as problem:
             found = [f"an older version cannot be compared: {problem}"]
         settings = f"{{validateFields: '{str(checks_fields).lower()}', compatibility: '{level}'}}"
@@ -510,10 +509,6 @@ class RegistryChanges:
 
 def _context_record(context: str) -> SchemaRecord:
     return SchemaRecord(StoredKey(StoredKind.CONTEXT, context), {"tenant": "default", "context": context})
-
-
-def _reference_order(each: Reference) -> tuple[str, str, int]:
-    return each.name, each.subject, each.version
 
 
 def _meant(given: GivenSchema, alive: Sequence[RegisteredSchema]) -> Sequence[RegisteredSchema]:

@@ -12,7 +12,6 @@ from typing import Final
 
 from sprawl.registry.stored_records import RegisteredSchema
 from sprawl.schemas.errors import SchemaError, needs_extra
-from sprawl_protocol.dataclass import dataclass
 
 FORMATS: Final = ("JSON", "PROTOBUF", "AVRO")
 LEVELS: Final = (
@@ -92,32 +91,28 @@ def _parsed(kind: str, text: str, references: tuple[tuple[str, str], ...], new: 
 _CACHES: Final = {longest: lru_cache(count)(_parsed) for longest, count in _KEPT.items()}
 
 
-@dataclass(frozen=True, slots=True)
-class ComparedSchema:
-    kind: str
-    schema: ParsedSchema
-    lenient: bool = False
-
-
 def compatibility_problems(
     level: str,
-    new: ComparedSchema,
+    kind: str,
+    new: ParsedSchema,
     older: Sequence[RegisteredSchema],
     parse: Callable[[RegisteredSchema], ParsedSchema],
+    *,
+    lenient: bool,
 ) -> list[str]:
     """Returns the reasons against a new schema. `older` begins with the oldest version. Raises `SchemaError`."""
     direction = level.removesuffix("_TRANSITIVE")
     if direction == "NONE":
         return []
     for each in reversed(older if level != direction else older[-1:]):
-        if each.kind != new.kind:
+        if each.kind != kind:
             return ["Incompatible because of different schema type"]
         old = parse(each)
         found: list[str] = []
         if direction in ("FORWARD", "FULL"):
-            found += _named(old.problems_reading(new.schema, lenient=new.lenient), "old", "new")
+            found += _named(old.problems_reading(new, lenient=lenient), "old", "new")
         if direction in ("BACKWARD", "FULL"):
-            found += _named(new.schema.problems_reading(old, lenient=new.lenient), "new", "old")
+            found += _named(new.problems_reading(old, lenient=lenient), "new", "old")
         if found:
             shown = old.text if len(old.text) <= _SHOWN else f"<truncated> {old.text[:_SHOWN]}..."
             return [*found, f"{{oldSchemaVersion: {each.version}}}", f"{{oldSchema: '{shown}'}}"]

@@ -16,7 +16,7 @@ from typing import Any, Final
 from sprawl.registry.formats import ParsedSchema
 from sprawl.registry.json_shape import ANY, NONE, JsonShape, json_documents
 from sprawl.schemas.errors import SchemaError
-from sprawl.schemas.exact_json import COMPACT, exact_number, write_json
+from sprawl.schemas.exact_json import COMPACT, exact_number, with_sorted_keys, write_json
 
 _UPPER: Final = {
     "string": ("maxLength",),
@@ -168,7 +168,7 @@ class _JsonComparison:
         for name in sorted({**properties, **before}):
             path = ("properties", name)
             if name not in properties:
-                yield from self._removed(path, old.part(before[name]), new, _further_property(new, name), "PROPERTY")
+                yield from self._removed(path, old.part(before[name]), _further_property(new, name), "PROPERTY")
             elif name not in before:
                 schema = new.part(properties[name])
                 needed = name in required and not _has_default(properties[name])
@@ -180,33 +180,32 @@ class _JsonComparison:
         yield from self._unevaluated(new, old, "unevaluatedProperties")
 
     def _added_property(
-        self, path: Path, schema: JsonShape, former: JsonShape | None, *, needed: bool
+        self, path: Path, schema: JsonShape, former: JsonShape, *, needed: bool
     ) -> Iterator[Difference]:
         """`former` is what the older schema says about properties that it does not name."""
-        if former is not None and former.kind == "any":
+        if former.kind == "any":
             if schema.kind != "any":
                 yield f"{'REQUIRED' if needed else 'OPTIONAL'}_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", path
             return
-        if former is not None and former.kind != "none":
-            found = list(self._within(path, schema, former))
-            yield from found
-            if found:
-                yield "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", path
+        if former.kind != "none":
+            yield from self._covered(path, schema, former, "PROPERTY_ADDED")
         if needed:
             yield "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", path
 
-    def _removed(
-        self, path: Path, schema: JsonShape, new: JsonShape, present: JsonShape, what: str
-    ) -> Iterator[Difference]:
+    def _covered(self, path: Path, new: JsonShape, old: JsonShape, change: str) -> Iterator[Difference]:
+        """Compares a named part with what the other schema says about parts that it does not name."""
+        found = list(self._within(path, new, old))
+        yield from found
+        if found:
+            yield f"{change}_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", path
+
+    def _removed(self, path: Path, schema: JsonShape, present: JsonShape, what: str) -> Iterator[Difference]:
         """`present` is what the new schema says about properties or items that it does not name."""
         if present.kind == "none":
             if schema.kind != "none":
                 yield f"{what}_REMOVED_FROM_CLOSED_CONTENT_MODEL", path
         elif present.kind != "any":
-            found = list(self._within(path, present, schema))
-            yield from found
-            if found:
-                yield f"{what}_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", path
+            yield from self._covered(path, present, schema, f"{what}_REMOVED")
 
     def _dependencies(self, new: JsonShape, old: JsonShape) -> Iterator[Difference]:
         present, former = _dependencies(new.source), _dependencies(old.source)
@@ -256,7 +255,7 @@ class _JsonComparison:
         for at in range(max(len(items), len(former_items))):
             path = ("items", str(at))
             if at >= len(items):
-                yield from self._removed(path, old.part(former_items[at]), new, _further_item(new), "ITEM")
+                yield from self._removed(path, old.part(former_items[at]), _further_item(new), "ITEM")
             elif at < len(former_items):
                 yield from self._within(path, new.part(items[at]), old.part(former_items[at]))
             else:
@@ -271,10 +270,7 @@ class _JsonComparison:
             if schema.kind != "any":
                 yield "ITEM_ADDED_TO_OPEN_CONTENT_MODEL", path
         elif former.kind != "none":
-            found = list(self._within(path, schema, former))
-            yield from found
-            if found:
-                yield "ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", path
+            yield from self._covered(path, schema, former, "ITEM_ADDED")
 
 
 def _is_worse(limit: Decimal, before: Decimal, worse: str) -> bool:
@@ -423,7 +419,7 @@ class ParsedJsonSchema(ParsedSchema):
             self._document.check()
 
     def normalized(self) -> str:
-        return write_json(_sorted(self._schema), COMPACT)
+        return write_json(with_sorted_keys(self._schema), COMPACT)
 
     def equals(self, other: ParsedSchema) -> bool:
         """The order of keywords does not matter."""
@@ -439,16 +435,9 @@ class ParsedJsonSchema(ParsedSchema):
 
 
 def _read(text: str) -> Any:
-    """Raises `SchemaError`."""
     try:
         return json.loads(text, parse_float=exact_number)
     except ValueError as problem:
         raise SchemaError(f"it is no JSON: {problem}") from None
     except RecursionError:
         raise SchemaError("it is nested too deeply") from None
-
-
-def _sorted(value: Any) -> Any:
-    if isinstance(value, dict):
-        return {name: _sorted(value[name]) for name in sorted(value)}
-    return [_sorted(each) for each in value] if isinstance(value, list) else value

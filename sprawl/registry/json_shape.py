@@ -117,7 +117,6 @@ class JsonDocument:
         return parts if len(parts) == 1 else [JsonShape("anyOf", schema, parts, self)]
 
     def _referred(self, reference: Any, depth: int) -> JsonShape:
-        """Raises `SchemaError`."""
         if not isinstance(reference, str) or depth > 100:
             raise SchemaError(f"$ref {reference!r:.80} leads to no schema")
         if reference.startswith(_META):

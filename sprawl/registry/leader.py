@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 from uuid import UUID
@@ -21,7 +21,7 @@ from sprawl.registry.state import RegistryState
 from sprawl.registry.subject_access import SubjectAccess
 from sprawl.routing.common_topic import CommonTopic
 from sprawl.routing.keyed_log import KeyedLog, KeyedRecord, KeyValue, TransactionalProducer
-from sprawl.runtime.turns import interruptible
+from sprawl.runtime.turns import InThread, interruptible
 from sprawl.security.access import Authorizer, Requester
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -33,7 +33,6 @@ _ONLY: Final = 0
 _TRIES: Final = 100
 _PAUSE: Final = 0.05
 """Seconds between two tries to write behind the records of another registry."""
-InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 
 
 class SchemaLog:

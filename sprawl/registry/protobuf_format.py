@@ -17,7 +17,7 @@ from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto
 
 from sprawl.registry.formats import ParsedSchema
 from sprawl.registry.proto_text import json_name_of, proto_text
-from sprawl.schemas.proto_files import ProtoFiles, descriptor_in
+from sprawl.schemas.proto_files import ProtoFiles, all_messages, descriptor_in
 from sprawl.schemas.proto_source import parse_proto
 from sprawl_protocol.dataclass import dataclass
 
@@ -224,10 +224,7 @@ def _sorted(file: FileDescriptorProto) -> FileDescriptorProto:
     public = {file.dependency[number] for number in file.public_dependency}
     found.dependency.sort()
     found.public_dependency[:] = [number for number, name in enumerate(found.dependency) if name in public]
-    left = list(found.message_type)
-    while left:
-        message = left.pop()
-        left.extend(message.nested_type)
+    for _, message in all_messages("", found.message_type):
         message.field.sort(key=lambda each: each.number)
     return found
 
@@ -237,10 +234,7 @@ def _meaning(file: FileDescriptorProto) -> FileDescriptorProto:
     found = FileDescriptorProto()
     found.CopyFrom(file)
     del found.service[:]
-    left = list(found.message_type)
-    while left:
-        message = left.pop()
-        left.extend(message.nested_type)
+    for _, message in all_messages("", found.message_type):
         del message.reserved_range[:], message.reserved_name[:], message.extension_range[:]
         for each in message.field:
             if each.json_name == json_name_of(each.name):

@@ -86,9 +86,8 @@ class RestCall:
     def page(self, found: Iterable[Any], most: int | None = None) -> list[Any]:
         """Returns the part of a list that `offset` and `limit` ask for."""
         offset, limit = _number(self.text("offset") or "0"), _number(self.text("limit") or "-1")
-        if limit <= 0 or (most is not None and limit > most):
-            limit = most or len(list(found := list(found)))
-        return list(found)[max(offset, 0) :][:limit]
+        is_valid = limit > 0 and (most is None or limit <= most)
+        return list(found)[max(offset, 0) :][: limit if is_valid else most]
 
 
 RestOperation = Callable[["RegistryApi", RestCall], Any]
@@ -169,8 +168,7 @@ class RegistryApi:
                 continue
             if found is not None:
                 return _without(self._shown(found, call), *_OF_READERS)
-        if not self._state.has(subject, with_deleted=call.flag("deleted")):
-            raise refusals.no_subject(subject)
+        self._must_exist(subject, with_deleted=call.flag("deleted"))
         raise refusals.no_schema()
 
     @_route("DELETE", "/subjects/{subject}")
@@ -184,8 +182,7 @@ class RegistryApi:
         for each in reversed(self._state.versions(subject, with_deleted=call.flag("deleted"))):
             if each.metadata is not None and wanted <= (each.metadata.get("properties") or {}).items():
                 return self._shown(each, call)
-        if not self._state.has(subject, with_deleted=call.flag("deleted")):
-            raise refusals.no_subject(subject)
+        self._must_exist(subject, with_deleted=call.flag("deleted"))
         raise refusals.no_schema()
 
     # -- versions -----------------------------------------------------------------------------------------------------
@@ -195,8 +192,7 @@ class RegistryApi:
         subject = self._subject(call, Operation.DESCRIBE)
         only_deleted, negative = call.flag("deletedOnly"), call.flag("deletedAsNegative")
         with_deleted = call.flag("deleted") or only_deleted
-        if not self._state.has(subject, with_deleted=with_deleted):
-            raise refusals.no_subject(subject)
+        self._must_exist(subject, with_deleted=with_deleted)
         found = self._state.versions(subject, with_deleted=with_deleted or negative)
         numbers = (
             -each.version if negative and each.deleted else each.version
@@ -466,6 +462,10 @@ class RegistryApi:
         call.access.require(operation, subject)
         return subject
 
+    def _must_exist(self, subject: str, *, with_deleted: bool) -> None:
+        if not self._state.has(subject, with_deleted=with_deleted):
+            raise refusals.no_subject(subject)
+
     def _aliased(self, text: str) -> str:
         subject = str(SubjectName.of(text))
         alias = self._state.configs.get(subject, {}).get("alias")
@@ -494,8 +494,7 @@ class RegistryApi:
             found = self._changes.version(each, version, with_deleted=with_deleted)
             if found is not None:
                 return found
-        if not self._state.has(subject, with_deleted=with_deleted):
-            raise refusals.no_subject(subject)
+        self._must_exist(subject, with_deleted=with_deleted)
         raise refusals.no_version("latest" if version == LATEST else version)
 
     def _by_id(self, call: RestCall) -> Iterator[RegisteredSchema]:
@@ -543,23 +542,19 @@ class RegistryApi:
 
     def _shown(self, schema: RegisteredSchema, call: RestCall) -> JsonObject:
         """Raises `RegistryRefusal`."""
-        text = schema.text
-        if call.text("format"):
-            try:
-                text = self._changes.parse(schema).formatted(call.text("format"))
-            except SchemaError as problem:
-                raise refusals.invalid_schema(str(problem)) from None
+        style, wanted = call.text("format"), set(call.query.get("findTags", []))
+        try:
+            text = self._changes.parse(schema).formatted(style) if style else schema.text
+            found = tags_in(schema.kind, schema.text) if wanted else {}
+        except SchemaError as problem:
+            raise refusals.invalid_schema(str(problem)) from None
         details = schema.details()
         if call.text("referenceFormat") == "qualified" and schema.references:
             name = SubjectName.of(schema.subject)
             details["references"] = [
                 each | {"subject": name.reference(each["subject"])} for each in details["references"]
             ]
-        if wanted := set(call.query.get("findTags", [])):
-            try:
-                found = tags_in(schema.kind, schema.text)
-            except SchemaError as problem:
-                raise refusals.invalid_schema(str(problem)) from None
+        if wanted:
             details["schemaTags"] = [
                 {"schemaEntity": {"entityPath": path, "entityType": what}, "tags": tags}
                 for (what, path), tags in found.items()
@@ -605,7 +600,6 @@ def is_quick(request: RestRequest) -> bool:
 
 
 def _route_of(method: str, path: str) -> tuple[RestRoute, dict[str, str]]:
-    """Raises `RegistryRefusal`."""
     allowed = set()
     for route in _ROUTES:
         found = route.path.fullmatch(path)
@@ -646,7 +640,6 @@ def _has_prefix(subject: str, prefix: str) -> bool:
 
 
 def _body(text: str) -> JsonObject:
-    """Raises `RegistryRefusal`."""
     try:
         found = json.loads(text, parse_float=exact_number) if text else {}
     except (ValueError, RecursionError) as problem:
@@ -657,7 +650,6 @@ def _body(text: str) -> JsonObject:
 
 
 def _number(text: str) -> int:
-    """Raises `RegistryRefusal`."""
     if not re.fullmatch(r"-?[0-9]{1,10}", text):
         raise RegistryRefusal(404, "HTTP 404 Not Found")
     return int(text)

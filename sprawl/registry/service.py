@@ -14,6 +14,7 @@ from sprawl.routing.common_topic import CommonTopic, TopicDependencies
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.routing.own_topics import SCHEMAS_TOPIC
 from sprawl.routing.router import Router
+from sprawl.runtime.turns import InThread
 from sprawl.security.access import NODE, Authorizer, Principal, Requester
 from sprawl.wire.client import ClientError, ConnectionLostError, NotConnectedError, TimedOutError
 from sprawl_protocol.dataclass import dataclass
@@ -38,7 +39,6 @@ _LOOKS: Final = 0.5
 """Seconds between two looks whether the asked node still leads."""
 AskRegistry = Callable[[int, Requester, Mapping[str, Any]], Awaitable[Mapping[str, Any]]]
 """Calls `serve` on another node. Raises `ApiError`, `ClientError`."""
-InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 
 
 class RegistryService:

@@ -6,6 +6,7 @@ Both are JSON. A key says what its record is about: a version of a subject, a co
 from __future__ import annotations
 
 import json
+from dataclasses import asdict
 from enum import StrEnum
 from hashlib import md5
 from typing import Any, Final
@@ -110,7 +111,7 @@ class RegisteredSchema:
 
     def details(self) -> JsonObject:
         """Returns references, metadata and rules, as far as it has them."""
-        found: JsonObject = {"references": written_references(self.references)} if self.references else {}
+        found: JsonObject = {"references": list(map(asdict, self.references))} if self.references else {}
         found |= {"metadata": self.metadata} if self.metadata is not None else {}
         return found | ({"ruleSet": self.rules} if self.rules is not None else {})
 
@@ -132,21 +133,21 @@ def references_of(given: list[JsonObject] | None) -> tuple[Reference, ...]:
 
 def metadata_of(given: JsonObject | None) -> JsonObject | None:
     """Returns metadata as registries compare and show them."""
-    return None if given is None else {name: _ordered(each) for name, each in _filled(given).items()}
+    return None if given is None else _plain(given)
 
 
 def rules_of(given: JsonObject | None) -> JsonObject | None:
     """Returns rules as registries compare and show them. Some clients ignore a rule without a mode."""
-    return (
-        None
-        if given is None
-        else {
-            group: [_DEFAULTS | {name: _ordered(each) for name, each in _filled(rule).items()} for rule in rules]
-            if isinstance(rules, list)
-            else rules
-            for group, rules in _filled(given).items()
-        }
-    )
+    if given is None:
+        return None
+    return {
+        group: [_DEFAULTS | _plain(rule) for rule in rules] if isinstance(rules, list) else rules
+        for group, rules in _filled(given).items()
+    }
+
+
+def _plain(given: JsonObject) -> JsonObject:
+    return {name: _ordered(each) for name, each in _filled(given).items()}
 
 
 def _filled(given: JsonObject) -> JsonObject:
@@ -158,10 +159,6 @@ def _ordered(value: Any) -> Any:
     if isinstance(value, dict):
         return {name: _ordered(each) for name, each in value.items()}
     return sorted(value) if isinstance(value, list) else value
-
-
-def written_references(references: tuple[Reference, ...]) -> list[JsonObject]:
-    return [{"name": each.name, "subject": each.subject, "version": each.version} for each in references]
 
 
 def guid_of(

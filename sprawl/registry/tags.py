@@ -9,7 +9,8 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from sprawl.registry.avro_schema import full_name, read_avro
+from sprawl.registry.avro_schema import read_avro
+from sprawl.schemas.avro import full_name
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.exact_json import COMPACT, exact_number, write_json
 

@@ -9,17 +9,23 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
-from collections.abc import AsyncIterator, Callable, Generator, Iterable
-from typing import Final, TypeVar
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
+from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
 R = TypeVar("R")
+InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
+"""`Runtime.in_thread`, or `without_thread`."""
 
 TURN: Final = 256
 """Items per turn: a millisecond or two for most loops."""
 _REST_SECONDS: Final = 0.00005
 _SHORT_TURN_SECONDS: Final = 0.0005
 _USUAL_TURN_SECONDS: Final = 0.005
+
+
+async def without_thread(work: Callable[[], R]) -> R:
+    return work()
 
 
 def rest() -> None:

@@ -93,13 +93,13 @@ class _AvroParser:
                 return self.type_of(inner, space)
 
     def _known(self, name: str, space: str) -> AvroType:
-        found = self._named.get(_full(name, space)) or self._named.get(name)
+        found = self._named.get(full_name(name, space)) or self._named.get(name)
         if found is None:
             raise SchemaError(f"the type {name} is not defined")
         return found
 
     def _define(self, kind: str, schema: dict[str, Any], space: str) -> AvroType:
-        name = _full(schema["name"], schema.get("namespace", space))
+        name = full_name(schema["name"], schema.get("namespace", space))
         if kind == "fixed":
             self._named[name] = AvroFixed(name, schema["size"], text_for(kind, schema))
         elif kind == "enum":
@@ -114,5 +114,5 @@ class _AvroParser:
         return self._named[name]
 
 
-def _full(name: str, space: str | None) -> str:
+def full_name(name: str, space: str | None) -> str:
     return name if "." in name or not space else f"{space}.{name}"

@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 
 from sprawl.runtime import Runtime
 from sprawl.schemas.errors import RegistryError, SchemaError, needs_extra
-from sprawl.schemas.framing import Framed, Header, RecordPart, SchemaId, SchemaName, frame, unframe
+from sprawl.schemas.framing import Framed, Header, RecordPart, SchemaId, SchemaName, frame, headers_of, unframe
 from sprawl.schemas.registry import Schema, SchemaRegistry
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.records import Record
@@ -155,7 +155,7 @@ class SchemaDecoder:
 
     async def parts(self, topic: str, record: Record) -> AsyncIterator[tuple[RecordPart, bytes, Decoded | SchemaError]]:
         """Yields the key and the value that there are: as they are stored, and decoded or the reason why not."""
-        headers = [(name, None if value is None else bytes(value)) for name, value in record.headers]
+        headers = headers_of(record)
         for part, stored in ((RecordPart.KEY, record.key), (RecordPart.VALUE, record.value)):
             if stored is not None:
                 data = bytes(stored)

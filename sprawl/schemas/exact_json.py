@@ -76,11 +76,17 @@ def _spelled(value: Any, separators: tuple[str, str], write: Callable[[Any], str
     return value.text if isinstance(value, SpelledNumber) else write(value)
 
 
-def bytes_to_json(data: bytes) -> Any:
+def with_sorted_keys(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: with_sorted_keys(value[name]) for name in sorted(value)}
+    return [with_sorted_keys(each) for each in value] if isinstance(value, list) else value
+
+
+def bytes_to_json(data: bytes | bytearray | memoryview | None) -> Any:
     try:
-        return data.decode()
+        return None if data is None else str(data, "utf-8")
     except UnicodeDecodeError:
-        return {"base64": base64.b64encode(data).decode()}
+        return {"base64": base64.b64encode(data or b"").decode()}
 
 
 def bytes_of_json(given: Any) -> bytes:

@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 from sprawl.schemas.errors import NotFramed
 from sprawl_protocol.dataclass import dataclass
+
+if TYPE_CHECKING:
+    from sprawl_protocol.records import Record
 
 SchemaId = int | UUID
 Header = tuple[str, bytes | None]
@@ -40,6 +43,10 @@ class Framed:
     """Begins with the indexes of a Protobuf message unless a header has them."""
     header: bytes | None = None
     """The rest of the header that named the schema. None: the id stood in front of the data."""
+
+
+def headers_of(record: Record) -> tuple[Header, ...]:
+    return tuple((name, None if value is None else bytes(value)) for name, value in record.headers)
 
 
 def unframe(part: RecordPart, data: bytes, headers: Iterable[Header]) -> Framed:

@@ -58,7 +58,6 @@ def _pattern_properties(validator: Any, patterns: Any, value: Any, schema: Any) 
 
 
 def _matching(pattern: str, texts: Any) -> list[str]:
-    """Raises `SchemaError`."""
     try:
         compiled = compile_pattern(pattern)
     except ValueError as problem:

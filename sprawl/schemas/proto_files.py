@@ -66,7 +66,7 @@ class ProtoFiles:
 
     def _made_files(self, file: FileDescriptorProto, types: set[str]) -> list[str]:
         """Makes a file for each type that is missing. Returns the names of those that this file needs."""
-        scopes = dict(_messages(file.package, file.message_type))
+        scopes = dict(all_messages(file.package, file.message_type))
         types.update(scopes, (f"{scope}.{each.name}" for scope, one in scopes.items() for each in one.enum_type))
         types.update(f"{file.package}.{each.name}".lstrip(".") for each in file.enum_type)
         needed = []
@@ -97,12 +97,12 @@ class ProtoFiles:
         return FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
 
 
-def _messages(scope: str, messages: Iterable[DescriptorProto]) -> Iterator[tuple[str, DescriptorProto]]:
+def all_messages(scope: str, messages: Iterable[DescriptorProto]) -> Iterator[tuple[str, DescriptorProto]]:
     """Yields all messages by their full names."""
     for each in messages:
         name = f"{scope}.{each.name}".lstrip(".")
         yield name, each
-        yield from _messages(name, each.nested_type)
+        yield from all_messages(name, each.nested_type)
 
 
 def _places(name: str, scope: str) -> Iterator[str]:

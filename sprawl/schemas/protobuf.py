@@ -94,7 +94,6 @@ class ProtobufCodec:
                     yield from self._decimals(inner_kind, one)
 
     def _at(self, indexes: tuple[int, ...]) -> Descriptor:
-        """Raises `SchemaError`."""
         kinds = list(self._file.message_types_by_name.values())
         for depth, number in enumerate(indexes, start=1):
             if not 0 <= number < len(kinds):

@@ -337,7 +337,6 @@ def _numbers(*values: Any) -> tuple[Any, ...] | None:
 
 
 def _milliseconds(text: str) -> int:
-    """Raises `FilterError`."""
     try:
         return int(datetime.fromisoformat(text).timestamp() * 1000)
     except (ValueError, OverflowError, OSError):

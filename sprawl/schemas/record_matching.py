@@ -15,10 +15,9 @@ from typing import Any, Final
 from sprawl.schemas.compiled import SchemaCodec
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.exact_json import bytes_to_json, exact_number
-from sprawl.schemas.framing import RecordPart, SchemaId, unframe
+from sprawl.schemas.framing import RecordPart, SchemaId, headers_of, unframe
 from sprawl.schemas.record_filter import RecordFilter
 from sprawl_protocol.dataclass import dataclass
-from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
 
 _JSON: Final = (b"{", b"[", b'"')
@@ -94,7 +93,7 @@ class FieldsOfRecord:
                 case "key" | "value":
                     self._known[name] = self._decoded(RecordPart(name))
                 case "headers":
-                    self._known[name] = {each: _plain(value) for each, value in self._record.headers}
+                    self._known[name] = {each: bytes_to_json(value) for each, value in self._record.headers}
                 case _:
                     self._known[name] = getattr(self._record, name)
         return self._known[name]
@@ -107,11 +106,7 @@ class FieldsOfRecord:
         data = bytes(stored)
         if self._codecs is not None:
             try:
-                framed = unframe(
-                    part,
-                    data,
-                    [(name, None if value is None else bytes(value)) for name, value in self._record.headers],
-                )
+                framed = unframe(part, data, headers_of(self._record))
                 codec = self._codecs.codec(self._record, part, framed.schema)
                 if codec is not None:
                     return codec.decode(framed)[0]
@@ -123,10 +118,6 @@ class FieldsOfRecord:
             except (ValueError, RecursionError):
                 pass  # text that only begins like JSON
         return bytes_to_json(data)
-
-
-def _plain(data: Buffer | None) -> Any:
-    return None if data is None else bytes_to_json(bytes(data))
 
 
 def _contains(record: Record, needle: bytes) -> bool:

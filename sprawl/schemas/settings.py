@@ -94,7 +94,6 @@ def _one_line(name: str, secret: str) -> str:
 
 
 def _tls(own: Mapping[str, str]) -> ssl.SSLContext | None:
-    """Raises `SchemaError`."""
     given = {name: value for name, value in own.items() if name.startswith("ssl.") and value}
     if not given:
         return None

@@ -11,12 +11,13 @@ import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final, NoReturn
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
 from sprawl import __version__
 from sprawl.admin.command_line import CommandGroup, adopted
+from sprawl.admin.errors import fail, wrong_usage
 from sprawl.server.options import (
     HTTP_ADDRESS,
     HTTP_VARIABLE,
@@ -128,7 +129,7 @@ def start(
     `sprawl start --data-dir /var/lib/sprawl --seeds 192.0.2.7:9092`
     """
     if restart and nodes is None:
-        _fail("--restart needs --nodes: a single node is restarted by its service manager.", USAGE)
+        fail("--restart needs --nodes: a single node is restarted by its service manager.", USAGE)
     loaded = _load(
         config,
         set_,
@@ -149,11 +150,9 @@ def start(
     from sprawl.server import supervisor
 
     if nodes != "auto" and not (nodes.isdecimal() and int(nodes) > 0):
-        _fail(f"--nodes {nodes}: must be a number from 1 on, or `auto`.", USAGE)
-    try:
+        fail(f"--nodes {nodes}: must be a number from 1 on, or `auto`.", USAGE)
+    with wrong_usage(ConfigError):
         raise typer.Exit(supervisor.run(loaded, "auto" if nodes == "auto" else int(nodes), restart=restart))
-    except ConfigError as problem:
-        _fail(str(problem), USAGE)
 
 
 @app.command("format")
@@ -204,7 +203,7 @@ def format_(
             members = members_of(base, nodes, "")
             prepared = list(zip(members, prepare_all(base, members, cluster_id, secret, levels), strict=True))
     except (ConfigError, OSError) as problem:
-        _fail(str(problem), FAILED)
+        fail(str(problem), FAILED)
     for one, identity in prepared:
         typer.echo(
             f"{one.data_dir}: cluster {identity.cluster_id}, node {identity.node_id}, directory {identity.directory_id}"
@@ -315,14 +314,14 @@ def config_check(
             arguments = [parse_pair("sprawl.insecure=true")] if insecure else []
             errors = _wrong_files(load(file=(path, text), arguments=arguments, placeholders=placeholders()).config)
     except ConfigError as problem:
-        _fail(str(problem), FAILED)
+        fail(str(problem), FAILED)
     for notice in found.notices:
         typer.echo(f"no effect: {notice}")
     for error in errors:
         typer.echo(f"Error: {error}", err=True)
     counts = f"{found.acting} settings act, {len(found.notices)} have no effect"
     if errors:
-        _fail(f"{file} is not usable: {len(errors)} wrong, {counts}", FAILED)
+        fail(f"{file} is not usable: {len(errors)} wrong, {counts}", FAILED)
     typer.echo(f"{file}: usable; {counts}")
 
 
@@ -362,10 +361,8 @@ def _load(file: Path | None, pairs: list[str] | None, **options: str | None) -> 
     """Loads the settings from all sources. Exits with a message if one is invalid."""
     from sprawl.config.definitions import ConfigError
 
-    try:
+    with wrong_usage(ConfigError):
         return load_start(None if file is None else str(file), pairs or (), options)
-    except ConfigError as problem:
-        _fail(str(problem), USAGE)
 
 
 def _text(value: object) -> str | None:
@@ -379,8 +376,3 @@ def _print_rows(rows: list[dict[str, str | None]], output: OutputFormat) -> None
         print_json(rows)
     else:
         print_table(rows)
-
-
-def _fail(message: str, code: int) -> NoReturn:
-    typer.echo(f"Error: {message}", err=True)
-    raise typer.Exit(code)

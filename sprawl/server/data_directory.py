@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
@@ -43,15 +43,12 @@ def prepare(
     runtime = RealRuntime()
     with _locked(config, runtime):
         missing = _missing_secret(config, runtime, secret)
-        state = open_kept_twice(runtime, config.data_dir)
-        try:
+        with closing(open_kept_twice(runtime, config.data_dir)) as state:
             if levels and identity_in(state) is None:
                 state[INITIAL_KEY] = levels
             if levels not in (None, state.get(INITIAL_KEY)):
                 raise ConfigError("data directory", config.data_dir, "is formatted with other levels; use another one.")
             found = establish(state, runtime, node_id=config.id if config.id_given else None, cluster_id=cluster_id)
-        finally:
-            state.close()
         if missing:
             runtime.files.write_atomic(config.secret_file, missing)
         return found
@@ -79,8 +76,6 @@ def prepare_all(
     known = [found for found in (_identity_at(one, runtime) for one in members) if found is not None]
     if not known and not cluster_id and base.seeds:
         raise _not_in_cluster(base)
-    if known and not cluster_id:
-        cluster_id = known[0].cluster_id
     if secret is None:
         present = [one.secret_file for one in members if runtime.files.exists(one.secret_file)]
         if present:
@@ -93,7 +88,7 @@ def prepare_all(
             secret = new_secret(runtime)
     identities: list[Identity] = []
     for one in members:
-        cluster_id = cluster_id or (identities[0].cluster_id if identities else "")
+        cluster_id = cluster_id or next((each.cluster_id for each in (*known, *identities)), "")
         identities.append(prepare(one, cluster_id, secret, levels))
     return identities
 
@@ -157,12 +152,8 @@ def _missing_secret(config: BrokerConfig, runtime: Runtime, secret: bytes | None
 def _identity_at(config: BrokerConfig, runtime: Runtime) -> Identity | None:
     if not has_state(runtime, config.data_dir):
         return None
-    with _locked(config, runtime):
-        state = open_kept_twice(runtime, config.data_dir)
-        try:
-            return identity_in(state)
-        finally:
-            state.close()
+    with _locked(config, runtime), closing(open_kept_twice(runtime, config.data_dir)) as state:
+        return identity_in(state)
 
 
 def _read(runtime: Runtime, path: str) -> bytes:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from sprawl import __version__
-from sprawl.api.front import HttpFront, HttpService
+from sprawl.api.front import LOOPBACK, HttpFront, HttpService
 from sprawl.api.http_logins import HttpLogins
 from sprawl.api.service import ApiService
 from sprawl.config.broker import BrokerConfig
@@ -44,7 +44,6 @@ log = logging.getLogger(__name__)
 
 _CLIENT_SERIES: Final = 10
 """Series of clients' metrics that a node shows, for each series that one metric may have."""
-_LOOPBACK: Final = frozenset({"127.0.0.1", "::1", "localhost"})
 
 
 class HttpServer:
@@ -98,7 +97,7 @@ class HttpServer:
             node.on_built(self._built)
 
     def _front(self, where: HttpAddress, *services: HttpService) -> HttpFront:
-        local = where.host in _LOOPBACK and not self._config.http_needs_login
+        local = where.host in LOOPBACK and not self._config.http_needs_login
         return HttpFront(*services, local=local, names=frozenset(map(str.lower, self._config.sprawl_http_names)))
 
     def read_certificate(self) -> ssl.SSLContext | None:

@@ -73,7 +73,6 @@ class OutsideRegistry:
         return {"status": status, "body": json.dumps(found)}
 
     async def _ask(self, method: str, target: str, body: str = "") -> tuple[int, Any]:
-        """Raises `RegistryRefusal`."""
         try:
             answer = await ask_first(self._addresses, method, target, body.encode())
             return answer.status, json.loads(answer.body or b"null")
@@ -82,7 +81,6 @@ class OutsideRegistry:
 
 
 def _require(access: SubjectAccess, method: str, path: str) -> None:
-    """Raises `RegistryRefusal`."""
     for pattern, operation in _RULES:
         if found := pattern.fullmatch(f"{method} {path}"):
             if operation is not None:

@@ -20,7 +20,6 @@ _TYPE: Final = "application/vnd.schemaregistry.v1+json"
 _TYPES: Final = ("", "application/json", "application/octet-stream", "application/vnd.schemaregistry+json", _TYPE)
 _PATHS: Final = ("subjects", "schemas", "compatibility", "config", "mode", "contexts", "associations")
 _SERVER_PATHS: Final = ("/v1/metadata/id", "/v1/metadata/version", "/v1/metadata/deployment")
-_LISTENER: Final = "http"
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +28,7 @@ class RegistryCaller:
 
     principal: Principal
     client_host: str
-    listener: str = _LISTENER
+    listener: str = "http"
 
 
 class AnyRegistry(Protocol):

@@ -242,7 +242,7 @@ def _resources(
 def _rules(
     wanted: list[What], principal: str | None, operations: str | None, deny: bool | None, host: str | None
 ) -> list[Rule]:
-    """Raises `ClusterRefusedError`. Ends the command where there is nothing to be said about."""
+    """Raises `ClusterRefusedError`. Ends the command if no resource is named."""
     from sprawl.operations.acls import Rule, operation_named
     from sprawl.security.access import Operation
     from sprawl.security.acl import Permission

@@ -8,7 +8,7 @@ import typer
 
 from sprawl.admin.errors import fail
 from sprawl.admin.http_api import ask
-from sprawl.admin.options import NodeTarget, Output, OutputOption, for_people, show, show_rows
+from sprawl.admin.options import Confirmed, NodeTarget, Output, OutputOption, for_people, show, show_rows
 from sprawl.admin.times import utc
 from sprawl.operations.errors import CONFLICT, PARTIAL
 
@@ -50,7 +50,7 @@ def balancer_plan(where: NodeTarget, output: OutputOption = None) -> None:
 def balancer_apply(
     where: NodeTarget,
     plan: Annotated[str, typer.Argument(help="Id of the plan. Default: the waiting plan.")] = "",
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    yes: Confirmed = False,
     output: OutputOption = None,
 ) -> None:
     """Approve a plan. The balancer makes its moves now.
@@ -74,11 +74,7 @@ def balancer_apply(
 
 
 @app.command("undo")
-def balancer_undo(
-    where: NodeTarget,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    output: OutputOption = None,
-) -> None:
+def balancer_undo(where: NodeTarget, yes: Confirmed = False, output: OutputOption = None) -> None:
     """Revert the moves of the last plan. The balancer does not repeat them within the next hour.
 
     Example: `sprawl-admin balancer undo --yes`

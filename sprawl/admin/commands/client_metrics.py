@@ -8,13 +8,13 @@ import typer
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
-from sprawl.admin.options import OutputOption, Watch, Yes, listed, show_rows
+from sprawl.admin.options import DryRun, OutputOption, Watch, Yes, listed, show_rows
 from sprawl.admin.target import Target, run
 from sprawl.operations.errors import USAGE
 
 app = typer.Typer()
 
-Name = Annotated[str, typer.Argument(help="The subscription's.", autocompletion=completion.client_metrics)]
+Name = Annotated[str, typer.Argument(help="The subscription's name.", autocompletion=completion.client_metrics)]
 
 
 @app.command("list")
@@ -42,7 +42,7 @@ def client_metrics_alter(
             "--match", help="Conditions for clients, separated by commas: `client_id=app-.*`. Empty: all clients."
         ),
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check the change.")] = False,
+    dry_run: DryRun = False,
 ) -> None:
     """Create or change a subscription.
 

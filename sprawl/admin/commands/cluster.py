@@ -133,10 +133,7 @@ def cluster_restore(
         posixpath.abspath(data_dir), node_id, _nodes(",".join(others or ()), node_id), cluster, accept_loss, yes
     )
     found: dict[str, Any] = in_store(from_, lambda store, runtime: restore(store, runtime, request))
-    if for_people(output):
-        show(_for_people(found), output, "partitions")
-    else:
-        show(found, output, "partitions")
+    show(_for_people(found) if for_people(output) else found, output, "partitions")
     said = (
         f"restored; start the node with remote.log.storage.system.enable=true and sprawl.tier.url={from_}"
         if yes

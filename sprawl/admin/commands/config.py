@@ -9,7 +9,7 @@ import typer
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
-from sprawl.admin.options import OutputOption, settings_in, show_rows
+from sprawl.admin.options import DryRun, OutputOption, settings_in, show_rows
 from sprawl.admin.target import Target, run
 from sprawl.operations.errors import USAGE
 
@@ -62,7 +62,7 @@ def config_alter(
         list[str] | None,
         typer.Option("--unset", "-u", help="Restore the default of this setting; may be repeated.", metavar="KEY"),
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check the change.")] = False,
+    dry_run: DryRun = False,
 ) -> None:
     """Change settings, or restore their defaults.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final, NoReturn
+from typing import TYPE_CHECKING, Annotated, NoReturn
 
 import typer
 
@@ -15,8 +15,6 @@ if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
 app = typer.Typer()
-
-_SECONDS: Final = 60.0
 
 
 @app.command("bundle")
@@ -33,7 +31,7 @@ def debug_bundle(
     ] = None,
     seconds: Annotated[
         float, typer.Option("--max-seconds", help="Longest run time of the command.", metavar="SECONDS", min=1)
-    ] = _SECONDS,
+    ] = 60.0,
 ) -> None:
     """Write an archive with settings, logs, metrics, metadata, versions and the doctor's findings.
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from functools import partial
+from typing import TYPE_CHECKING, Annotated, Any
 from urllib.parse import quote
 
 import typer
@@ -11,6 +12,7 @@ from sprawl.admin import completion
 from sprawl.admin.errors import fail
 from sprawl.admin.http_api import ask
 from sprawl.admin.options import (
+    Confirmed,
     NodeTarget,
     OutputOption,
     Watch,
@@ -26,9 +28,13 @@ from sprawl.admin.target import Target, run
 from sprawl.admin.times import utc
 from sprawl.operations.errors import USAGE
 
+if TYPE_CHECKING:
+    from sprawl.admin.session import Session
+
 app = typer.Typer()
 
 Topic = Annotated[str, typer.Argument(autocompletion=completion.topics)]
+Partition = Annotated[int, typer.Argument(min=0)]
 
 
 @app.command("list")
@@ -52,21 +58,16 @@ def partition_list(
 
     Example: `sprawl-admin partition list --under-replicated`
     """
-    from sprawl.admin.session import Session
     from sprawl.operations.partitions import list_partitions
 
-    async def work(session: Session) -> list[dict[str, Any]]:
-        return await list_partitions(
-            session, topics or (), under_replicated=under_replicated, offline=offline, broker=broker
-        )
-
+    work = partial(
+        list_partitions, topics=topics or (), under_replicated=under_replicated, offline=offline, broker=broker
+    )
     listed(where, work, output, watch)
 
 
 @app.command("describe")
-def partition_describe(
-    where: Target, topic: Topic, partition: Annotated[int, typer.Argument(min=0)], output: OutputOption = None
-) -> None:
+def partition_describe(where: Target, topic: Topic, partition: Partition, output: OutputOption = None) -> None:
     """Show the first and last offset of a partition, and the state of each replica.
 
     Example: `sprawl-admin partition describe orders 0`
@@ -78,9 +79,7 @@ def partition_describe(
 
 
 @app.command("segments")
-def partition_segments(
-    where: NodeTarget, topic: Topic, partition: Annotated[int, typer.Argument(min=0)], output: OutputOption = None
-) -> None:
+def partition_segments(where: NodeTarget, topic: Topic, partition: Partition, output: OutputOption = None) -> None:
     """List the segments of a partition with size, age and place: on disk, in the cloud tier, or both.
 
     Example: `sprawl-admin partition segments orders 0`
@@ -128,7 +127,7 @@ def partition_load(
 def partition_move(
     where: Target,
     topic: Topic,
-    partition: Annotated[int, typer.Argument(min=0)],
+    partition: Partition,
     to: Annotated[
         list[str] | None,
         typer.Option("--to", help="The new brokers, the preferred leader first; may be repeated.", metavar="ID,..."),
@@ -143,7 +142,6 @@ def partition_move(
 
     Example: `sprawl-admin partition move orders 0 --to 3,4 --yes`
     """
-    from sprawl.admin.session import Session
     from sprawl.operations.partitions import move, plan_move
 
     if (not to) != cancel:
@@ -164,12 +162,8 @@ def partition_move(
         return rows
 
     show_rows(run(where, work), output)
-    typer.echo(
-        f"{topic}-{partition} is moving to {','.join(map(str, brokers))}"
-        if yes
-        else "nothing was changed; --yes does it",
-        err=True,
-    )
+    moving = f"{topic}-{partition} is moving to {','.join(map(str, brokers))}"
+    typer.echo(moving if yes else "nothing was changed; --yes does it", err=True)
 
 
 @app.command("moves")
@@ -197,7 +191,7 @@ def partition_elect(
             "--unclean", help="Allow any active replica to lead a partition without a leader. This may lose records."
         ),
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    yes: Confirmed = False,
     output: OutputOption = None,
 ) -> None:
     """Elect the preferred leader of a partition: its first replica, if it is in sync.

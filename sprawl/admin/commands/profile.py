@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, NoReturn
+from typing import Annotated
 
 import typer
 
 from sprawl.admin.client_settings import BadSettings, Profiles, client_settings, load, read_settings, save
-from sprawl.admin.errors import fail
+from sprawl.admin.errors import fail, wrong_usage
 from sprawl.admin.options import OutputOption, show_rows
 from sprawl.admin.target import profiles_path
-from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE
+from sprawl.operations.errors import CONFLICT, NOT_FOUND
 
 app = typer.Typer()
 Name = Annotated[str, typer.Argument(help="The profile's name.")]
@@ -56,19 +56,16 @@ def profile_add(
     profiles = _loaded()
     if name in profiles.by_name and not overwrite:
         fail(f"profile {name} exists; --overwrite replaces it", CONFLICT)
-    try:
+    with wrong_usage(BadSettings):
         settings = {} if settings_file is None else _with_whole_paths(read_settings(settings_file))
         if bootstrap is not None:
             settings["bootstrap.servers"] = bootstrap
         if not settings.get("bootstrap.servers"):
-            fail(
-                "The address of the cluster is missing: add --bootstrap-server, or bootstrap.servers in the file.",
-                USAGE,
+            raise BadSettings(
+                "The address of the cluster is missing: add --bootstrap-server, or bootstrap.servers in the file."
             )
         client_settings(settings)
-        save(profiles_file(), Profiles(profiles.current or name, {**profiles.by_name, name: settings}))
-    except BadSettings as problem:
-        fail(str(problem), USAGE)
+    _save(Profiles(profiles.current or name, {**profiles.by_name, name: settings}))
     other = profiles.current if profiles.current != name else None
     typer.echo(f"added {name}; it is the default" if other is None else f"added {name}; the default remains {other}")
 
@@ -79,9 +76,7 @@ def profile_use(name: Name) -> None:
 
     Example: `sprawl-admin profile use prod`
     """
-    profiles = _loaded()
-    if name not in profiles.by_name:
-        _missing(name)
+    profiles = _having(name)
     _save(replace(profiles, current=name))
     typer.echo(f"using {name}")
 
@@ -92,9 +87,7 @@ def profile_remove(name: Name) -> None:
 
     Example: `sprawl-admin profile remove prod`
     """
-    profiles = _loaded()
-    if name not in profiles.by_name:
-        _missing(name)
+    profiles = _having(name)
     others = {other: settings for other, settings in profiles.by_name.items() if other != name}
     _save(Profiles(None if profiles.current == name else profiles.current, others))
     typer.echo(f"removed {name}")
@@ -115,18 +108,17 @@ def profiles_file() -> Path:
 
 
 def _loaded() -> Profiles:
-    try:
+    with wrong_usage(BadSettings):
         return load(profiles_file())
-    except BadSettings as problem:
-        fail(str(problem), USAGE)
+
+
+def _having(name: str) -> Profiles:
+    profiles = _loaded()
+    if name not in profiles.by_name:
+        fail(f"there is no profile {name}", NOT_FOUND)
+    return profiles
 
 
 def _save(profiles: Profiles) -> None:
-    try:
+    with wrong_usage(BadSettings):
         save(profiles_file(), profiles)
-    except BadSettings as problem:
-        fail(str(problem), USAGE)
-
-
-def _missing(name: str) -> NoReturn:
-    fail(f"there is no profile {name}", NOT_FOUND)

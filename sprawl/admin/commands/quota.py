@@ -8,7 +8,7 @@ import typer
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
-from sprawl.admin.options import OutputOption, Watch, Yes, listed, settings_in, show_rows
+from sprawl.admin.options import DryRun, OutputOption, Watch, Yes, listed, settings_in, show_rows
 from sprawl.admin.target import Target, run
 from sprawl.operations.errors import USAGE
 
@@ -61,7 +61,7 @@ def quota_alter(
     unset: Annotated[
         list[str] | None, typer.Option("--unset", "-u", help="Remove this limit; may be repeated.", metavar="KEY")
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check the change.")] = False,
+    dry_run: DryRun = False,
     output: OutputOption = None,
 ) -> None:
     """Set or remove limits. With both `--user` and `--client`, they apply to this client of this user.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
@@ -20,7 +20,6 @@ from sprawl.config.text_files import EncodingError
 from sprawl.operations.errors import USAGE
 from sprawl.operations.record_lines import (
     Content,
-    Header,
     InputFormat,
     LineError,
     LineFormat,
@@ -32,7 +31,7 @@ from sprawl.operations.record_lines import (
     records_in,
     write_line,
 )
-from sprawl.schemas.framing import RecordPart
+from sprawl.schemas.framing import Header, RecordPart
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -142,18 +141,15 @@ def topic_produce(
 
     left = sys.maxsize if count is None else count
 
-    def due() -> int:
-        return left
-
     async def lines() -> AsyncGenerator[list[RecordLine], None]:
         if given is not None:
             yield [complete(given)]
             return
-        async with aclosing(input_lines(due)) as found:
+        async with aclosing(input_lines(lambda: left)) as found:
             async for some in records_in(found, _source(shape, separator)):
                 yield [complete(line) for line in some]
 
-    async def work(session: Session) -> list[dict[str, object]]:
+    async def work(session: Session) -> list[dict[str, Any]]:
         from sprawl.operations.record_writing import Writer
 
         nonlocal left
@@ -165,7 +161,7 @@ def topic_produce(
             chosen = {part: schema_of(text, topic, part) for part, text in named.items() if text}
             found = encoded(topic, found, await _made(schemas, session, timeout), chosen)
         writer = Writer(session, topic, Codec[compression.upper()])
-        rows: dict[int, dict[str, object]] = {}
+        rows: dict[int, dict[str, Any]] = {}
         async with aclosing(found) as batches:
             async for batch in batches:
                 for done in await _written(writer, batch[:left]):
@@ -173,7 +169,7 @@ def topic_produce(
                         done.partition, {"topic": topic, "partition": done.partition, "first": done.offset}
                     )
                     row["last"] = done.offset + len(done.places) - 1
-                    row["records"] = int(str(row.get("records", 0))) + len(done.places)
+                    row["records"] = row.get("records", 0) + len(done.places)
                 left -= min(left, len(batch))
                 if not left:
                     break

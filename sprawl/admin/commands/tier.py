@@ -80,18 +80,17 @@ def tier_verify(
 
 async def _url(session: Session) -> str:
     """Returns the URL of the cluster's tier. Raises `ClusterRefusedError`."""
-    from sprawl.operations.configs import describe_settings
+    from sprawl.operations.configs import setting_of
 
     broker = next(iter(await session.brokers()), -1)
-    settings = await describe_settings(session, "broker", str(broker), everything=True)
-    url = next((each["value"] for each in settings if each["name"] == _SETTING), None)
+    url = await setting_of(session, "broker", broker, _SETTING)
     if not url:
         raise ClusterRefusedError(
             f"broker {broker} has no {_SETTING}: name the tier with --from (a node's own is the directory `tier` in "
             "its data directory: --from file:///...)",
             NOT_FOUND,
         )
-    return str(url)
+    return url
 
 
 def _summary(url: str, report: BucketReport) -> dict[str, Any]:

@@ -10,6 +10,7 @@ import typer
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
 from sprawl.admin.options import (
+    DryRun,
     NodeTarget,
     OutputOption,
     Watch,
@@ -86,8 +87,7 @@ def topic_describe(where: Target, name: Topic, output: OutputOption = None) -> N
     """
     from sprawl.operations.tiered import describe_with_places
 
-    found = run(where, lambda session: describe_with_places(session, name, session.store_use, session.topic_table))
-    show(found, output, "partitions")
+    show(run(where, lambda session: describe_with_places(session, name)), output, "partitions")
 
 
 @app.command("delete")
@@ -121,7 +121,7 @@ def topic_alter(
     replicas: Annotated[
         int | None, typer.Option("--replicas", "-r", help="New number of replicas of each partition.", min=1)
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check the change.")] = False,
+    dry_run: DryRun = False,
 ) -> None:
     """Add partitions to a topic, or change its number of replicas. To change its settings, use `config alter topic`.
 
@@ -133,18 +133,13 @@ def topic_alter(
     if (partitions is None) is (replicas is None):
         fail("Choose one of --partitions and --replicas.", USAGE)
 
-    async def work(session: Any) -> int:
-        """Returns the number of partitions that get other replicas."""
-        if partitions is not None:
-            await add_partitions(session, name, partitions, only_check=dry_run)
-        if replicas is None:
-            return 0
-        return len(await set_replicas(session, name, replicas, execute=not dry_run))
-
-    moving = run(where, work)
     if partitions is not None:
+        run(where, lambda session: add_partitions(session, name, partitions, only_check=dry_run))
         typer.echo(f"{name} {'would have' if dry_run else 'has'} {partitions} partitions")
-    elif dry_run:
+        return
+    assert replicas is not None, "one of both is given"
+    moving = len(run(where, lambda session: set_replicas(session, name, replicas, execute=not dry_run)))
+    if dry_run:
         typer.echo(f"{moving} partitions of {name} would get {replicas} replicas")
     else:
         progress = "; `sprawl-admin partition moves` shows the progress" if moving else ""
@@ -301,7 +296,7 @@ def topic_redrive(
 
 
 def _place(text: str) -> tuple[int, int]:
-    """Parses `PARTITION:OFFSET`, with or without the topic in front, as `topic letters` prints it."""
+    """Parses `PARTITION@OFFSET`, with or without the topic in front, as `topic letters` prints it."""
     partition, found, offset = text.rpartition("-")[2].partition("@")
     if not found or not partition.isdecimal() or not offset.isdecimal():
         fail(f"{text}: a place is PARTITION@OFFSET, such as 0@17.", USAGE)

@@ -8,7 +8,7 @@ from typing import Annotated, Final
 
 import typer
 
-from sprawl.admin.errors import fail
+from sprawl.admin.errors import fail, wrong_usage
 from sprawl.admin.options import LOCAL, Bootstrap, Http, Timeout, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.which_cluster import cluster_name
@@ -53,10 +53,8 @@ def tui(
 
     where = target(bootstrap, timeout, http)
     first = " ".join(screen or ["pulse"])
-    try:
+    with wrong_usage(ValueError):
         view_of(first)
-    except ValueError as problem:
-        fail(str(problem), USAGE)
     name = cluster_name(bootstrap)
     collector.calm()
     schemas = registry_for(registry, bootstrap)

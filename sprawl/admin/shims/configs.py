@@ -12,7 +12,7 @@ from sprawl.admin.errors import fail
 from sprawl.admin.kafka_flags import other_command, split_settings
 from sprawl.admin.options import settings_in
 from sprawl.admin.session import Session, run
-from sprawl.admin.shims.flags import one_action, parser, target_of
+from sprawl.admin.shims.flags import add_switches, one_action, parser, target_of
 from sprawl.operations.configs import alter_settings, settings_of
 from sprawl.operations.errors import USAGE
 from sprawl.operations.listings import list_groups, list_topics
@@ -59,8 +59,7 @@ def main(words: Sequence[str]) -> None:
 
 def _flags() -> argparse.ArgumentParser:
     flags = parser("kafka-configs")
-    for name in ("describe", "alter", "all", "entity-default", "broker-defaults"):
-        flags.add_argument(f"--{name}", action="store_true")
+    add_switches(flags, "describe", "alter", "all", "entity-default", "broker-defaults")
     flags.add_argument("--entity-type", choices=sorted(_KINDS))
     flags.add_argument("--entity-name")
     for plural, kind in _KINDS.items():

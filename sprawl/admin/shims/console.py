@@ -22,12 +22,13 @@ from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import parser, settings_file, target_of
 from sprawl.admin.standard_input import input_lines
 from sprawl.config.text_files import EncodingError
-from sprawl.operations.configs import settings_of
+from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
 from sprawl.operations.offsets import Partition
-from sprawl.operations.record_lines import Header, LineError, RecordLine, RecordPerLine, records_in
+from sprawl.operations.record_lines import LineError, RecordLine, RecordPerLine, records_in
 from sprawl.operations.record_reading import Reader, StartPosition, begins
 from sprawl.operations.record_writing import Writer
+from sprawl.schemas.framing import Header
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
@@ -365,7 +366,6 @@ async def _creates_topics(session: Session) -> bool:
     """Returns True also if the broker does not say. The command then waits for the topic to be created."""
     broker = next(iter(await session.brokers()), -1)
     try:
-        settings = await settings_of(session, "broker", str(broker))
+        return await setting_of(session, "broker", broker, _ENABLED) in (None, "true")
     except ClusterRefusedError:
         return True
-    return next((each.value for each in settings if each.name == _ENABLED), "true") == "true"

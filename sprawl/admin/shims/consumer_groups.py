@@ -16,7 +16,7 @@ import typer
 
 from sprawl.admin.errors import fail
 from sprawl.admin.session import Session, run
-from sprawl.admin.shims.flags import columns, one_action, parser, target_of
+from sprawl.admin.shims.flags import add_switches, columns, one_action, parser, target_of
 from sprawl.config.groups import duration_ms
 from sprawl.config.text_files import EncodingError, decode_text
 from sprawl.named_files import read_file
@@ -53,9 +53,8 @@ def main(words: Sequence[str]) -> None:
 
 def _flags() -> argparse.ArgumentParser:
     flags = parser("kafka-consumer-groups")
-    alone = (*_ACTIONS, "all-groups", "all-topics", "offsets", "members", "verbose", "dry-run", "execute", "export")
-    for name in alone:
-        flags.add_argument(f"--{name}", action="store_true")
+    add_switches(flags, *_ACTIONS, "all-groups", "all-topics", "offsets", "members", "verbose")
+    add_switches(flags, "dry-run", "execute", "export")
     for name in ("group", "topic"):
         flags.add_argument(f"--{name}", action="append", default=[])
     for name in ("state", "type"):
@@ -101,7 +100,7 @@ async def _list(session: Session, given: argparse.Namespace) -> Told:
 
 
 def _among(value: str, wanted: str | None) -> bool:
-    """Nothing was asked for, or no value in particular, or this one."""
+    """Without wanted values, every value fits."""
     return not wanted or value.lower() in [each.strip().lower() for each in wanted.split(",")]
 
 
@@ -273,7 +272,9 @@ def delete_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[T
     async def work(session: Session) -> Told:
         parts = await named_partitions(session, given.topic)
         done = await forget(session, group, parts)
-        refused = {part: ClusterRefusedError.of("Error", code, None) for part, code in done.items() if code}
+        refused = {
+            part: ClusterRefusedError.of("Error", one.error_code, None) for part, one in done.items() if one.error_code
+        }
         rows = [[topic, index, refused.get((topic, index), "Successful")] for topic, index in sorted(done)]
         table = columns({"TOPIC": 15, "PARTITION": 10, "STATUS": 15}, rows)
         if not refused:

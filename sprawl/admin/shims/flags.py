@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from sprawl import __version__
 from sprawl.admin.client_settings import BadSettings, client_settings, read_settings
-from sprawl.admin.errors import fail
+from sprawl.admin.errors import fail, wrong_usage
 from sprawl.admin.session import Target
 from sprawl.operations.errors import USAGE
 
@@ -41,8 +41,17 @@ def parser(name: str, *config_flags: str) -> argparse.ArgumentParser:
     return found
 
 
+def add_switches(flags: argparse.ArgumentParser, *names: str) -> None:
+    for name in names:
+        flags.add_argument(f"--{name}", action="store_true")
+
+
+def switched_on(given: argparse.Namespace, *names: str) -> list[str]:
+    return [name for name in names if getattr(given, name.replace("-", "_"))]
+
+
 def one_action(given: argparse.Namespace, *names: str) -> str:
-    chosen = [name for name in names if getattr(given, name.replace("-", "_"))]
+    chosen = switched_on(given, *names)
     if len(chosen) != 1:
         fail(f"exactly one of {', '.join(f'--{name}' for name in names)}", USAGE)
     return chosen[0]
@@ -50,18 +59,14 @@ def one_action(given: argparse.Namespace, *names: str) -> str:
 
 def settings_file(given: argparse.Namespace) -> dict[str, str]:
     """Returns the settings in the file of `--command-config`. Ends the command if they cannot be read."""
-    try:
+    with wrong_usage(BadSettings):
         return {} if given.command_config is None else read_settings(given.command_config)
-    except BadSettings as problem:
-        fail(str(problem), USAGE)
 
 
 def target_of(given: argparse.Namespace, more: Mapping[str, str] | None = None) -> Target:
     """`more`: a client's settings that were given one by one; they count for more than those of the file."""
-    try:
+    with wrong_usage(BadSettings):
         settings = client_settings({**settings_file(given), **(more or {})})
-    except BadSettings as problem:
-        fail(str(problem), USAGE)
     addresses: Sequence[str] = given.bootstrap_server.split(",")
     return Target(tuple(each.strip() for each in addresses), _TIMEOUT, settings.tls, settings.credentials)
 

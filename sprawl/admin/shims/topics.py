@@ -13,14 +13,15 @@ import typer
 from sprawl.admin.errors import fail
 from sprawl.admin.options import settings_in
 from sprawl.admin.session import Session, run
-from sprawl.admin.shims.flags import one_action, parser, target_of
-from sprawl.operations.configs import describe_settings
+from sprawl.admin.shims.flags import add_switches, one_action, parser, switched_on, target_of
+from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE, ClusterRefusedError
 from sprawl.operations.listings import describe_topic, list_topics
 from sprawl.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
 from sprawl.operations.topics import NewTopic, add_partitions, create_topic, delete_topics
 from sprawl_protocol.identifiers import text_of
 
+_ACTIONS: Final = ("list", "create", "describe", "alter", "delete")
 _ONLY: Final = (
     "under-replicated-partitions",
     "unavailable-partitions",
@@ -32,16 +33,13 @@ _ONLY: Final = (
 
 def main(words: Sequence[str]) -> None:
     flags = parser("kafka-topics")
-    for name in ("list", "create", "describe", "alter", "delete", "if-not-exists", "if-exists", "exclude-internal"):
-        flags.add_argument(f"--{name}", action="store_true")
-    for name in (*_ONLY, "topics-with-overrides"):
-        flags.add_argument(f"--{name}", action="store_true")
+    add_switches(flags, *_ACTIONS, *_ONLY, "if-not-exists", "if-exists", "exclude-internal", "topics-with-overrides")
     flags.add_argument("--topic")
     flags.add_argument("--partitions", type=int, default=-1)
     flags.add_argument("--replication-factor", type=int, default=-1)
     flags.add_argument("--config", action="append", default=[])
     given = flags.parse_args(words)
-    action = one_action(given, "list", "create", "describe", "alter", "delete")
+    action = one_action(given, *_ACTIONS)
     if given.topic is None and action not in ("list", "describe"):
         fail(f"--{action} needs --topic", USAGE)
 
@@ -97,13 +95,12 @@ async def _described(session: Session, name: str, given: argparse.Namespace) -> 
     topic = await describe_topic(session, name)
     if given.topics_with_overrides:
         return described(topic)[:1] if topic["settings"] else []
-    asked = [each for each in _ONLY if getattr(given, each.replace("-", "_"))]
+    asked = switched_on(given, *_ONLY)
     if not asked:
         return described(topic)
     least = 0
     if any("min-isr" in each for each in asked):
-        settings = await describe_settings(session, "topic", name, everything=True)
-        least = int(next(each["value"] for each in settings if each["name"] == "min.insync.replicas"))
+        least = int(await setting_of(session, "topic", name, "min.insync.replicas") or 1)
     parts = [each for each in topic["partitions"] if any(_is(kind, each, least) for kind in asked)]
     return described({**topic, "partitions": parts})[1:]
 

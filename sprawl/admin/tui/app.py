@@ -33,7 +33,6 @@ from sprawl.operations.topic_registry import schemas_of
 from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.settings import RegistrySettings
-from sprawl_protocol.dataclass import dataclass
 
 T = TypeVar("T")
 
@@ -104,54 +103,36 @@ class AdminApp(App[None]):
 
     def begin(self, view: View) -> None:
         """Opens a view by a command. The way back leads to the first screen."""
-        if view.profile is not None:
-            self._change_cluster(view, view.profile)
-            return
+        if view.profile is None:
+            self._back_to_first()
+        if view.profile is not None or view.what != self.screens_open()[0].view.what:
+            self.show(view)
+
+    def _back_to_first(self) -> None:
         while len(self.screens_open()) > 1:
             self.pop_screen()
-        if view.what != self.screens_open()[0].view.what:
-            self.show(view)
 
     def _change_cluster(self, view: View, profile: str) -> None:
         """Closes all screens, and begins with this view on the cluster of the profile."""
         try:
-            cluster = cluster_of(profile, self._timeout)
+            settings = load(profiles_file()).named(profile)
+            target, registry = target_of(client_settings(settings), self._timeout), registry_of_profile(settings)
         except (BadSettings, SchemaError) as problem:
             self.notify(str(problem), title=f"profile {profile}", severity="error", timeout=10)
             return
         self._former.append(asyncio.create_task(self.connection.close()))
-        self.connection = TuiConnection(cluster.target, cluster.registry)
+        self.connection = TuiConnection(target, registry)
         self.where = profile
         self.remembered.clear()
-        while len(self.screens_open()) > 1:
-            self.pop_screen()
+        self._back_to_first()
         self.switch_screen(ViewScreen(view))
 
     def _names(self) -> dict[str, list[str]]:
         """Returns the known topics and groups, for completion."""
-        found = {
-            noun: [row.key for row in self.remembered[what].rows] if what in self.remembered else []
-            for noun, what in (
-                ("topic", TopicsView().what),
-                ("group", GroupsView().what),
-                ("broker", BrokersView().what),
-            )
-        }
-        return {"screen": offered(self.connection.offers), "profile": profile_names(), **found}
-
-
-@dataclass(frozen=True, slots=True)
-class NamedCluster:
-    """Clusters that the screens can change to: the profiles of `sprawl-admin profile`."""
-
-    target: Target
-    registry: RegistrySettings | None
-
-
-def cluster_of(profile: str, timeout: float) -> NamedCluster:
-    """Raises `BadSettings`, `SchemaError`."""
-    settings = load(profiles_file()).named(profile)
-    return NamedCluster(target_of(client_settings(settings), timeout), registry_of_profile(settings))
+        found = {"screen": offered(self.connection.offers), "profile": profile_names()}
+        for noun, view in (("topic", TopicsView()), ("group", GroupsView()), ("broker", BrokersView())):
+            found[noun] = [row.key for row in self.remembered.get(view.what, ViewContent(())).rows]
+        return found
 
 
 def profile_names() -> list[str]:
@@ -175,7 +156,7 @@ class TuiConnection:
         self._target = target
         self._loop = asyncio.new_event_loop()
         self._thread: asyncio.Future[None] | None = None
-        self._opening: asyncio.Lock | None = None
+        self._opening = asyncio.Lock()
         self._session: Session | None = None
         self._preparing: asyncio.Task[None] | None = None
         """Task that nothing waits for. `close` ends it."""
@@ -226,8 +207,6 @@ class TuiConnection:
             raise
 
     async def _open(self) -> Session:
-        if self._opening is None:
-            self._opening = asyncio.Lock()
         async with self._opening:
             if self._session is None:
                 self._session = await connected(self._target)

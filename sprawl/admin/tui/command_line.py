@@ -191,12 +191,13 @@ NAMES: Final[Mapping[str, Name]] = {
         ("quota",), "limits of users, clients and addresses", lambda _: QuotasView(), asks=ApiKey.DESCRIBE_CLIENT_QUOTAS
     ),
 }
+_BY_ANY_NAME: Final = {alias: each for name, each in NAMES.items() for alias in (name, *each.aliases)}
 
 
 def view_of(text: str) -> View:
     """Raises `ValueError` that says what there is."""
     name, _, rest = text.strip().partition(" ")
-    found = NAMES.get(name) or next((one for one in NAMES.values() if name in one.aliases), None)
+    found = _BY_ANY_NAME.get(name)
     if found is None:
         raise ValueError(f"there is no screen {name!r}; there are {', '.join(NAMES)}")
     if found.needed and not rest.strip():
@@ -214,7 +215,7 @@ def completed(text: str, known: Mapping[str, Sequence[str]]) -> list[str]:
     name, space, rest = text.lstrip().partition(" ")
     if not space:
         return [each for each in known["screen"] if each.startswith(name)]
-    found = NAMES.get(name) or next((one for one in NAMES.values() if name in one.aliases), None)
+    found = _BY_ANY_NAME.get(name)
     if found is None or found.noun is None:
         return []
     return [f"{name} {each}" for each in known.get(found.noun, ()) if each.startswith(rest.lstrip())]

@@ -171,10 +171,8 @@ class ViewScreen(Screen[None]):
         else:
             status = Text(f"$ sprawl-admin {self.view.command}", style="dim")
         self.query_one("#status", Static).update(status, layout=bool(self.problem))
-        keys = [(key, label) for key, label in self._own_keys()]
-        if type(self.view).open is not View.open:
-            keys.insert(0, ("enter", "open"))
-        keys = [("?", "keys"), *keys, ("/", "filter"), (":", "screens"), ("esc", "back")]
+        opens = [] if type(self.view).open is View.open else [("enter", "open")]
+        keys = [("?", "keys"), *opens, *self._own_keys(), ("/", "filter"), (":", "screens"), ("esc", "back")]
         line = Text()
         for key, label in keys:
             line.append(f"{key} ", "bold cyan").append(f"{label}  ")
@@ -187,8 +185,7 @@ class ViewScreen(Screen[None]):
         return {one.key: one for one in self.view.turns()}
 
     def _own_keys(self) -> list[tuple[str, str]]:
-        turns = [(one.key, one.label) for one in self._turns().values()]
-        return turns + [(one.key, one.label) for one in self._changes().values()]
+        return [(key, one.label) for key, one in (*self._turns().items(), *self._changes().items())]
 
     # -- keys ---------------------------------------------------------------------------------------------------------
 

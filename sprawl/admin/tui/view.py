@@ -22,7 +22,9 @@ from sprawl_protocol.dataclass import dataclass
 
 @dataclass(frozen=True, slots=True)
 class ClusterAccess:
-    """Ways to the cluster: Kafka's protocol, and Sprawl's HTTP API for what Kafka has not."""
+    """Ways to the cluster: Kafka's protocol, and Sprawl's HTTP API for what Kafka lacks.
+
+    All methods raise `ClusterRefusedError`."""
 
     session: Session
     survey: Survey = field(default_factory=Survey)
@@ -30,11 +32,10 @@ class ClusterAccess:
     """None: there is no schema registry."""
 
     async def layout(self) -> Sequence[Placed]:
-        """Raises `ClusterRefusedError`; so do the others."""
         return await self.survey.layout.get(self.session)
 
     async def begins(self) -> Mapping[Partition, int]:
-        """Offsets of the oldest records, where leaders tell; so `ends` of the next ones."""
+        """Leaves out partitions whose leaders do not answer, as `ends` does."""
         return await self.survey.begins.get(self.session)
 
     async def ends(self) -> Mapping[Partition, int]:
@@ -44,11 +45,9 @@ class ClusterAccess:
         return await self.survey.group_lags(self.session)
 
     async def get(self, path: str, *, broker: int | None = None) -> Any:
-        """Raises `ClusterRefusedError`."""
         return await self.session.http("GET", path, broker=broker)
 
     async def post(self, path: str, body: Any = None) -> Any:
-        """Raises `ClusterRefusedError`."""
         return await self.session.http("POST", path, body)
 
 
@@ -137,11 +136,10 @@ class Turn:
     """True if the view replaces this screen, so that `esc` does not return to it."""
 
 
-def named(row: Row | None) -> str:
-    """Returns the name of the selected row. Raises `ValueError` if there is none."""
+def selected(row: Row | None) -> Row:
     if row is None:
         raise ValueError("no row is selected")
-    return row.key
+    return row
 
 
 class View:
@@ -171,7 +169,6 @@ class View:
         return None
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        """Raises `ClusterRefusedError`."""
         raise NotImplementedError
 
     def open(self, row: Row) -> View | None:

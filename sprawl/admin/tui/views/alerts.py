@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
-from sprawl.admin.session import Session
 from sprawl.admin.times import lasted, local
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, Turn, View, ViewContent
@@ -44,9 +43,7 @@ class PastAlertsView(ListedView):
     follows = True
     empty = "no alerts yet"
     columns = header("TIME", "STATE", "SEVERITY", "NAME", "SUBJECT", "NODE", "TEXT")
-
-    async def rows(self, session: Session) -> Sequence[dict[str, Any]]:
-        return await alert_history(session, _LAST)
+    rows = staticmethod(lambda session: alert_history(session, _LAST))
 
 
 def _row(each: dict[str, Any]) -> Row:
@@ -57,7 +54,6 @@ def _row(each: dict[str, Any]) -> Row:
 
 
 async def _silence(access: ClusterAccess, row: Row, answer: str) -> Plan:
-    """Raises `ValueError`."""
     if not answer.strip().isdecimal():
         raise ValueError("a whole number of minutes is needed")
     name, subject, minutes = str(row.cells[1]), str(row.cells[2]), int(answer)

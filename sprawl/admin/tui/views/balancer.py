@@ -52,21 +52,9 @@ def _notes(state: dict[str, Any]) -> tuple[Note, ...]:
 
 
 def _row(move: dict[str, Any], state: str, tone: Tone) -> Row:
-    return Row(
-        f"{state} {move['id']}",
-        (
-            state,
-            local(move["time"]),
-            f"{move['topic']}-{move['partition']}",
-            move["what"],
-            str(move["from"]),
-            str(move["to"]),
-            _pair(move["foreseen"]),
-            _pair(move["came"]),
-            move["reason"],
-        ),
-        tone,
-    )
+    what = f"{move['topic']}-{move['partition']}", move["what"], str(move["from"]), str(move["to"])
+    why = _pair(move["foreseen"]), _pair(move["came"]), move["reason"]
+    return Row(f"{state} {move['id']}", (state, local(move["time"]), *what, *why), tone)
 
 
 async def _approve(access: ClusterAccess, row: Row, _: str) -> Plan:
@@ -115,7 +103,7 @@ async def _pause(access: ClusterAccess, row: Row, _: str) -> Plan:
 
 
 async def _done(access: ClusterAccess, path: str, body: Any = None) -> None:
-    """Raises `ClusterRefusedError` if not all was."""
+    """Raises `ClusterRefusedError` if the balancer cancelled some moves."""
     refused = (await access.post(path, body))["refused"]
     if refused:
         raise ClusterRefusedError(f"the remaining moves were cancelled: {refused}", CONFLICT)

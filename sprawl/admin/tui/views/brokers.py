@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 from sprawl.admin.tui.listing import Row, Tone, header
-from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View, ViewContent, named
+from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View, ViewContent, selected
 from sprawl.admin.tui.views.partitions import PartitionsView
 from sprawl.admin.tui.views.topics import ConfigsView
-from sprawl.operations.brokers import WEIGHT, check_drain, drain, resume, unregister
-from sprawl.operations.configs import describe_settings
+from sprawl.operations.brokers import check_drain, drain, is_drained, resume, unregister
 from sprawl.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.operations.listings import list_brokers
 
@@ -21,31 +20,13 @@ class BrokersView(View):
     columns = header("ID>", "HOST", "(PORT)", "(RACK)", "STATE", "CONTROLLER", "LEADERS>", "REPLICAS>")
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        return ViewContent(
-            tuple(
-                Row(
-                    str(each["id"]),
-                    (
-                        str(each["id"]),
-                        each["host"],
-                        str(each["port"]),
-                        each["rack"],
-                        each["state"],
-                        "yes" if each["controller"] else "",
-                        each["leaders"],
-                        each["replicas"],
-                    ),
-                    Tone.PLAIN if each["state"] == "active" else Tone.BAD,
-                )
-                for each in await list_brokers(access.session, await access.layout())
-            )
-        )
+        return ViewContent(tuple(map(_row, await list_brokers(access.session, await access.layout()))))
 
     def open(self, row: Row) -> View:
         return PartitionsView(broker=int(row.key))
 
     def turns(self) -> Sequence[Turn]:
-        return (Turn("c", "configs", lambda row, _: ConfigsView("broker", named(row))),)
+        return (Turn("c", "configs", lambda row, _: ConfigsView("broker", selected(row).key)),)
 
     def changes(self) -> Sequence[Change]:
         return (
@@ -53,6 +34,16 @@ class BrokersView(View):
             Change("R", "resume", _resume),
             Change("X", "unregister", _unregister),
         )
+
+
+def _row(each: dict[str, Any]) -> Row:
+    place = str(each["id"]), each["host"], str(each["port"]), each["rack"]
+    duties = "yes" if each["controller"] else "", each["leaders"], each["replicas"]
+    return Row(place[0], (*place, each["state"], *duties), _tone(each))
+
+
+def _tone(broker: dict[str, Any]) -> Tone:
+    return Tone.PLAIN if broker["state"] == "active" else Tone.BAD
 
 
 async def _drain(access: ClusterAccess, row: Row, _: str) -> Plan:
@@ -74,8 +65,7 @@ async def _drain(access: ClusterAccess, row: Row, _: str) -> Plan:
 async def _resume(access: ClusterAccess, row: Row, _: str) -> Plan:
     """Raises `ClusterRefusedError` if the broker has its share."""
     broker = int(row.key)
-    settings = await describe_settings(access.session, "broker", row.key, everything=False)
-    if not any(each["name"] == WEIGHT and float(each["value"] or 1) == 0 for each in settings):
+    if not await is_drained(access.session, broker):
         raise ClusterRefusedError(f"broker {broker} is not drained: it has its share of partitions", CONFLICT)
     return Plan(
         f"Give broker {broker} its share of partitions again?",
@@ -116,26 +106,16 @@ class RingView(View):
         active = [each for each in brokers if each["state"] == "active"]
         most_led = max((each["leaders"] for each in brokers), default=0)
         most_kept = max((each["replicas"] for each in brokers), default=0)
-        rows = tuple(
-            Row(
-                str(each["id"]),
-                (
-                    each["rack"],
-                    each["host"],
-                    str(each["id"]),
-                    each["leaders"],
-                    bar(each["leaders"], most_led),
-                    each["replicas"],
-                    bar(each["replicas"], most_kept),
-                ),
-                Tone.PLAIN if each["state"] == "active" else Tone.BAD,
-            )
-            for each in brokers
-        )
+        rows = []
+        for each in brokers:
+            leaders = each["leaders"], bar(each["leaders"], most_led)
+            replicas = each["replicas"], bar(each["replicas"], most_kept)
+            number = str(each["id"])
+            rows.append(Row(number, (each["rack"], each["host"], number, *leaders, *replicas), _tone(each)))
         led, kept = sum(each["leaders"] for each in brokers), sum(each["replicas"] for each in brokers)
         count = max(1, len(active))
         fair = f"{led / count:,.0f} leaders and {kept / count:,.0f} replicas for each of {count} active brokers"
-        return ViewContent(rows, (Note("fair share", fair),))
+        return ViewContent(tuple(rows), (Note("fair share", fair),))
 
     def open(self, row: Row) -> View:
         return PartitionsView(broker=int(row.key))

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 from urllib.parse import quote
 
 from sprawl.admin.session import Session
 from sprawl.admin.times import MINUTES, age_text, change, counts_text, lasted, local, stood_still, summary
-from sprawl.admin.tui.listing import Cell, Row, Tone, header, text_of
+from sprawl.admin.tui.listing import Row, Tone, header, text_of
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, Plot, Turn, View, ViewContent
 from sprawl.admin.tui.views.letters import LettersView
 from sprawl.admin.tui.views.listed import ListedView
@@ -20,6 +20,8 @@ from sprawl.operations.configs import describe_settings
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.group_lags import GroupLagSummary
 from sprawl.operations.groups import (
+    DEAD,
+    EMPTY,
     SHARE,
     GroupProgress,
     delete_groups,
@@ -42,16 +44,7 @@ class GroupsView(View):
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         lags, sizes = await asyncio.gather(access.group_lags(), access.survey.group_sizes(access.session))
-        return ViewContent(
-            tuple(
-                Row(
-                    each.name,
-                    _cells(each, sizes.get(each.name)),
-                    Tone.FAINT if each.state in ("Empty", "Dead") else Tone.PLAIN,
-                )
-                for each in lags
-            )
-        )
+        return ViewContent(tuple(_group_row(each, sizes.get(each.name)) for each in lags))
 
     def open(self, row: Row) -> View:
         return GroupOffsetsView(row.key, share=row.cells[_TYPE] == SHARE)
@@ -60,8 +53,9 @@ class GroupsView(View):
         return Change("S", "seek", _seek, QUESTION), Change("X", "delete", _delete)
 
 
-def _cells(each: GroupLagSummary, members: int | None) -> tuple[Cell, ...]:
-    return each.name, each.state, each.type, members, str(each.coordinator), each.partitions, each.lag
+def _group_row(each: GroupLagSummary, members: int | None) -> Row:
+    cells = each.name, each.state, each.type, members, str(each.coordinator), each.partitions, each.lag
+    return Row(each.name, cells, Tone.FAINT if each.state in (EMPTY, DEAD) else Tone.PLAIN)
 
 
 class ShareGroupsView(ListedView):
@@ -71,9 +65,7 @@ class ShareGroupsView(ListedView):
     command = "share list"
     empty = "there are no share groups"
     columns = header("NAME", "STATE", "COORDINATOR")
-
-    async def rows(self, session: Session) -> Sequence[dict[str, Any]]:
-        return await list_share_groups(session)
+    rows = staticmethod(list_share_groups)
 
     def open(self, row: Row) -> View:
         return GroupOffsetsView(str(row.cells[0]), share=True)
@@ -147,7 +139,6 @@ class GroupOffsetsView(View):
         return (Turn("t", "rebalances", lambda row, _: RebalancesView(self._group)),)
 
     def _dead(self) -> View:
-        """Raises `ValueError`."""
         if not self._letters:
             raise ValueError(f"{DEAD_LETTER_QUEUE} is not set for this group")
         return LettersView(self._letters)
@@ -192,10 +183,10 @@ def _rows(
 
 def _delivery_note(delivered: Sequence[Mapping[str, Any]]) -> Note:
     """Sums up the deliveries of all partitions."""
-    records: dict[int, int] = {}
+    records: Counter[int] = Counter()
     for each in delivered:
         for one in each["deliveries"]:
-            records[one["count"]] = records.get(one["count"], 0) + one["records"]
+            records[one["count"]] += one["records"]
     counts = counts_text([{"count": count, "records": records[count]} for count in sorted(records)])
     locks = [each["oldest_lock_seconds"] for each in delivered if each["oldest_lock_seconds"] is not None]
     locked = sum(each["locked"] for each in delivered)
@@ -216,7 +207,7 @@ async def _nothing() -> list[dict[str, Any] | str]:
 
 
 async def _letters_of(session: Session, group: str) -> str:
-    """Empty where there is none, or the broker does not know of such a setting."""
+    """Returns the group's topic of dead letters; empty if it has none, or if the broker lacks the setting."""
     try:
         settings = await describe_settings(session, "group", group, everything=False)
     except ClusterRefusedError:
@@ -265,10 +256,6 @@ async def _seek(access: ClusterAccess, row: Row, answer: str) -> Plan:
     return await seek_plan(access, row.key, answer, share=row.cells[_TYPE] == SHARE)
 
 
-async def _delete(access: ClusterAccess, row: Row, _: str) -> Plan:
-    return await delete_plan(access, row.key, share=row.cells[_TYPE] == SHARE)
-
-
 QUESTION: Final = "New position: earliest, latest, an offset, +N or -N records from here, or 2026-01-31T12:00:00"
 _SHOWN: Final = 200
 """Lines of a plan."""
@@ -299,8 +286,9 @@ async def seek_plan(access: ClusterAccess, group: str, answer: str, *, share: bo
     )
 
 
-async def delete_plan(access: ClusterAccess, group: str, *, share: bool) -> Plan:
+async def _delete(access: ClusterAccess, row: Row, _: str) -> Plan:
     """Raises `ClusterRefusedError` if the group has members."""
+    group, share = row.key, row.cells[_TYPE] == SHARE
     await refuse_if_busy(access.session, group)
     found = await describe_group(access.session, group)
     topics = sorted({each["topic"] for each in found["partitions"]})

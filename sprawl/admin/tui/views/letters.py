@@ -45,7 +45,6 @@ class LettersView(View):
         return (Change("R", "redrive", self._redrive, _WHICH, lambda row: str(row.cells[1])),)
 
     async def _redrive(self, access: ClusterAccess, row: Row, answer: str) -> Plan:
-        """Raises `ValueError`."""
         letters = self._letters
         chosen = [each for each in letters.values() if _place(each) == answer] or [
             letters[row.key] for row in having(map(_row, letters.values()), "" if answer == _ALL else answer)

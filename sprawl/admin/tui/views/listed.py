@@ -5,7 +5,7 @@ Uses Kafka's protocol. A view is hidden if the broker does not serve its request
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from shlex import quote, split
 from typing import Any, Final, Self
@@ -27,9 +27,7 @@ class ListedView(View):
     """Rows of a `list` command, under its names."""
 
     every = 5.0
-
-    async def rows(self, session: Session) -> Sequence[dict[str, Any]]:
-        raise NotImplementedError
+    rows: Callable[[Session], Awaitable[Sequence[dict[str, Any]]]]
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         rows = await self.rows(access.session)
@@ -43,18 +41,14 @@ class TransactionsView(ListedView):
     command = "txn list"
     empty = "there are no transactions"
     columns = header("ID", "STATE", "PRODUCER", "COORDINATOR")
-
-    async def rows(self, session: Session) -> Sequence[dict[str, Any]]:
-        return await list_transactions(session)
+    rows = staticmethod(list_transactions)
 
 
 class FeaturesView(ListedView):
     name = "features"
     command = "feature list"
     columns = header("NAME", "LEVEL>", "LOWEST>", "HIGHEST>")
-
-    async def rows(self, session: Session) -> Sequence[dict[str, Any]]:
-        return await list_features(session)
+    rows = staticmethod(list_features)
 
     def changes(self) -> Sequence[Change]:
         return (Change("U", "highest levels", _raise_levels, anywhere=True),)
@@ -81,9 +75,7 @@ class AclsView(ListedView):
     command = "acl list"
     empty = "there are no rules"
     columns = header("PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN", "HOST")
-
-    async def rows(self, session: Session) -> Sequence[dict[str, Any]]:
-        return await list_acls(session, [Rule(EVERYTHING)])
+    rows = staticmethod(lambda session: list_acls(session, [Rule(EVERYTHING)]))
 
     def open(self, row: Row) -> View | None:
         principal, _, _, resource, name, _, host = map(str, row.cells)
@@ -99,9 +91,7 @@ class UsersView(ListedView):
     command = "user list"
     empty = "there are no users with passwords"
     columns = header("NAME", "MECHANISMS", "ITERATIONS")
-
-    async def rows(self, session: Session) -> Sequence[dict[str, Any]]:
-        return await list_users(session)
+    rows = staticmethod(list_users)
 
 
 class QuotasView(ListedView):
@@ -109,9 +99,7 @@ class QuotasView(ListedView):
     command = "quota list"
     empty = "there are no quotas"
     columns = header("NAME", *(f"({limit.upper()}>)" for limit in LIMITS))
-
-    async def rows(self, session: Session) -> Sequence[dict[str, Any]]:
-        return await list_quotas(session, {})
+    rows = staticmethod(lambda session: list_quotas(session, {}))
 
 
 def _cell(value: Any) -> Cell:

@@ -10,7 +10,6 @@ import json
 import shlex
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import aclosing
 from itertools import islice
 from typing import Final
 
@@ -20,7 +19,7 @@ from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Note, 
 from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError
 from sprawl.operations.layout import layout
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition
-from sprawl.operations.record_lines import Content, Header, RecordLine, one_line
+from sprawl.operations.record_lines import Content, RecordLine, one_line
 from sprawl.operations.record_reading import Reader, StartPosition, begins
 from sprawl.operations.record_schemas import schema_of
 from sprawl.operations.record_writing import Writer
@@ -142,10 +141,7 @@ class MessagesView(View):
             self._position = await begins(access.session, self._topic, self._partition, begin)
         room = _AT_ONCE if self._tails else min(_AT_ONCE, _KEPT - len(self._records))
         reader = Reader(access.session, self._position, committed=True)
-        found: list[tuple[Partition, Record]] = []
-        async with aclosing(reader.records(follow=False)) as records:
-            while len(found) < room and (one := await anext(records, None)) is not None:
-                found.append(one)
+        found = await reader.take(room)
         self._position = reader.position
         for part, record in sorted(found, key=lambda one: one[1].timestamp):
             contents = await _contents(access, part[0], record)
@@ -227,11 +223,7 @@ class MessageView(View):
     async def _again(self, access: ClusterAccess, row: Row, topic: str) -> Plan:
         record = self._record
         await writable_partitions(access, topic)
-        line = RecordLine(
-            None if record.key is None else bytes(record.key),
-            None if record.value is None else bytes(record.value),
-            tuple((name, None if value is None else bytes(value)) for name, value in record.headers),
-        )
+        line = RecordLine.of(record)
         return Plan(
             f"Write this record into {topic}?",
             [
@@ -321,12 +313,9 @@ async def _newest_schemas(access: ClusterAccess, topic: str) -> dict[RecordPart,
     assert access.schemas is not None
     found: dict[RecordPart, str] = {}
     reader = Reader(access.session, await begins(access.session, topic, None, StartPosition(tail=1)), committed=True)
-    async with aclosing(reader.records(follow=False)) as records:
-        for _ in range(_LOOKED_AT):
-            if (one := await anext(records, None)) is None:
-                break
-            contents = await access.schemas.contents(topic, one[1])
-            found |= {part: each.schema for part, each in contents.items() if each.schema}
+    for _, record in await reader.take(_LOOKED_AT):
+        contents = await access.schemas.contents(topic, record)
+        found |= {part: each.schema for part, each in contents.items() if each.schema}
     return found
 
 
@@ -340,17 +329,18 @@ async def _plan(access: ClusterAccess, topic: str, answers: Mapping[str, str]) -
     there = await writable_partitions(access, topic)
     if partition and int(partition) not in there:
         raise ClusterRefusedError(f"{topic} has no partition {partition}; the last one is {max(there)}", NOT_FOUND)
+    headers = list(assignments(answers["headers"], "a header is NAME=VALUE, such as source=shell"))
     line = RecordLine(
         key.encode() if key else None,
         value.encode() if value else None,
-        tuple(_header(word) for word in shlex.split(answers["headers"])),
+        tuple((name, text.encode()) for name, text in headers),
         int(partition) if partition else None,
     )
     words = ["topic", "produce", topic]
     if key:
         words += ["--key", key]
     words += ["--value", value] if value else ["--tombstone"]
-    words += [word for name, data in line.headers for word in ("--header", f"{name}={(data or b'').decode()}")]
+    words += [word for name, text in headers for word in ("--header", f"{name}={text}")]
     words += ["--partition", partition] if partition else []
     if access.schemas is not None:
         named = {part: answers[f"{part} schema"] for part in RecordPart if answers[f"{part} schema"]}
@@ -382,11 +372,13 @@ async def writable_partitions(access: ClusterAccess, topic: str) -> list[int]:
     return [each.partition for each in placed]
 
 
-def _header(word: str) -> Header:
-    name, separator, value = word.partition("=")
-    if not separator or not name:
-        raise ValueError(f"{word}: a header is NAME=VALUE, such as source=shell")
-    return name, value.encode()
+def assignments(answer: str, wrong: str) -> Iterator[tuple[str, str]]:
+    """Splits `a=1 'b=with blanks'`. Raises `ValueError` with the text `wrong`."""
+    for word in shlex.split(answer):
+        name, separator, value = word.partition("=")
+        if not separator or not name:
+            raise ValueError(f"{word}: {wrong}")
+        yield name, value
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from sprawl.admin.times import lasted, local
 from sprawl.admin.tui.listing import Row, Tone, header, text_of
-from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View, ViewContent
+from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View, ViewContent, selected
 from sprawl.admin.tui.views.messages import MessagesView
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.operations.layout import Placed
@@ -110,33 +110,22 @@ class ReplicasView(View):
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         found = await describe_partition(access.session, self._topic, self._partition)
-        rows = tuple(
-            Row(
-                str(each["broker"]),
-                (
-                    str(each["broker"]),
-                    "leader" if each["leader"] else "follower",
-                    "yes" if each["in_sync"] else "no",
-                    each["bytes"],
-                    each["lag"],
-                    each["directory"],
-                ),
-                Tone.PLAIN if each["in_sync"] else Tone.WARNING,
-            )
-            for each in found["replicas"]
-        )
         reach = f"{text_of(found['start'])} to {text_of(found['end'])}, leader epoch {found['epoch']}"
-        return ViewContent(rows, (Note("offsets", reach),))
+        return ViewContent(tuple(map(_replica_row, found["replicas"])), (Note("offsets", reach),))
 
     def open(self, row: Row) -> View:
         return SegmentsView(self._topic, self._partition)
 
 
+def _replica_row(each: dict[str, Any]) -> Row:
+    broker, role = str(each["broker"]), "leader" if each["leader"] else "follower"
+    in_sync, tone = ("yes", Tone.PLAIN) if each["in_sync"] else ("no", Tone.WARNING)
+    return Row(broker, (broker, role, in_sync, each["bytes"], each["lag"], each["directory"]), tone)
+
+
 def _part(row: Row | None) -> tuple[str, int]:
-    """Raises `ValueError` where the cursor is on nothing."""
-    if row is None:
-        raise ValueError("no row is selected")
-    return str(row.cells[0]), int(str(row.cells[1]))
+    topic, partition, *_ = selected(row).cells
+    return str(topic), int(str(partition))
 
 
 async def _elect(access: ClusterAccess, row: Row, _: str) -> Plan:
@@ -218,18 +207,9 @@ def _whole(found: list[dict[str, Any]], tier: str) -> str:
 def _row(each: dict[str, Any], now: int) -> Row:
     newest = each["newest"]
     where = {"both": "disk and cloud"}.get(each["tier"], each["tier"]) + (", written to" if each["active"] else "")
-    return Row(
-        str(each["id"]),
-        (
-            each["id"],
-            each["end_offset"],
-            each["bytes"],
-            None if newest is None else local(newest),
-            None if newest is None else lasted(max(0, now - newest)),
-            where,
-        ),
-        Tone.FAINT if each["tier"] == "cloud" else Tone.PLAIN,
-    )
+    age = (None, None) if newest is None else (local(newest), lasted(max(0, now - newest)))
+    tone = Tone.FAINT if each["tier"] == "cloud" else Tone.PLAIN
+    return Row(str(each["id"]), (each["id"], each["end_offset"], each["bytes"], *age, where), tone)
 
 
 class TiersView(View):
@@ -242,24 +222,12 @@ class TiersView(View):
     columns = header("TOPIC", "#>", "BEGINS>", "IN CLOUD UP TO>", "ON DISK FROM>", "ENDS>", "ONLY IN CLOUD>")
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        return ViewContent(
-            tuple(
-                Row(
-                    each["id"],
-                    (
-                        each["topic"],
-                        str(each["partition"]),
-                        each["start"],
-                        each["in_cloud_to"],
-                        each["on_disk_from"],
-                        each["end"],
-                        each["only_in_cloud"],
-                    ),
-                    Tone.FAINT if each["in_cloud_to"] is None else Tone.PLAIN,
-                )
-                for each in await list_tiered(access.session, await access.layout())
-            )
-        )
+        rows = []
+        for each in await list_tiered(access.session, await access.layout()):
+            offsets = (each[name] for name in ("start", "in_cloud_to", "on_disk_from", "end", "only_in_cloud"))
+            tone = Tone.FAINT if each["in_cloud_to"] is None else Tone.PLAIN
+            rows.append(Row(each["id"], (each["topic"], str(each["partition"]), *offsets), tone))
+        return ViewContent(tuple(rows))
 
     def open(self, row: Row) -> View:
-        return SegmentsView(str(row.cells[0]), int(str(row.cells[1])))
+        return SegmentsView(*_part(row))

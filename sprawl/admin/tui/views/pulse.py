@@ -15,7 +15,7 @@ from sprawl.admin.tui.views.partitions import PartitionsView
 from sprawl.operations.doctor import Level, diagnose
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.events import events
-from sprawl.operations.layout import Placed
+from sprawl.operations.layout import Placed, leaders
 from sprawl.operations.listings import describe_cluster
 from sprawl.operations.quorum import describe_quorum
 
@@ -38,25 +38,15 @@ class PulseView(View):
         whole = rates.whole()
         now = whole[-1] if whole else 0.0
         self.empty = "no incoming records at the moment" if whole else "measuring: the first rates follow in a moment"
-        leaders = {(each.topic, each.partition): each.leader for each in placed}
-        rows = tuple(
-            Row(
-                f"{part[0]}-{part[1]}",
-                (
-                    f"{part[0]}-{part[1]}",
-                    str(leaders.get(part, "-")),
-                    rate,
-                    f"{100 * rate / now:.0f} %",
-                    spark(rates.of(part), 30),
-                ),
-            )
-            for part, rate in rates.hottest(_HOTTEST)
-        )
+        led_by, rows = leaders(placed), []
+        for part, rate in rates.hottest(_HOTTEST):
+            name, share = f"{part[0]}-{part[1]}", f"{100 * rate / now:.0f} %"
+            rows.append(Row(name, (name, str(led_by.get(part, "-")), rate, share, spark(rates.of(part), 30))))
         notes = (_health(placed, cluster["controller"], len(cluster["brokers"])), alerts)
         title = (
             f"records a second: {now:,.0f} now, {max(whole):,.0f} at most" if whole else "records a second: measuring"
         )
-        return ViewContent(rows, notes, Plot(title, (0.0,) * (KEPT - len(whole)) + whole))
+        return ViewContent(tuple(rows), notes, Plot(title, (0.0,) * (KEPT - len(whole)) + whole))
 
     def open(self, row: Row) -> View:
         return PartitionsView(row.key.rpartition("-")[0])
@@ -87,7 +77,6 @@ async def _alerts(access: ClusterAccess) -> Note:
     return Note("alerts", "; ".join(str(each["text"]) for each in firing), Tone.BAD if critical else Tone.WARNING)
 
 
-_MOST_LAG: Final = 100_000
 _TONES: Final = {
     Level.CRITICAL: Tone.BAD,
     Level.WARNING: Tone.WARNING,
@@ -104,17 +93,11 @@ class DoctorView(View):
     columns = header("LEVEL", "CHECK", "SUBJECT", "FINDING", "(REMEDY)")
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        findings = diagnose(await access.survey.facts.get(access.session), most_lag=_MOST_LAG)
-        return ViewContent(
-            tuple(
-                Row(
-                    f"{each.check} {each.subject} {each.message}",
-                    (each.level, each.check, each.subject, each.message, each.remedy or ""),
-                    _TONES[each.level],
-                )
-                for each in findings
-            )
-        )
+        rows = []
+        for each in diagnose(await access.survey.facts.get(access.session)):
+            cells = each.level, each.check, each.subject, each.message, each.remedy or ""
+            rows.append(Row(f"{each.check} {each.subject} {each.message}", cells, _TONES[each.level]))
+        return ViewContent(tuple(rows))
 
     def open(self, row: Row) -> View:
         return OneRowView("finding", self.columns, row, self.command)
@@ -181,21 +164,11 @@ class ProfilesView(View):
 
     def known(self) -> ViewContent:
         """Raises `ValueError`."""
-        profiles = load(profiles_file())
-        return ViewContent(
-            tuple(
-                Row(
-                    name,
-                    (
-                        name,
-                        settings.get("bootstrap.servers"),
-                        settings.get("security.protocol", "PLAINTEXT"),
-                        "yes" if name == profiles.current else "",
-                    ),
-                )
-                for name, settings in sorted(profiles.by_name.items())
-            )
-        )
+        profiles, rows = load(profiles_file()), []
+        for name, settings in sorted(profiles.by_name.items()):
+            address = settings.get("bootstrap.servers"), settings.get("security.protocol", "PLAINTEXT")
+            rows.append(Row(name, (name, *address, "yes" if name == profiles.current else "")))
+        return ViewContent(tuple(rows))
 
     def open(self, row: Row) -> View:
         return PulseView(row.key)

@@ -8,13 +8,12 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from sprawl.admin.session import Session
 from sprawl.admin.tui.listing import Row, Tone, header, text_of
-from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Plan, Turn, View, ViewContent, named
-from sprawl.admin.tui.views.messages import MessagesView, new_record
+from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Plan, Turn, View, ViewContent, selected
+from sprawl.admin.tui.views.messages import MessagesView, assignments, new_record
 from sprawl.admin.tui.views.partitions import TONES, PartitionsView
-from sprawl.operations.configs import KINDS, alter_settings, describe_settings
-from sprawl.operations.errors import CONFLICT, REFUSED, ClusterRefusedError
+from sprawl.operations.configs import KINDS, alter_settings, describe_settings, setting_of
+from sprawl.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.operations.layout import Placed
 from sprawl.operations.partitions import set_replicas, state_of
 from sprawl.operations.topics import NewTopic, add_partitions, create_topic, delete_topics, plan_delete
@@ -61,8 +60,8 @@ class TopicsView(View):
 
     def turns(self) -> Sequence[Turn]:
         return (
-            Turn("m", "messages", lambda row, _: MessagesView(named(row))),
-            Turn("c", "configs", lambda row, _: ConfigsView("topic", named(row))),
+            Turn("m", "messages", lambda row, _: MessagesView(selected(row).key)),
+            Turn("c", "configs", lambda row, _: ConfigsView("topic", selected(row).key)),
         )
 
     def changes(self) -> Sequence[Change | Form]:
@@ -82,12 +81,7 @@ async def _new_topic(access: ClusterAccess, row: Row) -> Sequence[FormEntry]:
 
 async def _create(access: ClusterAccess, row: Row, answers: Mapping[str, str]) -> Plan:
     """Checked by the broker, which creates nothing yet. Raises `ValueError`, `ClusterRefusedError`."""
-    settings = {}
-    for word in shlex.split(answers["settings"]):
-        name, separator, value = word.partition("=")
-        if not separator or not name:
-            raise ValueError(f"{word}: a setting is NAME=VALUE, such as retention.ms=86400000")
-        settings[name] = value
+    settings = dict(assignments(answers["settings"], "a setting is NAME=VALUE, such as retention.ms=86400000"))
     partitions, replicas = _count("partitions", answers["partitions"]), _count("replicas", answers["replicas"])
     topic = NewTopic(answers["name"], partitions, replicas, settings)
     made = await create_topic(access.session, topic, only_check=True)
@@ -150,7 +144,8 @@ async def _delete(access: ClusterAccess, row: Row, answer: str) -> Plan:
     if answer != row.key:
         raise ValueError(f"{answer} is not {row.key}: nothing was deleted")
     (lost,) = await plan_delete(access.session, [row.key])
-    await _refuse_if_kept(access.session)
+    if await setting_of(access.session, "broker", min(await access.session.brokers()), _DELETION) == "false":
+        raise ClusterRefusedError(f"topics cannot be deleted here: {_DELETION} is false")
     unknown = f" and those of {lost['without_leader']} without a leader" if "without_leader" in lost else ""
     return Plan(
         f"Delete topic {row.key}?",
@@ -162,14 +157,6 @@ async def _delete(access: ClusterAccess, row: Row, answer: str) -> Plan:
         lambda access: delete_topics(access.session, [row.key]),
         f"deleted {row.key}",
     )
-
-
-async def _refuse_if_kept(session: Session) -> None:
-    """Raises `ClusterRefusedError` if the cluster lets no topic be deleted."""
-    broker = min(await session.brokers())
-    for each in await describe_settings(session, "broker", str(broker), everything=True):
-        if each["name"] == _DELETION and each["value"] == "false":
-            raise ClusterRefusedError(f"topics cannot be deleted here: {_DELETION} is false", REFUSED)
 
 
 class ConfigsView(View):
@@ -194,17 +181,11 @@ class ConfigsView(View):
         return cls(kind, name.strip()) if kind in KINDS and name.strip() else cls("topic", text)
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        rows = await describe_settings(access.session, self._kind, self._name, everything=self._everything)
-        return ViewContent(
-            tuple(
-                Row(
-                    each["name"],
-                    (each["name"], each["value"], each["default"], each["set_by"]),
-                    Tone.FAINT if each["set_by"] == "default" else Tone.PLAIN,
-                )
-                for each in rows
-            )
-        )
+        rows = []
+        for each in await describe_settings(access.session, self._kind, self._name, everything=self._everything):
+            tone = Tone.FAINT if each["set_by"] == "default" else Tone.PLAIN
+            rows.append(Row(each["name"], (each["name"], each["value"], each["default"], each["set_by"]), tone))
+        return ViewContent(tuple(rows))
 
     def turns(self) -> Sequence[Turn]:
         other = ConfigsView(self._kind, self._name, everything=not self._everything)
