@@ -20,11 +20,11 @@ from sprawl.observability.alerts import Severity
 from sprawl.operations.alerts import alert_history, list_alerts, merged, silence_alert
 from sprawl.operations.doctor import CHECKS, MOST_LAG, SLOW, Facts, Finding, Level, diagnose
 from sprawl.operations.doctor_facts import BEARING, facts_of
+from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.incidents import Incident, incidents_of
 from sprawl.operations.layout import Placed
 from sprawl.runtime.turns import in_turns, interruptible
 from sprawl.security.access import CLUSTER, Operation, topic
-from sprawl_protocol.errors import ApiError
 
 FINDING = obj(
     {
@@ -81,7 +81,7 @@ class DiagnosisRoutes(HttpRoutes):
     async def findings(self, call: ApiCall) -> list[Finding]:
         """Raises `Problem`."""
         caller = call.caller
-        if not self._cluster.services.metadata.authorizer.authorize(caller, Operation.DESCRIBE, CLUSTER):
+        if not self._cluster.authorizer.authorize(caller, Operation.DESCRIBE, CLUSTER):
             raise Problem(403, f"{caller.principal} may not describe the cluster", "CLUSTER_AUTHORIZATION_FAILED")
         is_quick = call.query["checks"] == "quick"
 
@@ -118,7 +118,7 @@ class DiagnosisRoutes(HttpRoutes):
         findings = await self.findings(replace(call, query={**call.query, "max_lag": MOST_LAG}))
         try:
             events = await RecordRoutes(self._cluster).list_events(replace(call, query={"limit": _EVENTS}))
-        except (ApiError, Problem):
+        except ClusterRefusedError:
             events = []  # only the time is missing: the caller may not read events, or their leader is away
         return [incident_json(each) for each in incidents_of(findings, events)]
 

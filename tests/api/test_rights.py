@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -53,3 +54,14 @@ async def test_a_super_user_sees_and_may_do_all(tmp_path: Path) -> None:
         found = await rights(api, "admin")
         assert found["sees_all_topics"] and found["sees_all_groups"] and found["create_topics"]
         assert "delete" in found["topic"] and "alter" in found["cluster"]
+
+
+async def test_incidents_need_no_right_to_read_events(tmp_path: Path) -> None:
+    async with asked(tmp_path, **RESTRICTED) as api:
+        events = api.world.built[0].metadata.events
+        events.note("other", "node 1", "creates the topic")
+        while events.due:
+            await asyncio.sleep(0.01)
+        await api.allow("User:admin", "__sprawl_events", "read")  # and so nobody else may
+        assert (await api.ask("GET", "/v1/events"))[0] == 403
+        assert (await api.ask("GET", "/v1/incidents?checks=quick"))[0] == 200
