@@ -49,7 +49,7 @@ async def test_an_alert_can_be_silenced() -> None:
     assert [row.tone for row in found.rows] == [Tone.BAD, Tone.FAINT]
     (silence,) = view.changes()
     plan = await silence.plan(access([]), found.rows[0], "60")
-    assert plan.command == "alert silence SprawlDiskFull --subject 'node' --minutes 60"
+    assert plan.command == "alert silence SprawlDiskFull --subject node --minutes 60"
     with pytest.raises(ValueError, match="minutes"):
         await silence.plan(access([]), found.rows[0], "an hour")
 

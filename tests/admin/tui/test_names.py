@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import shlex
+from functools import partial
 
 import pytest
 
 from sprawl.admin.tui.command_line import NAMES, completed, offered, view_of
+from sprawl.admin.tui.views.groups import GroupOffsetsView, RebalancesView
+from sprawl.admin.tui.views.topics import ConfigsView
 from tests.admin.test_every_command import COMMANDS
 
 KNOWN = {"screen": offered(()), "topic": ["orders", "order-lines"], "group": ["billing"]}
@@ -42,3 +45,9 @@ def test_the_command_that_a_screen_names_can_be_said(name: str) -> None:
     words = shlex.split(view_of(f"{name} {about}").command)
     command = COMMANDS[words[0], words[1]]
     command.make_context("", words[2:])  # raises where an option or argument is not known
+
+
+@pytest.mark.parametrize("view", [GroupOffsetsView, RebalancesView, partial(ConfigsView, "group")])
+def test_a_name_stays_one_word_in_the_command_of_its_screen(view) -> None:
+    name = "it's $(mine); now"
+    assert shlex.split(view(name).command)[-1] == name

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -60,7 +61,7 @@ async def _silence(access: ClusterAccess, row: Row, answer: str) -> Plan:
     return Plan(
         f"Silence {name}?" if minutes else f"End the silence of {name}?",
         [f"Alerts about {subject} are not sent for {minutes} minutes." if minutes else f"It is about {subject}."],
-        f"alert silence {name} --subject {subject!r} --minutes {minutes}",
+        f"alert silence {name} --subject {shlex.quote(subject)} --minutes {minutes}",
         lambda access: silence_alert(access.session, name, subject, minutes),
         f"silenced {name}" if minutes else f"{name} is no longer silenced",
     )

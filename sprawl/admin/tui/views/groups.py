@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -85,12 +86,12 @@ class GroupOffsetsView(View):
         self._letters = ""
         """The topic that its dead letters go to."""
         self.title = group
-        self.command = f"{_noun(share)} describe {group}"
+        self.command = f"{_noun(share)} describe {shlex.quote(group)}"
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         found = await group_progress(access.session, self._group, share=bool(self._share))
         self._share = found.group.type == SHARE
-        self.command = f"{_noun(self._share)} describe {self._group}"
+        self.command = f"{_noun(self._share)} describe {shlex.quote(self._group)}"
         lags, deliveries, more = await asyncio.gather(
             self._ask(access, "lag", found.coordinator),
             self._ask(access, "deliveries", None) if self._share else _nothing(),
@@ -230,7 +231,7 @@ class RebalancesView(View):
     def __init__(self, group: str) -> None:
         self._group = group
         self.title = f"rebalances of {group}"
-        self.command = f"group rebalances {group}"
+        self.command = f"group rebalances {shlex.quote(group)}"
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         found = await rebalances_of(access, self._group)
@@ -280,7 +281,7 @@ async def seek_plan(access: ClusterAccess, group: str, answer: str, *, share: bo
     return Plan(
         f"Change the offsets of group {group}?",
         lines,
-        f"{_noun(share)} seek {group} {place.option}{some} --yes",
+        f"{_noun(share)} seek {shlex.quote(group)} {place.option}{some} --yes",
         lambda access: seek(access.session, group, rows, share=share),
         f"group {group} has new offsets",
     )
@@ -300,7 +301,7 @@ async def _delete(access: ClusterAccess, row: Row, _: str) -> Plan:
             if topics
             else "It has read nothing."
         ],
-        f"{_noun(share)} delete {group} --yes",
+        f"{_noun(share)} delete {shlex.quote(group)} --yes",
         lambda access: delete_groups(access.session, [group]),
         f"deleted {group}",
     )

@@ -172,7 +172,7 @@ class ConfigsView(View):
         self._name = name
         self._everything = everything
         self.title = f"configs of {kind} {name}"
-        self.command = f"config describe {kind} {name}" + (" --all" if everything else "")
+        self.command = f"config describe {kind} {shlex.quote(name)}" + (" --all" if everything else "")
 
     @classmethod
     def of(cls, text: str) -> ConfigsView:
@@ -198,7 +198,7 @@ class ConfigsView(View):
         )
 
     async def _set(self, access: ClusterAccess, row: Row, answer: str) -> Plan:
-        return await self._plan(access, row, answer, f"--set '{row.key}={answer}'")
+        return await self._plan(access, row, answer, "--set " + shlex.quote(f"{row.key}={answer}"))
 
     async def _unset(self, access: ClusterAccess, row: Row, _: str) -> Plan:
         return await self._plan(access, row, None, f"--unset {row.key}")
@@ -213,7 +213,7 @@ class ConfigsView(View):
                 f"{row.key}: {text_of(row.cells[1])} -> {'its default' if value is None else value}",
                 f"default: {text_of(row.cells[2])}. The broker has checked it, and would take it.",
             ],
-            f"config alter {self._kind} {self._name} {option}",
+            f"config alter {self._kind} {shlex.quote(self._name)} {option}",
             lambda access: alter_settings(access.session, self._kind, self._name, changes, only_check=False),
             f"{row.key} was changed",
         )
