@@ -17,6 +17,7 @@ from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.encoded_metadata import EncodedMetadata, EncodedTopics
 from sprawl.handlers.topics import Settled
 from sprawl.quorum.controller_link import AnyController
+from sprawl.quorum.features import LINKS
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.quorum.topic_changes import DEFAULT, WantedTopic, is_topic_name
@@ -234,6 +235,10 @@ class MetadataHandlers(ApiHandlers):
             from sprawl.links.changes import is_expected  # few clusters have links
 
             absent = [name for name in absent if not is_expected(links, name)]
+        elif (
+            self._broker.sprawl_follow or self._broker.sprawl_follow_config
+        ) and LINKS not in self._quorum.image.features:
+            return {}  # the link is about to be created
         refused: dict[str, ErrorCode] = {}
         missing: list[str] = []
         may_create_any = self._authorizer.authorize(context, Operation.CREATE, CLUSTER, quiet=True)

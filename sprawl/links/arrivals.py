@@ -9,9 +9,8 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Final
 
-_SAMPLES: Final = 64
-"""Ends of the partition that are remembered, at most one for each second."""
 _MINUTE: Final = 60.0
+"""Time for which ends of the partition are remembered, at most two for each second."""
 _UNANSWERED: Final = 2.0
 
 
@@ -30,7 +29,7 @@ class Arrivals:
         if len(ends) > 1 and now - ends[-2][0] < 1:
             ends.pop()
         ends.append((now, end))
-        if len(ends) > _SAMPLES:
+        while len(ends) > 1 and ends[1][0] < now - _MINUTE - 1:
             del ends[0]
 
     def note_passed_on(self, first: int, behind: int) -> None:

@@ -142,6 +142,12 @@ class HomeChange:
         if not quiet:
             return
         direct = mirror.arrivals.direct(quiet, end, self._clock.monotonic())
+        rate = direct / quiet if direct is not None else mirror.arrivals.rate(self._clock.monotonic())
+        if rate:
+            raise _NotReadyError(
+                f"{rate:.3g} records/s came to the source directly in the last {quiet} s: move or stop their "
+                "producers, or use --quiet"
+            )
         if direct is None:
             newest = await partition.whole_log.max_timestamp_offset()
             if newest is not None and newest[1] > self._clock.wall_ms() - quiet * 1000:
@@ -149,8 +155,3 @@ class HomeChange:
                     f"its newest record is less than {quiet} s old, and its leader has not followed it for so long: "
                     "wait, or use --quiet"
                 )
-        elif direct:
-            raise _NotReadyError(
-                f"{direct / quiet:.3g} records/s came to the source directly in the last {quiet} s: move or stop their "
-                "producers, or use --quiet"
-            )

@@ -23,7 +23,10 @@ def with_progress(
     others = (link.get("acl_problem"), *(node.get("group_problem") for node in told))
     found = {
         **{name: link[name] for name in ("name", "settings", "source_id", "looked_at", "problem", "promoted")},
-        "warnings": [*dict.fromkeys(filter(None, others)), *(f"node {each} does not answer" for each in silent)],
+        "warnings": [
+            *dict.fromkeys(each for each in others if each and each != link["problem"]),
+            *(f"node {each} does not answer" for each in silent),
+        ],
         "topics": [_mirror(link, name, parts[name], whole=not silent) for name in sorted(link["topics"])],
         "written_back": _written_back(link, [each for node in told for each in node["written_back"]]),
         "left_out": [{"topic": name, "reason": reason} for name, reason in sorted(link["left_out"].items())],
@@ -92,7 +95,8 @@ def next_step(link: Mapping[str, Any]) -> dict[str, Any]:
         return step(f"Move the producers of {_some(written)} to this cluster, and wait a minute.")
     if following or not (link["promoted"] or link["topics"]):
         return step("Wait until the topics are here.")
-    if there := [each["group"] for each in link["groups"] if each["reads"] in ("source", "both")]:
+    there = [each["group"] for each in link["groups"] if each["reads"] in ("source", "both")]
+    if there and not link["problem"]:
         return step(f"Move the consumers of {_some(there)} to this cluster.")
     if link["warnings"] and not link["problem"]:
         return step("See the warnings: consumers may still read at the source.")

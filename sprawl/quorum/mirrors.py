@@ -98,7 +98,7 @@ def mirror_config(config: TopicConfig, own: Mapping[str, str]) -> TopicConfig:
 
 
 def refuse_producer(topic: str, config: TopicConfig) -> ApiError:
-    why = f"it follows another cluster through the link {config.sprawl_link!r}, which does not pass records on"
+    why = f"it follows another cluster through the link {config.sprawl_link!r}, and is not promoted"
     if config.sprawl_link_stopped:
         why = f"it is a copy from another cluster, and {config.sprawl_link_stopped}"
     return ApiError(ErrorCode.POLICY_VIOLATION, f"{topic} is read-only here, because {why}: produce there")

@@ -15,6 +15,8 @@ from typing import Any, Final
 from uuid import UUID
 
 from sprawl import __version__
+from sprawl.quorum.image import ConfigKind
+from sprawl.quorum.mirrors import LINK
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.registry.rest import RegistryApi, RestAnswer, RestRequest, is_quick
 from sprawl.registry.state import RegistryState
@@ -144,6 +146,11 @@ class RegistryLeader:
             answer, pairs = prepared
             if not pairs:
                 return answer
+            if link := self._quorum.image.config(ConfigKind.TOPIC, self._topic.name).get(LINK):
+                why = (
+                    f"The schemas follow another cluster through the link {link!r}: change them there, or promote them."
+                )
+                return {"status": 422, "body": RestAnswer(422, {"error_code": 42205, "message": why}).body}
             if not self._topic.exists:
                 await self._make_topic()
             elif await self._log.write(pairs):

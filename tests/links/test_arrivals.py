@@ -35,13 +35,13 @@ def test_the_time_before_the_first_look_is_unknown() -> None:
     assert arrivals.direct(60, 5, now=70) == 0
 
 
-@pytest.mark.parametrize("every", [0.01, 0.5, 3])
+@pytest.mark.parametrize("every", [0.01, 0.6, 3])
 def test_old_records_do_not_count_although_they_came_often(every: float) -> None:
     arrivals = Arrivals()
     count = int(200 / every)
     for number in range(count):
         arrivals.note_end(number, now=number * every)
-    assert arrivals.direct(10, count - 1, now=count * every) == pytest.approx(10 / every, abs=2 + 2 / every)
+    assert arrivals.direct(60, count - 1, now=count * every) == pytest.approx(60 / every, abs=2 + 2 / every)
 
 
 def test_the_rate_leaves_out_records_whose_answers_may_be_on_their_way() -> None:

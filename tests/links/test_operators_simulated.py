@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import subprocess
 import sys
 from collections.abc import Callable, Coroutine, Mapping
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from sprawl.links.producer_ids import RANGE
+from sprawl.security.access import ANONYMOUS
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.messages import (
     AclCreation,
@@ -256,6 +259,26 @@ def test_a_link_copies_the_acls_that_it_is_asked_for_and_removes_only_these() ->
 
     authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
     tell(story, {"authorizer.class.name": authorizer, "super.users": "User:ANONYMOUS"})
+
+
+def test_the_registry_has_the_schemas_of_the_source_and_takes_new_ones_after_their_promotion() -> None:
+    async def register(cluster: SimulatedCluster, kind: str) -> dict[str, Any]:
+        request = {"method": "POST", "path": f"/subjects/{kind}/versions", "body": json.dumps({"schema": f'"{kind}"'})}
+        anybody: Any = SimpleNamespace(principal=ANONYMOUS, client_host="")
+        member = cluster.up[0]
+        answer = await member.machine.run(member.node.services.registry.service.answer(anybody, request))
+        return dict(json.loads(answer["body"]))
+
+    async def story(pair: Pair) -> None:
+        known = [await register(pair.source, kind) for kind in ("string", "long")]
+        await pair.follow()
+        await asyncio.sleep(3)
+        assert (await register(pair.copy, "long"))["id"] == known[1]["id"]
+        assert (await register(pair.copy, "int"))["error_code"] == 42205
+        await pair.ask("promote", **{**NOW, "topics": ["_schemas"]})
+        assert (await register(pair.copy, "int"))["id"] > known[1]["id"]
+
+    tell(story)
 
 
 def test_a_node_without_links_imports_none_of_their_code() -> None:

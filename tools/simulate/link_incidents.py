@@ -32,7 +32,7 @@ from sprawl_protocol.records import records_of
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.group_link import GroupLink, error_of
-from tools.simulate.links import delete_records, log_bounds, order_until_done, send, stored_batches
+from tools.simulate.links import delete_records, log_bounds, order_until_done, replicas_of, send, stored_batches
 from tools.simulate.transactions import TransactionWriter
 
 T = TypeVar("T")
@@ -100,6 +100,18 @@ class LinkIncidents:
     ) -> None:
         self._source, self._copy, self._at_source, self._at_copy, self._rng = source, copy, at_source, at_copy, rng
         self._runtime = source.world.driver.runtime
+
+    async def elect_uncleanly(self) -> None:
+        """The source loses records that the copy has. The partition must have two replicas."""
+        await self._write()
+        await asyncio.sleep(2)
+        leader, follower = replicas_of(self._source, 0)
+        follower.kill()
+        await asyncio.sleep(15)
+        leader.kill()
+        follower.restart()
+        await asyncio.sleep(20)
+        leader.restart()
 
     async def expire_records(self) -> None:
         """The source deletes records that a paused link has not copied. An event must name their offsets."""

@@ -39,6 +39,7 @@ from tools.simulate.links import (
     following_cluster,
     log_bounds,
     replica_batches,
+    replicas_of,
     send,
 )
 from tools.simulate.moving import SimulatedMove
@@ -141,7 +142,9 @@ class _LinkedWorld:
     async def _follow(self) -> None:
         self.source.start()
         topic = {"min.insync.replicas": "1", **(_UNCLEAN if self._unclean else {})}
-        await create(self._at_source, partitions=self._partitions, replicas=_NODES, min_isr=1, settings=topic)
+        replicas = 2 if self._unclean else _NODES  # with three, the quorum would be lost with the last but one
+        await create(self._at_source, partitions=self._partitions, replicas=replicas, min_isr=1, settings=topic)
+        incidents = LinkIncidents(self.source, self.copy, self._at_source, self._at_copy, self._rng)
         self.copy.start()
         async with asyncio.TaskGroup() as tasks:
             clients = [
@@ -155,6 +158,8 @@ class _LinkedWorld:
             ]
             reading = [tasks.create_task(reader.run()) for reader in self._readers]
             await self._strike_both()
+            if self._unclean:
+                await incidents.elect_uncleanly()
             await asyncio.sleep(5)
             for client in clients:
                 client.cancel()
@@ -162,7 +167,6 @@ class _LinkedWorld:
             for reader in reading:
                 reader.cancel()
         self._readers = []
-        incidents = LinkIncidents(self.source, self.copy, self._at_source, self._at_copy, self._rng)
         await incidents.expire_records()
         await incidents.move_group()
         if self._rng.random() < 0.3:
@@ -214,11 +218,11 @@ class _LinkedWorld:
     async def _until_equal(self, difference: Callable[[int], Awaitable[str]]) -> None:
         """Raises `LinkedLogsError` if `difference` still finds one after a while."""
         for index in range(self._partitions):
-            until, problem = self._world.now + _SETTLING, "no comparison yet"
+            until, problem, pause = self._world.now + _SETTLING, "no comparison yet", 0.5
             while problem:
                 if self._world.now > until:
                     raise LinkedLogsError(f"{TOPIC}-{index}: {problem}")
-                await asyncio.sleep(1)
+                await asyncio.sleep(pause := pause * 1.5)  # each comparison reads all replicas
                 problem = await difference(index)
 
     async def _difference(self, index: int) -> str:
@@ -249,7 +253,7 @@ class _LinkedWorld:
         """Returns what each replica has."""
         return {
             member.name: await replica_batches(links, member.name, index, *bounds)
-            for member in cluster.members.values()
+            for member in replicas_of(cluster, index)
         }
 
 
@@ -309,7 +313,13 @@ MUTANTS: Final = (
         "await self._forwarder.answered(partition)",
         "pass",
         world=_MOVES,
-        also=Mutant("", f"{_FORWARDER}._answer_unsure", "not replica.leads_in(writes.unsure[0].leader_epoch)", "False"),
+        also=Mutant(
+            "",
+            f"{_FORWARDER}._answer_unsure",
+            "not replica.leads_in(writes.unsure[0].leader_epoch)",
+            "False",
+            also=Mutant("", f"{_FORWARDER}.latest_answered", "while writes is not None", "while False"),
+        ),
     ),
     Mutant(
         "passed-on-write-answered-without-a-lease",
@@ -369,13 +379,14 @@ def main(
     seeds: Annotated[int, typer.Option(help="Number of worlds, or of worlds for each planted bug.", min=1)] = 10,
     first: Annotated[int, typer.Option(help="The first seed.")] = 1,
     mutants: Annotated[bool, typer.Option("--mutants", help="Plant bugs, and check that worlds find them.")] = False,
+    only: Annotated[list[str] | None, typer.Option(help="Name of a bug to plant; may be repeated.")] = None,
     jobs: Annotated[int, typer.Option(help="Processes; planted bugs have one.", min=1)] = 1,
 ) -> None:
     """Run worlds with two clusters, and exit with 1 if something was wrong."""
     logging.disable(logging.CRITICAL)
     failed = 0
     if mutants:
-        for mutant in MUTANTS:
+        for mutant in (each for each in MUTANTS if not only or each.name in only):
             found = _caught(mutant, first, seeds)
             failed += found is None
             typer.echo(f"{mutant.name}: " + ("not found" if found is None else f"seed {found[0]}: {found[1][:150]}"))

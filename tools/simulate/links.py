@@ -44,7 +44,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch, headers, read_header
 from tools.simulate.clients import PAUSE, TOPIC, ClientLinks
-from tools.simulate.cluster import PORT, SimulatedCluster
+from tools.simulate.cluster import PORT, SimulatedCluster, SimulatedMember
 from tools.simulated_runtime import NodeDownError, Simulation
 
 _EARLIEST: Final = -2
@@ -125,6 +125,15 @@ async def delete_records(links: ClientLinks, partition: int, offset: int) -> Non
     answer = await client.request(DeleteRecordsRequest(topics=[wanted], timeout_ms=2000), expect=DeleteRecordsResponse)
     if error := answer.topics[0].partitions[0].error_code:
         raise ClientError(f"the leader answers {error}")
+
+
+def replicas_of(cluster: SimulatedCluster, partition: int) -> list[SimulatedMember]:
+    """Returns the nodes that have a partition, the leader first. Raises `KeyError`."""
+    for member in cluster.up:
+        if member.node is not None and member.node.services is not None:
+            found = member.node.services.image().topics[TOPIC].partitions[partition]
+            return [cluster.members[each] for each in sorted(found.replicas, key=lambda each: each != found.leader)]
+    raise KeyError("no node is up")
 
 
 def without_producer(batch: StoredBatch) -> tuple[int, bytes]:

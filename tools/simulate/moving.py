@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from typing import Final
 
 from sprawl.wire.client import ClientError
 from sprawl_protocol.messages import InitProducerIdRequest, InitProducerIdResponse
 from tools.simulate.clients import PAUSE, TOPIC, ClientLinks, Seen, SimulatedProducer, check, read_whole
-from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.link_incidents import MovingGroup, eventually
 from tools.simulate.links import log_bounds, order_until_done, replica_batches
 from tools.simulated_runtime import SimulatedRuntime
@@ -90,7 +91,58 @@ class SimulatedMove:
             for each in self._producers:
                 each.move(self._copy)
             quiet = self._rng.choice((0, _QUIET))
-            await order_until_done(self._copy, "promote", topics=[TOPIC], quiet=quiet, plan=False)
+            ambush = self._rng.choice((self._lagging_follower, self._isolated_leader, self._slow_source, nullcontext))
+            async with ambush():
+                await order_until_done(self._copy, "promote", topics=[TOPIC], quiet=quiet, plan=False)
+
+    # Faults that aim at a promotion. Random ones rarely meet its few milliseconds.
+
+    @asynccontextmanager
+    async def _lagging_follower(self) -> AsyncIterator[None]:
+        """A follower here gets no records for a moment, and the leader dies right after the promotion."""
+        leader, others = await self._leader(self._copy, self._at_copy)
+        self._cut(leader, [self._rng.choice(others)], 0.9)
+        await asyncio.sleep(0.3)
+        yield
+        if leader.up:
+            leader.kill()
+            await asyncio.sleep(1)
+        if not leader.up:
+            leader.restart()
+
+    @asynccontextmanager
+    async def _isolated_leader(self) -> AsyncIterator[None]:
+        """The leader here reaches producers and the source, but not its cluster, which elects another one."""
+        self._cut(*await self._leader(self._copy, self._at_copy), 20)
+        await asyncio.sleep(10)
+        yield
+
+    @asynccontextmanager
+    async def _slow_source(self) -> AsyncIterator[None]:
+        """The source's leader takes a batch, but answers late, because a follower there is behind."""
+        leader, others = await self._leader(self._source, self._at_source)
+        self._cut(leader, [self._rng.choice(others)], 0.9)
+        await asyncio.sleep(0.2)
+        yield
+
+    async def _leader(
+        self, cluster: SimulatedCluster, links: ClientLinks
+    ) -> tuple[SimulatedMember, list[SimulatedMember]]:
+        """Returns the leader of the first partition, and the other nodes."""
+        name = (await eventually("a leader", partial(links.leaders, TOPIC), lambda found: 0 in found))[0]
+        leader, *others = sorted(cluster.members.values(), key=lambda each: each.name != name)
+        return leader, others
+
+    def _cut(self, one: SimulatedMember, others: Sequence[SimulatedMember], seconds: float) -> None:
+        world = self._copy.world
+        world.links.split([one.name], [each.name for each in others])
+
+        def mend() -> None:
+            for other in others:
+                for link in (world.links.between(one.name, other.name), world.links.between(other.name, one.name)):
+                    link.tcp_blocked = link.udp_blocked = False
+
+        world.at(world.now + seconds, mend)
 
     async def judge(self) -> None:
         """Raises `AssertionError`."""
