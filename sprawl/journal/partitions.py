@@ -38,6 +38,7 @@ from sprawl.partitions.unified_log import RemoteLog
 from sprawl.quorum.image import BrokerImage, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.runtime import Runtime
 from sprawl.runtime.pauses import pause_after
+from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager
@@ -210,9 +211,7 @@ class DisklessPartitions:
 
     async def stop(self) -> None:
         while tasks := list(self._background.tasks):  # a cancelled takeover begins others
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_all(tasks)
             await asyncio.sleep(0)  # for their callbacks
 
     async def _write_journals(self) -> None:

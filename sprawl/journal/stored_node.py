@@ -59,6 +59,7 @@ from sprawl.objects.urls import BadUrl
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC
 from sprawl.quorum.voters import NOBODY, keep, state_in
 from sprawl.runtime import Runtime, SmallState
+from sprawl.runtime.tasks import cancel_all, until_first_ends
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.dataclass import dataclass
@@ -284,16 +285,11 @@ class StoredNode:
         copying = asyncio.create_task(self._copy_for_ever(state), name="copy node state")
         writing = asyncio.create_task(self.writer.run(), name="node journal")
         try:
-            await asyncio.wait({copying, writing}, return_when=asyncio.FIRST_COMPLETED)
-            for task in (copying, writing):
-                if task.done():
-                    task.result()
+            await until_first_ends(copying, writing)
         except ApiError as problem:
             return f"the cache of this node's state on the disk is damaged, and must be read from the store: {problem}"
         finally:
-            for task in (copying, writing):
-                task.cancel()
-            await asyncio.gather(copying, writing, return_exceptions=True)
+            await cancel_all((copying, writing))
         return await self._until_replaced()
 
     async def _until_replaced(self) -> str:

@@ -34,6 +34,7 @@ from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreUnavailable
 from sprawl.objects.streaming import list_all
 from sprawl.quorum.image import BrokerImage, TopicIdPartition
+from sprawl.runtime.tasks import cancel_all
 from sprawl_protocol.batches import headers
 from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.dataclass import dataclass
@@ -166,9 +167,7 @@ async def parts_of(store: ObjectStore, journal: str, until: int, sections: Conta
             coming.popleft()
             yield loaded
     finally:
-        for _, loading in coming:
-            loading.cancel()
-        await asyncio.gather(*(loading for _, loading in coming), return_exceptions=True)
+        await cancel_all(loading for _, loading in coming)
 
 
 class JournalTails:

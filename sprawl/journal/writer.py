@@ -30,6 +30,7 @@ from sprawl.objects.contract import ObjectStore, Policy
 from sprawl.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreError
 from sprawl.runtime import Buffer, Runtime
 from sprawl.runtime.pauses import pause_after, set_within
+from sprawl.runtime.tasks import cancel_all, until_first_ends
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.log import Log
 from sprawl_protocol.checksum import crc32c
@@ -207,15 +208,9 @@ class JournalWriter:
         closing = asyncio.create_task(self._close_objects(), name="journal objects")
         acknowledging = asyncio.create_task(self._acknowledge(), name="journal answers")
         try:
-            await asyncio.wait({closing, acknowledging}, return_when=asyncio.FIRST_COMPLETED)
-            for task in (closing, acknowledging):
-                if task.done():
-                    task.result()
+            await until_first_ends(closing, acknowledging)
         finally:
-            tasks: list[asyncio.Task[Any]] = [closing, acknowledging, *(putting for _, putting in self._under_way)]
-            for each in tasks:
-                each.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_all((closing, acknowledging, *(putting for _, putting in self._under_way)))
 
     async def _close_objects(self) -> None:
         clock, last = self._runtime.clock, float("-inf")
@@ -344,9 +339,7 @@ class JournalWriter:
                         raise problem
                 puts -= done
         finally:
-            for put in puts:
-                put.cancel()
-            await asyncio.gather(*puts, return_exceptions=True)
+            await cancel_all(puts)
 
     async def _is_own(self, key: str, wanted: _Object) -> bool | None:
         """Returns whether the object that is there has the bytes of this one; None if that is not known."""

@@ -14,6 +14,7 @@ from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import NO_LEADER, Replica
 from sprawl.partitions.throttle import ReplicationThrottle
 from sprawl.runtime import Clock
+from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.peers import PeerLinks
 
 log = logging.getLogger(__name__)
@@ -75,9 +76,7 @@ class ReplicaFetchers:
     async def stop(self) -> None:
         tasks = [task for _, task in self._running.values()]
         self._running.clear()
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(tasks)
 
 
 def _report(task: asyncio.Task[None]) -> None:

@@ -24,6 +24,7 @@ from sprawl.quorum.image import ConfigKind, MetadataImage, PartitionImage, Topic
 from sprawl.runtime import Clock
 from sprawl.runtime.interface import is_out_of_files
 from sprawl.runtime.pauses import set_within
+from sprawl.runtime.tasks import cancel_all, until_first_ends
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager
@@ -168,9 +169,7 @@ class PartitionManager:
         self.image_changed(None, image)
         settled = asyncio.create_task(self.settled(image.offset))
         try:
-            await asyncio.wait({worker, settled}, return_when=asyncio.FIRST_COMPLETED)
-            if worker.done():
-                worker.result()
+            await until_first_ends(worker, settled)
         finally:
             settled.cancel()
 
@@ -253,9 +252,7 @@ class PartitionManager:
             await leaders.until_led()
 
     async def stop(self) -> None:
-        if self._worker is not None:
-            self._worker.cancel()
-            await asyncio.gather(self._worker, return_exceptions=True)
+        await cancel_all([self._worker])
         self._wake_all()
         reason = ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node is shutting down")
         for partition in self:

@@ -13,6 +13,7 @@ from sprawl.config.quotas import OPEN_FILES, UNLIMITED, counts_by_host, usual_ad
 from sprawl.quotas.client_quotas import ClientQuotas
 from sprawl.quotas.rates import WindowedRate, Windows
 from sprawl.runtime import Runtime
+from sprawl.runtime.tasks import cancel_all
 
 log = logging.getLogger(__name__)
 _LOOK_AGAIN_SECONDS: Final = 60.0
@@ -126,6 +127,4 @@ class HostAddresses:
             )
 
     async def close(self) -> None:
-        for search in self._searches:
-            search.cancel()
-        await asyncio.gather(*self._searches, return_exceptions=True)
+        await cancel_all(self._searches)

@@ -6,9 +6,9 @@ virtual time, so that a whole cluster runs deterministically in one process. asy
 used freely, because the simulated loop makes them virtual too.
 """
 
+from sprawl.runtime.clock import Clock
 from sprawl.runtime.interface import (
     Buffer,
-    Clock,
     Datagram,
     File,
     FilePart,

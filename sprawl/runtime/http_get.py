@@ -24,18 +24,6 @@ class HttpAnswer:
     body: bytes
 
 
-async def http_get(
-    network: Network,
-    url: SplitResult,
-    *,
-    most_bytes: int,
-    headers: Iterable[tuple[str, str]] = (),
-    tls: ssl.SSLContext | None = None,
-) -> HttpAnswer:
-    """Raises the same exceptions as `http_request`."""
-    return await http_request(network, "GET", url, most_bytes=most_bytes, headers=headers, tls=tls)
-
-
 async def http_request(
     network: Network,
     method: str,

@@ -7,60 +7,14 @@ import errno
 import random
 import ssl
 from abc import abstractmethod
-from collections.abc import Awaitable, Callable, Collection, Iterator, MutableMapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Sequence
 from typing import Any, Final, Protocol, TypeVar
 
-from sprawl.runtime.own_past import ClockMemory, OwnPast
+from sprawl.runtime.clock import Clock
 
 Buffer = bytes | bytearray | memoryview
 P = TypeVar("P", bound=asyncio.BaseProtocol)
 R = TypeVar("R")
-
-
-class Clock(Protocol):
-    def wall_ms(self) -> int:
-        """Milliseconds since the Unix epoch; may jump."""
-        ...
-
-    def monotonic(self) -> float:
-        """Seconds from an arbitrary start; never goes back. The same clock as `loop.time()`."""
-        ...
-
-    # `compared_clock.py` implements the rest for all clocks.
-
-    def agreed_ms(self) -> int:
-        """The time for timestamps of records: as `wall_ms`, but the majority's while this clock is wrong."""
-        ...
-
-    def latest_ms(self) -> int:
-        """The time for refusing timestamps of the future: the later one of `wall_ms` and the majority's."""
-        ...
-
-    def expiry_ms(self) -> int:
-        """The time for deletions by age: as `wall_ms`, but 0 while the nodes do not agree on the time."""
-        ...
-
-    @property
-    def offset_ms(self) -> int: ...
-
-    @property
-    def ahead_ms(self) -> int | None: ...
-
-    @property
-    def in_doubt(self) -> bool: ...
-
-    @property
-    def jumped_likely(self) -> bool: ...
-
-    @property
-    def past(self) -> OwnPast | None: ...
-
-    @property
-    def memory(self) -> ClockMemory | None: ...
-
-    def await_comparison(self, memory: ClockMemory | None = None) -> None: ...
-
-    def compare(self, others: Collection[int]) -> int | None: ...
 
 
 class ListeningSocket(Protocol):

@@ -58,10 +58,7 @@ async def in_turns(items: Iterable[T], size: int = TURN) -> AsyncIterator[T]:
 
 
 async def sum_in_turns(numbers: Iterable[int]) -> int:
-    total = 0
-    async for number in in_turns(numbers):
-        total += number
-    return total
+    return sum([number async for number in in_turns(numbers)])
 
 
 async def finish_in_turns(work: Generator[None, None, R]) -> R:

@@ -24,7 +24,7 @@ from joserfc.jws import JWSRegistry
 
 from sprawl.config.access import BearerRules
 from sprawl.runtime import Runtime
-from sprawl.runtime.http_get import http_get
+from sprawl.runtime.http_get import http_request
 from sprawl.security.access import Principal
 from sprawl.security.logins import AuthenticatedClient, LoginRefused, SaslReply
 from sprawl_protocol.dataclass import dataclass
@@ -204,7 +204,7 @@ class SigningKeys:
     async def _read(self) -> bytes:
         if self._url.scheme == "file":
             return self._runtime.files.read_bytes(unquote(self._url.path))
-        answer = await http_get(self._runtime.network, self._url, most_bytes=_KEYS_MOST_BYTES)
+        answer = await http_request(self._runtime.network, "GET", self._url, most_bytes=_KEYS_MOST_BYTES)
         if answer.status != 200:
             raise ValueError(f"unexpected HTTP status {answer.status}")
         return answer.body

@@ -19,7 +19,7 @@ from sprawl.config.access import BearerRules
 from sprawl.config.listeners import is_loopback
 from sprawl.config.openid import OpenIdRules
 from sprawl.runtime import Runtime
-from sprawl.runtime.http_get import http_get, http_request
+from sprawl.runtime.http_get import http_request
 from sprawl.security.bearer_tokens import BearerTokens, InvalidToken, KeysUnavailable
 from sprawl_protocol.dataclass import dataclass
 
@@ -157,7 +157,7 @@ class OpenIdProvider:
         try:
             async with asyncio.timeout(_SECONDS):
                 if form is None:
-                    answer = await http_get(network, where, most_bytes=_MOST_BYTES)
+                    answer = await http_request(network, "GET", where, most_bytes=_MOST_BYTES)
                 else:
                     answer = await http_request(
                         network,

@@ -23,6 +23,7 @@ from sprawl.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.runtime import FileSystem, KeyValueStore, Runtime
 from sprawl.runtime.interface import is_full, is_out_of_files
 from sprawl.runtime.pauses import set_within
+from sprawl.runtime.tasks import cancel_all
 from sprawl.storage.directories import (
     DELETED,
     METADATA_FILE,
@@ -465,16 +466,12 @@ class LogManager:
 
     async def close(self) -> None:
         """Close everything so that the next start has nothing to recover."""
-        if self._background is not None:
-            self._background.cancel()
-            await asyncio.gather(self._background, return_exceptions=True)
+        await cancel_all([self._background])
         await asyncio.gather(*self._on_disk, return_exceptions=True)
         if self._store is None:
             return
         await self.checkpoint()
-        for removal in list(self._removals):
-            removal.cancel()
-        await asyncio.gather(*self._removals, return_exceptions=True)
+        await cancel_all(self._removals)
         in_order = self._store.broken is None
         ends = {posixpath.basename(log.directory): log.clean_end for log in self.logs}
         for log in self.logs:

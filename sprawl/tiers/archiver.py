@@ -31,6 +31,7 @@ from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl.runtime.pauses import pause_after
+from sprawl.runtime.tasks import cancel_all
 from sprawl.storage.epochs import LeaderEpochs
 from sprawl.storage.log import Log
 from sprawl.storage.log_reader import ClosedPart
@@ -440,9 +441,7 @@ class Archivers:
                 self.look()
                 await asyncio.sleep(self._interval)
         finally:
-            for task in self._rounds.values():
-                task.cancel()
-            await asyncio.gather(*self._rounds.values(), return_exceptions=True)
+            await cancel_all(self._rounds.values())
 
     def look(self) -> None:
         led = {(each.topic_id, each.index): each for each in self._partitions() if each.leading}

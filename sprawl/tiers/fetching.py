@@ -18,6 +18,7 @@ from sprawl.objects.contract import Content, ObjectStore
 from sprawl.objects.errors import Corrupt, NotFound, StoreError
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime
+from sprawl.runtime.tasks import cancel_all
 from sprawl.tiers.cache import ChunkCache, Name
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.manifest import BadSegment, Manifest
@@ -66,9 +67,7 @@ class TierFetching:
             callback(key, segment, size)
 
     async def stop(self) -> None:
-        for task in list(self._tasks):
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_all(self._tasks)
 
     # -- manifests ------------------------------------------------------------------------------------------
 

@@ -17,6 +17,7 @@ from uuid import UUID
 from sprawl.quorum.image import TIER_TOPIC, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.routing.common_topic import NodeLane, TopicDependencies
 from sprawl.routing.topic_client import LATEST, TopicClient
+from sprawl.runtime.tasks import cancel_all
 from sprawl.tiers.catalog import Catalog
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.records import TierRecord
@@ -171,9 +172,7 @@ class TierTopic:
                         readers[leader] = led, reader
                 await self._changed.wait()
         finally:
-            for _, reader in readers.values():
-                reader.cancel()
-            await asyncio.gather(*(reader for _, reader in readers.values()), return_exceptions=True)
+            await cancel_all(reader for _, reader in readers.values())
 
     def _reader_ended(self, reader: asyncio.Task[None]) -> None:
         if not reader.cancelled() and reader.exception() is not None:

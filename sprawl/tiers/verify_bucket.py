@@ -15,6 +15,7 @@ from typing import Final
 from sprawl.objects.contract import ListedObject, ObjectStore
 from sprawl.objects.streaming import list_all
 from sprawl.runtime import Runtime
+from sprawl.runtime.tasks import cancel_all
 from sprawl.tiers.backup import NoBackup
 from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.restorable import read_restorable
@@ -144,7 +145,5 @@ async def _deep(
     try:
         await asyncio.gather(*workers)
     finally:
-        for worker in workers:
-            worker.cancel()
-        await asyncio.gather(*workers, return_exceptions=True)
+        await cancel_all(workers)
     return findings

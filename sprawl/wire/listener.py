@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from sprawl.observability.logs import LogLimiter
 from sprawl.runtime import Clock, ListeningSocket, Network
 from sprawl.runtime.pauses import set_within
+from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.admission import Admission, ConnectionLimits
 from sprawl.wire.connection import Connection
 from sprawl.wire.dispatch import Dispatcher
@@ -115,9 +116,7 @@ class KafkaListener:
             log.info("%s: closing %d connections that did not finish in %.1f s", self.name, self.connections, timeout)
 
     async def stop(self) -> None:
-        if self._sweeper is not None:
-            self._sweeper.cancel()
-            await asyncio.gather(self._sweeper, return_exceptions=True)
+        await cancel_all([self._sweeper])
         if self._listener is not None:
             self._listener.close()
         for connection in list(self._connections):

@@ -27,7 +27,7 @@ from sprawl.groups.share_shell import ShareCoordinators
 from sprawl.partitions.waiting import Commit
 from sprawl.quorum.image import MetadataImage
 from sprawl.runtime import Runtime
-from sprawl.runtime.compared_clock import ComparedClock
+from sprawl.runtime.clock import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.transaction_markers import TransactionMarker
 from tests.groups.script import subscription
@@ -64,7 +64,7 @@ def on_virtual_time(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[
     return run
 
 
-class FakeClock(ComparedClock):
+class FakeClock(Clock):
     def wall_ms(self) -> int:
         return 1_700_000_000_000 + int(self.monotonic() * 1000)
 

@@ -15,13 +15,13 @@ from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import Replica, ReplicaEvents
 from sprawl.partitions.waiting import Appended, Commit, FetchWait
 from sprawl.quorum.image import PartitionImage
-from sprawl.runtime.compared_clock import ComparedClock
+from sprawl.runtime.clock import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers
 from tests.storage.conftest import Disk, Faulty, disk_full
 
 
-class TestClock(ComparedClock):
+class TestClock(Clock):
     """Stands at 5,000 ms; the monotonic time is the test's."""
 
     __test__ = False

@@ -222,7 +222,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "records-expire-by-a-wrong-clock",
-        "sprawl.runtime.compared_clock:ComparedClock.expiry_ms",
+        "sprawl.runtime.clock:Clock.expiry_ms",
         "return 0 if self.in_doubt else self.wall_ms()",
         "return self.wall_ms()",
         kinds=(FaultKind.CLOCK,),

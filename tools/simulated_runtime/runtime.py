@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from sprawl.runtime.compared_clock import ComparedClock
+from sprawl.runtime.clock import Clock
 from sprawl.runtime.interface import Buffer, KeyValueStore, SmallState, Worker
 from tools.simulated_runtime.fabric import Fabric
 from tools.simulated_runtime.files import SimulatedFileSystem
@@ -95,7 +95,7 @@ class SimulatedWorker:
 _EPOCH_MS: Final = 1_750_000_000_000
 
 
-class SimulatedClock(ComparedClock):
+class SimulatedClock(Clock):
     """A simulated machine's clock: virtual time, seen wrongly.
 
     In: virtual time. Out: wall time with the machine's own error, and monotonic time with its own start. `jump` moves

@@ -1,8 +1,8 @@
 """Starts `python -m MODULE` as a child process, and exchanges messages with it.
 
-The child's standard input is a socket to this process. The caller gives callbacks for the child's messages and for
-its end, and gets an `Exchange`. The module calls `converse` for its side. The child ends when this process ends, for
-any reason. It ignores signals for this process, such as Ctrl-C.
+The child's standard input is a socket to its parent. The parent calls `ChildProcess.start` and the child calls
+`converse`; each gets an `Exchange`. The child ends when its parent ends, for any reason. The child ignores signals
+that are meant for its parent, such as Ctrl-C.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Heard = Callable[[Any, bytearray], None]
 
 _STDIN: Final = 0
 _GRACE: Final = 5.0
-"""Seconds in which it ends once it is alone."""
+"""Seconds in which the child must end once its socket is closed."""
 
 
 class ChildProcess:

@@ -20,30 +20,26 @@ LIMIT: Final = 4096
 
 
 class RealDatagram:
-    __slots__ = ("_port", "_server")
+    __slots__ = ("_server", "port")
 
     def __init__(self, server: DatagramServer) -> None:
         self._server = server
-        self._port: int = server.sockname[1]
-
-    @property
-    def port(self) -> int:
-        return self._port
+        self.port: int = server.sockname[1]
 
     async def send(self, payload: bytes, host: str, port: int) -> None:
         try:
             await self._server.send(payload, (host, port))
         except TransportClosed:
-            raise ConnectionError(f"the UDP endpoint on port {self._port} is closed") from None
+            raise ConnectionError(f"the UDP endpoint on port {self.port} is closed") from None
         except OSError as error:  # of an earlier datagram or of this one: lost, which UDP may do to any
             log.debug("datagram to %s:%d not sent: %s", host, port, error)
 
     async def receive(self) -> tuple[bytes, tuple[str, int]]:
         while True:
             try:
-                payload, address = await self._received()
+                payload, address = await self._server.recv()
             except TransportClosed:
-                raise ConnectionError(f"the UDP endpoint on port {self._port} is closed") from None
+                raise ConnectionError(f"the UDP endpoint on port {self.port} is closed") from None
             except OSError as error:  # reported late for something sent earlier
                 log.debug("datagram reported lost: %s", error)
             else:
@@ -52,12 +48,9 @@ class RealDatagram:
     def close(self) -> None:
         self._server.close()
 
-    async def _received(self) -> tuple[bytes, Any]:
-        return await self._server.recv()
-
 
 class _Bounded(Protocol):
-    """asyncio-dgram's protocol, with a time limit."""
+    """asyncio-dgram's protocol, with a limit on the datagrams and errors that wait."""
 
     def __init__(self, waiting: asyncio.Queue[Any], errors: asyncio.Queue[Any], drained: asyncio.Event) -> None:
         super().__init__(waiting, errors, drained)

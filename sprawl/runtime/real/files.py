@@ -7,11 +7,13 @@ that close() has already given back: the descriptor lives until the last sync or
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from itertools import islice
 from typing import Any, Final, TypeVar
 
@@ -40,11 +42,11 @@ class RealFile:
         "_kernel",
         "_lock",
         "_nowait",
-        "_path",
         "_readers",
         "_size",
         "_syncers",
         "_written_ns",
+        "path",
         "truncations",
     )
 
@@ -54,7 +56,7 @@ class RealFile:
         self._closed = True  # until it is open, also for __del__
         self._lock = threading.Lock()  # guards _closed and _busy: threads, too, give the descriptor back
         self._busy = 0
-        self._path = path
+        self.path = path
         self._readers = readers
         self._syncers = syncers
         self._kernel = kernel
@@ -66,10 +68,6 @@ class RealFile:
         self._size = os.fstat(self._fd).st_size
         self._written_ns = time.time_ns()
         """Time after the latest write of this process. A later one is not its own."""
-
-    @property
-    def path(self) -> str:
-        return self._path
 
     @property
     def size(self) -> int:
@@ -131,10 +129,7 @@ class RealFile:
 
     def sync(self) -> Awaitable[None]:
         self._check_open()
-        return self._kernel.start(self._fd) or self._in_thread(self._syncers, self._sync_data)
-
-    def _sync_data(self) -> None:
-        sync_data(self._fd)
+        return self._kernel.start(self._fd) or self._in_thread(self._syncers, partial(sync_data, self._fd))
 
     async def rewrite(self, offset: int) -> None:
         self._check_open()
@@ -144,7 +139,7 @@ class RealFile:
     def truncate(self, size: int) -> None:
         self._check_open()
         if size > self._size:
-            raise ValueError(f"{self._path} has {self._size} bytes, it cannot be cut to {size}")
+            raise ValueError(f"{self.path} has {self._size} bytes, it cannot be cut to {size}")
         os.ftruncate(self._fd, size)
         self.truncations += 1
         self._written_ns = time.time_ns()
@@ -163,14 +158,18 @@ class RealFile:
     def __del__(self) -> None:
         self.close()
 
-    # For parts of the file, which keep the descriptor while they exist.
+    # For parts of the file and for work in threads, which keep the descriptor while they exist.
 
     def hold(self) -> None:
         with self._lock:
             self._busy += 1
 
     def let_go(self) -> None:
-        self._give_back()
+        with self._lock:
+            self._busy -= 1
+            if self._busy or not self._closed:
+                return
+        os.close(self._fd)
 
     def is_cached(self, offset: int) -> bool:
         """Returns True if the page cache has the byte at `offset`."""
@@ -191,7 +190,7 @@ class RealFile:
 
     def _check_open(self) -> None:
         if self._closed:
-            raise ValueError(f"{self._path} is closed")
+            raise ValueError(f"{self.path} is closed")
 
     def _write_all(self, buffers: Sequence[Buffer]) -> None:
         """The rare way: more buffers than one call takes, or a call that wrote less than all (then begun anew)."""
@@ -201,7 +200,7 @@ class RealFile:
         while at < len(left):
             wrote = os.pwritev(self._fd, list(islice(left, at, at + _IOV_MAX)), position)
             if wrote == 0:
-                raise OSError(errno.EIO, "the file takes no more bytes", self._path)
+                raise OSError(errno.EIO, "the file takes no more bytes", self.path)
             position += wrote
             while wrote:
                 whole = len(left[at])
@@ -218,20 +217,12 @@ class RealFile:
             self._cut = True  # tried again before the next append
 
     def _in_thread(self, threads: WorkThreads, work: Callable[[], R]) -> Awaitable[R]:
-        with self._lock:
-            self._busy += 1
+        self.hold()
         try:
-            return threads.run(work, self._give_back)
+            return threads.run(work, self.let_go)
         except RuntimeError:
-            self._give_back()
+            self.let_go()
             raise
-
-    def _give_back(self) -> None:
-        with self._lock:
-            self._busy -= 1
-            if self._busy or not self._closed:
-                return
-        os.close(self._fd)
 
 
 def read_part(path: str, offset: int, size: int) -> bytes:
@@ -273,7 +264,7 @@ def strongest(system: Any, control: Any) -> tuple[Callable[[int], object], Calla
     """Returns the strongest functions of the platform that sync a file's data, and all of a file.
 
     On macOS neither fsync nor fdatasync reaches the disk: F_FULLFSYNC does. Where there is no fdatasync, fsync does
-    more. `system` and `control` are the modules `os` and `fcntl`, or None.
+    more. `system` and `control` are the modules `os` and `fcntl`.
     """
     command = getattr(control, "F_FULLFSYNC", None)
     if command is not None:
@@ -285,15 +276,7 @@ def strongest(system: Any, control: Any) -> tuple[Callable[[int], object], Calla
     return getattr(system, "fdatasync", system.fsync), system.fsync
 
 
-def _fcntl() -> Any:
-    try:
-        import fcntl
-    except ImportError:  # Windows
-        return None
-    return fcntl
-
-
-_FOUND: Final = strongest(os, _fcntl())
+_FOUND: Final = strongest(os, fcntl)
 sync_data: Final = _FOUND[0]
 sync_file: Final = _FOUND[1]
 

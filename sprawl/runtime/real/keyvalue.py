@@ -25,9 +25,9 @@ class StoreMemory:
 
     __slots__ = ("cache", "write_buffers")
 
-    def __init__(self, cache_bytes: int = CACHE_BYTES, write_buffer_bytes: int = WRITE_BUFFER_BYTES) -> None:
-        self.cache = rocksdict.Cache(cache_bytes)
-        self.write_buffers = rocksdict.WriteBufferManager(write_buffer_bytes, False)
+    def __init__(self) -> None:
+        self.cache = rocksdict.Cache(CACHE_BYTES)
+        self.write_buffers = rocksdict.WriteBufferManager(WRITE_BUFFER_BYTES, False)
 
 
 class RocksStore:

@@ -23,25 +23,6 @@ log = logging.getLogger(__name__)
 P = TypeVar("P", bound=asyncio.BaseProtocol)
 
 
-class RealListener:
-    __slots__ = ("_acceptor", "_port")
-
-    def __init__(self, acceptor: Acceptor) -> None:
-        self._acceptor = acceptor
-        self._port = acceptor.port
-
-    @property
-    def port(self) -> int:
-        return self._port
-
-    def close(self) -> None:
-        self._acceptor.close()
-
-    async def wait_closed(self) -> None:
-        """Waits for the turn after `close`, in which the loop forgets the sockets."""
-        await asyncio.sleep(0)
-
-
 class RealNetwork:
     """Sockets; TCP_NODELAY is set by the loops themselves (asyncio and uvloop alike)."""
 
@@ -65,7 +46,7 @@ class RealNetwork:
         server = await loop.create_server(factory, host or None, port, reuse_address=True, start_serving=False)
         bound = [socket.socket(fileno=os.dup(each.fileno())) for each in server.sockets]
         server.close()
-        return RealListener(Acceptor(bound, factory, tls, backlog))
+        return Acceptor(bound, factory, tls, backlog)
 
     async def connect(
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None
@@ -144,7 +125,7 @@ class Acceptor:
     a flood uses at most a sixth of a core.
     """
 
-    __slots__ = ("_factory", "_listening", "_loop", "_opening", "_pace", "_resuming", "_tls")
+    __slots__ = ("_factory", "_listening", "_loop", "_opening", "_pace", "_resuming", "_tls", "port")
 
     def __init__(
         self,
@@ -153,6 +134,7 @@ class Acceptor:
         tls: ssl.SSLContext | None,
         backlog: int,
     ) -> None:
+        self.port: int = listening[0].getsockname()[1]
         self._listening = listening
         self._factory = factory
         self._tls = tls
@@ -165,16 +147,16 @@ class Acceptor:
             each.listen(backlog)
         self._resume()
 
-    @property
-    def port(self) -> int:
-        return int(self._listening[0].getsockname()[1])
-
     def close(self) -> None:
         """Stops listening. Connections stay open."""
         self._pause()
         for each in self._listening:
             each.close()
         self._listening = ()
+
+    async def wait_closed(self) -> None:
+        """Waits for the turn after `close`, in which the loop forgets the sockets."""
+        await asyncio.sleep(0)
 
     def _resume(self) -> None:
         self._resuming = None

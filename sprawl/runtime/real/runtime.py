@@ -15,7 +15,7 @@ from asyncio.subprocess import PIPE
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from sprawl.runtime.compared_clock import ComparedClock
+from sprawl.runtime.clock import Clock
 from sprawl.runtime.interface import KeyValueStore, SmallState, Worker
 from sprawl.runtime.own_past import AGREEMENT_MS
 from sprawl.runtime.real.directories import RealFileSystem
@@ -105,7 +105,7 @@ class RealRuntime:
             pool.close()
 
 
-class RealClock(ComparedClock):
+class RealClock(Clock):
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from sprawl.runtime.compared_clock import ComparedClock
+from sprawl.runtime.clock import Clock
 from sprawl.runtime.own_past import AGREEMENT_MS, ClockMemory
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS
 
 
-class MovableClock(ComparedClock):
+class MovableClock(Clock):
     """Shows `ahead` milliseconds more than the clocks of the others, whose offset is 5,000."""
 
     ahead = 0
@@ -42,7 +42,7 @@ def test_without_a_majority_every_clock_is_in_doubt() -> None:
     assert clock.compare([5_000, 5_000 + HOUR_MS, 5_000 - HOUR_MS]) is None
 
 
-class LoneClock(ComparedClock):
+class LoneClock(Clock):
     """The clock of a node without others. `ahead` is its error, in milliseconds."""
 
     def __init__(self, ahead: int = 0, memory: ClockMemory | None = None) -> None:

@@ -1,4 +1,4 @@
-"""Compares a machine's wall clock with those of the other nodes, because a wrong clock makes all records look old."""
+"""A node's clock. It is compared with those of the other nodes, because a wrong clock makes all records look old."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Collection
 from sprawl.runtime.own_past import AGREEMENT_MS, ClockMemory, OwnPast
 
 
-class ComparedClock(ABC):
+class Clock(ABC):
     """Each clock has an offset: its wall time less the monotonic time of this machine. Only a jump changes the offset,
     so a jump of this clock is noticed without news from other nodes."""
 
@@ -21,10 +21,12 @@ class ComparedClock(ABC):
     _memory: ClockMemory | None = None
 
     @abstractmethod
-    def wall_ms(self) -> int: ...
+    def wall_ms(self) -> int:
+        """Milliseconds since the Unix epoch; may jump."""
 
     @abstractmethod
-    def monotonic(self) -> float: ...
+    def monotonic(self) -> float:
+        """Seconds from an arbitrary start; never goes back. The same clock as `loop.time()`."""
 
     def asleep_ms(self) -> int:
         """Returns the time for which the machine was suspended. The monotonic clock does not count it."""

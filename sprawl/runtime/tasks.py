@@ -1,0 +1,23 @@
+"""Ends tasks for their owner."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from typing import Any
+
+
+async def cancel_all(tasks: Iterable[asyncio.Future[Any] | None]) -> None:
+    """Cancels tasks and waits for their ends. Drops their errors. None stands for a task that never began."""
+    begun = [task for task in tasks if task is not None]
+    for task in begun:
+        task.cancel()
+    await asyncio.gather(*begun, return_exceptions=True)
+
+
+async def until_first_ends(*tasks: asyncio.Task[Any]) -> None:
+    """Raises the error of the task that ends first. The others go on."""
+    await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    for task in tasks:
+        if task.done():
+            task.result()
