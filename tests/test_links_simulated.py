@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from sprawl.objects.contract import ObjectStore
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ErrorCode
@@ -122,7 +121,7 @@ def test_a_diskless_cluster_follows_a_topic_whose_first_records_are_deleted() ->
         bucket = Bucket()
 
         async def open_store(url: str, runtime: Runtime) -> ObjectStore:
-            return Store(InMemory(bucket, runtime), runtime, POLICY)
+            return ObjectStore(InMemory(bucket, runtime), runtime, POLICY)
 
         source = SimulatedCluster(world, 1)
         settings = {**TIER, "diskless.storage.system.enable": "true", "log.diskless.enable": "true"}

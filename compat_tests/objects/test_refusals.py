@@ -30,7 +30,7 @@ from sprawl.objects.errors import (
 from sprawl.objects.opening import open_store_here
 from sprawl.objects.probe import probe
 from sprawl.objects.s3 import S3
-from sprawl.objects.store import Policy, Store
+from sprawl.objects.store import ObjectStore, Policy
 from sprawl.runtime import Runtime
 from sprawl.tiers.orphaned_objects import give_up_uploads
 from tests.objects.contract import PART, keys, pattern, pieces
@@ -41,7 +41,7 @@ POLICY = Policy(part_bytes=PART, deadline=10.0, attempt=5.0)
 
 
 @asynccontextmanager
-async def opened(bucket: str, runtime: Runtime, policy: Policy = POLICY) -> AsyncIterator[Store]:
+async def opened(bucket: str, runtime: Runtime, policy: Policy = POLICY) -> AsyncIterator[ObjectStore]:
     """The client is in this process, whose clock can be set."""
     store = await open_store_here(f"s3://{bucket}/tier", runtime, policy)
     try:
@@ -252,9 +252,7 @@ def test_the_checksum_of_a_whole_upload_is_kept(real: RealPlace, only_minio: Min
         data = pattern(2 * PART + 5)
         async with opened(bucket, runtime) as store:
             await store.put_stream("large", pieces(data))
-            await store.copy("large", "copy")
             assert (await store.head("large")).crc32c == crc32c(data)
-            assert (await store.head("copy")).crc32c == crc32c(data)
 
     real.run(scenario)
 

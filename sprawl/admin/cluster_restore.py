@@ -17,8 +17,8 @@ from sprawl.config.identity import LOCK_FILE, STATE_FILE
 from sprawl.groups.offsets import CommittedOffset
 from sprawl.groups.records import GroupRecord, OffsetRecord, decode, encode
 from sprawl.groups.requests import StoredGroup
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import Corrupt, NotFound
+from sprawl.objects.store import ObjectStore
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, ClusterRefusedError
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime

@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
 from sprawl.admin.errors import fail, fail_by
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import (
     AccessDenied,
     Corrupt,
@@ -17,6 +16,7 @@ from sprawl.objects.errors import (
     StoreUnavailable,
     WrongCredentials,
 )
+from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BadUrl
 from sprawl.operations.errors import DENIED, NOT_FOUND, REFUSED, UNHEALTHY, UNREACHABLE, USAGE, ClusterRefusedError
 from sprawl.runtime import Runtime

@@ -30,8 +30,8 @@ from sprawl.journal.sections import JournalSection
 from sprawl.journal.tail_copy import MissingRecords, TailCopy
 from sprawl.journal.tails import JournalTails, list_journals, seal, sweep
 from sprawl.journal.writer import JOURNAL_POLICY, JournalLimits, JournalWriter, StoredObjects
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import ForeignBucket, StoreError
+from sprawl.objects.store import ObjectStore
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import Replica, ReplicaEvents
 from sprawl.partitions.unified_log import RemoteLog

@@ -44,7 +44,6 @@ from sprawl.journal.objects import BadJournalObject, JournalPart
 from sprawl.journal.tail_copy import write_now
 from sprawl.journal.tails import parts_of, seal
 from sprawl.journal.writer import JOURNAL_POLICY, JournalLimits, JournalWriter
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import (
     MALFORMED_JSON,
     ForeignBucket,
@@ -55,10 +54,12 @@ from sprawl.objects.errors import (
 )
 from sprawl.objects.opening import OpenStore, open_store
 from sprawl.objects.probe import check_conditions, read_marker, refuse_other_cluster
+from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BadUrl
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC
 from sprawl.quorum.voters import NOBODY, keep, state_in
 from sprawl.runtime import Runtime, SmallState
+from sprawl.runtime.interface import is_directory
 from sprawl.runtime.tasks import cancel_all, until_first_ends
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager, StorageSettings
@@ -219,7 +220,7 @@ class StoredNode:
         for name in files.list(root):
             if name in _KEPT:
                 continue
-            if self._is_directory(f"{root}/{name}"):
+            if is_directory(files, f"{root}/{name}"):
                 files.remove_tree(f"{root}/{name}")
             else:
                 files.remove(f"{root}/{name}")
@@ -235,13 +236,6 @@ class StoredNode:
                 file = files.open(path, create=True)
                 file.append([data])
                 file.close()
-
-    def _is_directory(self, path: str) -> bool:
-        try:
-            self._runtime.files.list(path)
-        except (NotADirectoryError, FileNotFoundError):
-            return False
-        return True
 
     def _write_state(self, rows: Mapping[str, Any]) -> None:
         state = open_kept_twice(self._runtime, self._directory)

@@ -30,8 +30,8 @@ from sprawl.journal.objects import (
     start_key,
 )
 from sprawl.journal.writer import first_number, raise_start
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreUnavailable
+from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
 from sprawl.quorum.image import BrokerImage, TopicIdPartition
 from sprawl.runtime.tasks import cancel_all

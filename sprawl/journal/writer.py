@@ -26,8 +26,9 @@ from typing import Any, Final, Self
 from sprawl.config.broker import BrokerConfig
 from sprawl.journal.objects import JournalHeader, JournalPart, key_of, start_key
 from sprawl.journal.sections import JournalSection
-from sprawl.objects.contract import ObjectStore, Policy
+from sprawl.objects.contract import Policy
 from sprawl.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreError
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Buffer, Runtime
 from sprawl.runtime.pauses import pause_after, set_within
 from sprawl.runtime.tasks import cancel_all, until_first_ends

@@ -13,12 +13,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
 
-from sprawl.objects.contract import Content, ListedObject, ObjectInfo, ObjectStore, Page
+from sprawl.objects.contract import Content, ListedObject, ObjectInfo, Page
 from sprawl.objects.directory import translated
 from sprawl.objects.errors import NotFound, PreconditionFailed
 from sprawl.objects.opening import open_store
 from sprawl.objects.probe import check_conditions
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BucketAt, DirectoryAt, parse_url
 from sprawl.runtime import Buffer, Runtime
 from sprawl_protocol.checksum import crc32c as checksum
@@ -53,7 +53,7 @@ def location(url: str) -> str:
 
 async def reader_settings(store: TableStore) -> dict[str, str]:
     """Returns what Iceberg's readers need to find the bucket, without secrets. Raises `StoreError`."""
-    place = await store.place() if isinstance(store, Store) else None
+    place = await store.place()
     if place is None:
         return {}
     endpoint, region = place

@@ -2,5 +2,5 @@
 
 In: a URL and a `Runtime` (`open_store`). Out: an `ObjectStore`, which puts, gets, lists and deletes whole immutable
 objects. Each request has a deadline, and each object a checksum. This package knows nothing of segments, topics or
-metadata. Read `contract.py` first, then `errors.py`.
+metadata. Read `contract.py` first, then `store.py` and `errors.py`.
 """

@@ -1,14 +1,14 @@
-"""The interfaces of an object store: `ObjectStore` for its callers, `Backend` for S3 and directories.
+"""The values of an object store, and the interface `Backend` for S3 and directories.
 
 Objects are immutable bytes under a name. A put takes effect as a whole or not at all. There are two layers: a `Backend`
-makes one attempt at one request. `sprawl.objects.store.Store` stands on any backend and implements `ObjectStore`: it
-adds retries, deadlines, limits and multipart uploads. Every checksum is the CRC-32C of an object's whole content.
+makes one attempt at one request. `ObjectStore` (`store.py`) stands on any backend: it adds retries, deadlines, limits
+and multipart uploads. Every checksum is the CRC-32C of an object's whole content.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterable, Sequence
+from collections.abc import Sequence
 from typing import Final, Protocol, runtime_checkable
 
 from sprawl.objects.errors import InvalidKey
@@ -140,8 +140,6 @@ class Backend(Protocol):
 
     async def delete_many(self, keys: Sequence[str]) -> None: ...
 
-    async def copy(self, source: str, target: str) -> ObjectInfo: ...
-
     async def begin_upload(self, key: str, mark: str) -> Upload: ...
 
     async def put_part(self, upload: Upload, number: int, offset: int, data: Buffer, crc32c: int) -> UploadedPart:
@@ -174,7 +172,7 @@ class Policy:
     """For one request with all its retries; an upload makes many requests."""
     attempt: float = 20.0
     timeout_factor: float = 5.0
-    """Copies, completions and large puts may take so many times longer, because all of an object's bytes move."""
+    """Completions and large puts may take so many times longer, because all of an object's bytes move."""
     least_pause: float = 0.1
     most_pause: float = 5.0
     requests_at_once: int = 16
@@ -190,82 +188,8 @@ class RequestCounts:
     """Requests by their price class. Deletions cost nothing."""
 
     writes: int = 0
-    """Puts, copies, parts of uploads, and lists."""
+    """Puts, parts of uploads, and lists."""
     reads: int = 0
-
-
-class ObjectStore(Protocol):
-    """An object store for the tier. Each call ends within a deadline, or raises an error of `sprawl.objects.errors`."""
-
-    @property
-    def url(self) -> str: ...
-
-    requests: RequestCounts
-
-    async def put(
-        self,
-        key: str,
-        data: Buffer,
-        *,
-        crc32c: int | None = None,
-        if_absent: bool = False,
-        if_match: str | None = None,
-    ) -> ObjectInfo:
-        """Raises `Corrupt` if `crc32c` is not that of `data`, `PreconditionFailed` if the condition does not hold."""
-        ...
-
-    async def put_stream(
-        self,
-        key: str,
-        source: AsyncIterable[Buffer],
-        *,
-        crc32c: int | None = None,
-        if_absent: bool = False,
-        if_match: str | None = None,
-        always_in_parts: bool = False,
-    ) -> ObjectInfo:
-        """Puts the bytes of `source` in parts. The object appears when all of it is there; a failure leaves nothing.
-
-        An object that fits into one part is put in one request, unless `always_in_parts`.
-        """
-        ...
-
-    async def get(
-        self,
-        key: str,
-        start: int = 0,
-        size: int | None = None,
-        *,
-        crc32c: int | None = None,
-        etag: str | None = None,
-    ) -> Content:
-        """Returns the whole object, or a range of it, in memory: read large objects range by range.
-
-        Checks the bytes against `crc32c` if it is given; a whole object against the store's checksum otherwise.
-        """
-        ...
-
-    async def head(self, key: str) -> ObjectInfo:
-        """Raises `NotFound`."""
-        ...
-
-    async def list(self, prefix: str = "", *, after: str | None = None, limit: int = 1000) -> Page: ...
-
-    async def delete(self, key: str) -> None: ...
-
-    async def delete_many(self, keys: Sequence[str]) -> None: ...
-
-    async def copy(self, source: str, target: str) -> ObjectInfo: ...
-
-    async def uploads(self, prefix: str = "") -> Sequence[Upload]: ...
-
-    async def abort_upload(self, upload: Upload) -> None: ...
-
-    def lane(self, policy: Policy) -> ObjectStore:
-        """Returns the same store with limits of its own."""
-        ...
-
-    async def close(self) -> None: ...
 
 
 def check_key(key: str) -> str:

@@ -16,7 +16,7 @@ import struct
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, TypeVar
 
-from sprawl.objects.contract import ALWAYS, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.objects.contract import Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
 from sprawl.objects.errors import (
     AccessDenied,
     Corrupt,
@@ -28,7 +28,7 @@ from sprawl.objects.errors import (
     StoreUnavailable,
 )
 from sprawl.runtime import Buffer, File, Runtime
-from sprawl.runtime.interface import is_full
+from sprawl.runtime.interface import is_directory, is_full
 from sprawl_protocol.checksum import crc32c as checksum
 from sprawl_protocol.dataclass import dataclass
 
@@ -68,24 +68,16 @@ class Directory:
             raise
 
     async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[bytes, ObjectInfo]:
-        with translated(self.url, key):
-            file = await self._open(key)
-            try:
-                info = await self._info(key, file)
-                if etag is not None and etag != info.etag:
-                    raise PreconditionFailed(f"{key} in {self.url} has changed", "Retry with its present version")
-                left = max(0, info.size - start)
-                return await self._read(file, start, left if size is None else min(size, left)), info
-            finally:
-                file.close()
+        with translated(self.url, key), contextlib.closing(await self._open(key)) as file:
+            info = await self._info(key, file)
+            if etag is not None and etag != info.etag:
+                raise PreconditionFailed(f"{key} in {self.url} has changed", "Retry with its present version")
+            left = max(0, info.size - start)
+            return await self._read(file, start, left if size is None else min(size, left)), info
 
     async def head(self, key: str) -> ObjectInfo:
-        with translated(self.url, key):
-            file = await self._open(key)
-            try:
-                return await self._info(key, file)
-            finally:
-                file.close()
+        with translated(self.url, key), contextlib.closing(await self._open(key)) as file:
+            return await self._info(key, file)
 
     async def list(self, prefix: str, after: str | None, limit: int) -> Page:
         def walk() -> Page:
@@ -119,29 +111,6 @@ class Directory:
         for key in keys:
             await self.delete(key)
 
-    async def copy(self, source: str, target: str) -> ObjectInfo:
-        with translated(self.url, source):
-            file = await self._open(source)
-            try:
-                info = await self._info(source, file)
-                mark = self._runtime.token_bytes(16).hex()
-                upload = await self.begin_upload(target, mark)
-                parts: list[UploadedPart] = []
-                total = 0
-                try:
-                    for at in range(0, info.size, _PIECE):
-                        data = bytes(await file.read(at, min(_PIECE, info.size - at)))
-                        total = checksum(data, total)
-                        parts.append(await self.put_part(upload, len(parts) + 1, at, data, checksum(data)))
-                    if total != info.crc32c:
-                        raise Corrupt(f"{source} in {self.url} is damaged", "Repair it before it is copied")
-                    return await self.complete_upload(upload, parts, total, ALWAYS, mark)
-                except BaseException:
-                    await self._discard(upload)
-                    raise
-            finally:
-                file.close()
-
     async def begin_upload(self, key: str, mark: str) -> Upload:
         upload = Upload(key, self._runtime.token_bytes(8).hex(), self._runtime.clock.wall_ms())
 
@@ -156,12 +125,9 @@ class Directory:
 
     async def put_part(self, upload: Upload, number: int, offset: int, data: Buffer, crc32c: int) -> UploadedPart:
         def write() -> None:
-            file = self._files.open(self._draft(upload))
-            try:
+            with contextlib.closing(self._files.open(self._draft(upload))) as file:
                 file.truncate(offset)
                 file.append([data])
-            finally:
-                file.close()
 
         with translated(self.url, upload.key):
             await self._runtime.in_thread(write)
@@ -176,7 +142,7 @@ class Directory:
             raise NotFound(f"the upload of {key} to {self.url}: a sync failed, so its draft may lack bytes")
         with translated(self.url, key):
             file = await self._runtime.in_thread(lambda: self._files.open(self._draft(upload)))
-            try:
+            with contextlib.closing(file):
                 file.truncate(size)
                 file.append([Trailer(size, mark, crc32c).pack()])
                 try:
@@ -185,8 +151,6 @@ class Directory:
                     self._unsynced.add(upload.id)  # a later sync would not write what this one lost
                     await self._discard(upload)
                     raise
-            finally:
-                file.close()
 
         def publish() -> ObjectInfo:
             self._make_dirs(posixpath.dirname(path), key)
@@ -273,18 +237,17 @@ class Directory:
         """Runs `change` under the object's lock, which holds in all processes."""
         stripe = checksum(key.encode()) % _STRIPES
 
-        def locked() -> R | None:
+        def locked() -> None:
             self._make_root()
             self._files.make_dirs(f"{self._root}/{_LOCKS}")
             try:
                 release = self._files.lock(f"{self._root}/{_LOCKS}/{stripe:02d}")
             except BlockingIOError:
-                return None
+                return
             try:
                 done.append(change())
             finally:
                 release()
-            return None
 
         done: list[R] = []
         with translated(self.url, key):
@@ -329,19 +292,12 @@ class Directory:
             elsewhere = not below.startswith(prefix) and not prefix.startswith(below)
             if elsewhere or (below < after and not after.startswith(below)):
                 continue
-            entries.append(below if self._is_directory(key) else key)
+            entries.append(below if is_directory(self._files, self._path(key)) else key)
         for entry in sorted(entries):
             if entry.endswith("/"):
                 yield from self._keys(entry, prefix, after)
             elif entry.startswith(prefix) and entry > after:
                 yield entry
-
-    def _is_directory(self, key: str) -> bool:
-        try:
-            self._files.list(self._path(key))
-        except (NotADirectoryError, FileNotFoundError):
-            return False
-        return True
 
     def _make_dirs(self, path: str, key: str) -> None:
         """Makes the directories, and their names durable."""

@@ -73,6 +73,11 @@ class Corrupt(StoreError):
     """The bytes differ from those that were put."""
 
 
+def wrong_checksum(key: str, url: str, actual: int, wanted: int) -> Corrupt:
+    sums = f"CRC-32C {actual:08x}, {wanted:08x} expected"
+    return Corrupt(f"the bytes of {key} in {url} differ from the stored ones ({sums})", MEND)
+
+
 class StoreUnavailable(StoreError):
     """The store did not answer, or asked for a pause.
 

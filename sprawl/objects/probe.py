@@ -14,7 +14,7 @@ import json
 from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
 from typing import Final, Self, TypeVar
 
-from sprawl.objects.contract import Content, ObjectInfo, ObjectStore
+from sprawl.objects.contract import Content, ObjectInfo
 from sprawl.objects.errors import (
     MALFORMED_JSON,
     OTHER_STORE,
@@ -26,6 +26,7 @@ from sprawl.objects.errors import (
     StoreUnavailable,
     Unsupported,
 )
+from sprawl.objects.store import ObjectStore
 from sprawl_protocol.dataclass import dataclass
 
 MARKER: Final = "cluster.json"

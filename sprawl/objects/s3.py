@@ -48,7 +48,7 @@ _SINGLE_DELETES: Final = 16
 class S3:
     parts_at_once: Final = 4
 
-    def __init__(self, bucket: str, prefix: str, runtime: Runtime, *, profile: str = "", connections: int = 32) -> None:
+    def __init__(self, bucket: str, prefix: str, runtime: Runtime, *, profile: str = "") -> None:
         """`prefix` is empty or ends with a slash. Blocks for a while: call it in a thread.
 
         Raises `WrongCredentials` if `profile`, or the one that the environment names, is unknown.
@@ -62,7 +62,7 @@ class S3:
         self._has_whole_checksums = True
         """The store keeps the CRC-32C of a whole object that was uploaded in parts, as far as is known."""
         with self._translated("", "anything"):
-            self._client = S3Client(profile, runtime, connections)
+            self._client = S3Client(profile, runtime)
 
     @property
     def url(self) -> str:
@@ -152,15 +152,6 @@ class S3:
     async def _delete_one_by_one(self, keys: Sequence[str]) -> None:
         for at in range(0, len(keys), _SINGLE_DELETES):
             await asyncio.gather(*map(self.delete, keys[at : at + _SINGLE_DELETES]))
-
-    async def copy(self, source: str, target: str) -> ObjectInfo:
-        async with self._asking(source, "s3:GetObject and s3:PutObject") as s3:
-            await s3.copy_object(
-                Bucket=self._bucket,
-                Key=self._prefix + target,
-                CopySource={"Bucket": self._bucket, "Key": self._prefix + source},
-            )
-        return await self.head(target)
 
     async def begin_upload(self, key: str, mark: str) -> Upload:
         """Asks for a checksum of the whole content; some stores keep only one of the parts' checksums."""

@@ -2,8 +2,8 @@
 
 In: a profile of the AWS configuration, or none. Out: one client for all requests, made at the first. If the store
 refuses the credentials, they are read again from their files. So a node needs no restart after credentials were rotated
-or corrected. botocore's own retries, checksums and payload signing are off, because `Store` retries, and to hash a part
-twice would hold the event loop.
+or corrected. botocore's own retries, checksums and payload signing are off, because `ObjectStore` retries, and to hash
+a part twice would hold the event loop.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from botocore.loaders import create_loader
 
 from sprawl.runtime import Runtime
 
+_CONNECTIONS: Final = 32
 _LOOK_AGAIN: Final = 5.0
 _TRUST: Final = 20.0
 """Seconds for which new credentials are kept although the store refuses them: some sources make new ones each time."""
 
 
 class S3Client:
-    def __init__(self, profile: str, runtime: Runtime, connections: int) -> None:
+    def __init__(self, profile: str, runtime: Runtime) -> None:
         """Blocks for a while. Raises botocore's errors."""
         self._profile = profile
         self._runtime = runtime
-        self._connections = connections
         self._session = new_session(profile)
         self._place = place_of(self._session) if profile else {}
         self._client: Any = None
@@ -81,8 +81,8 @@ class S3Client:
             **self._place,
             config=AioConfig(
                 connect_timeout=5,
-                read_timeout=300,  # `Store` has shorter timeouts of its own
-                max_pool_connections=self._connections,
+                read_timeout=300,  # `ObjectStore` has shorter timeouts of its own
+                max_pool_connections=_CONNECTIONS,
                 retries={"total_max_attempts": 1, "mode": "standard"},
                 request_checksum_calculation="when_required",
                 response_checksum_validation="when_required",

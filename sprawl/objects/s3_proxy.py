@@ -70,10 +70,6 @@ class S3Proxy:
     async def delete_many(self, keys: Sequence[str]) -> None:
         await self._ask("delete_many", keys)
 
-    async def copy(self, source: str, target: str) -> ObjectInfo:
-        info: ObjectInfo = await self._ask("copy", source, target)
-        return info
-
     async def begin_upload(self, key: str, mark: str) -> Upload:
         upload: Upload = await self._ask("begin_upload", key, mark)
         return upload

@@ -1,9 +1,8 @@
-"""Implements `ObjectStore` on any backend: adds retries, deadlines, limits and multipart uploads.
+"""An object store on any backend: adds retries, deadlines, limits and multipart uploads.
 
-`Store` tries a request again, after a pause of random length, until its deadline. It limits the requests under way and
-the parts in memory. A conditional put may succeed although its answer is lost; the retry then fails, because the object
-exists. So each put leaves a random mark in the object, by which `Store` finds its own success. A call never takes
-longer than its deadline, and never returns bytes with a wrong checksum.
+The store tries a request again, after a pause of random length, until its deadline. It limits the requests under way
+and the parts in memory. A conditional put may succeed although its answer is lost; the retry then fails, because the
+object exists. So each put leaves a random mark in the object, by which the store finds its own success.
 """
 
 from __future__ import annotations
@@ -11,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar
 
@@ -28,7 +28,7 @@ from sprawl.objects.contract import (
     check_key,
     check_prefix,
 )
-from sprawl.objects.errors import MEND, Corrupt, NotFound, PreconditionFailed, StoreError, StoreUnavailable
+from sprawl.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreError, StoreUnavailable, wrong_checksum
 from sprawl.objects.uploading import send_parts, take
 from sprawl.runtime import Buffer, Runtime
 from sprawl.runtime.pauses import pause_after
@@ -48,7 +48,9 @@ DELETED_AT_ONCE: Final = 1000
 """S3's limit for one request."""
 
 
-class Store:
+class ObjectStore:
+    """Each call ends within a deadline, or raises an error of `errors.py`. None returns bytes with a wrong checksum."""
+
     def __init__(
         self,
         backend: Backend,
@@ -71,9 +73,9 @@ class Store:
     def url(self) -> str:
         return self._backend.url
 
-    def lane(self, policy: Policy) -> Store:
+    def lane(self, policy: Policy) -> ObjectStore:
         """Returns a store with limits of its own, so that its requests wait for no others. Close only the first."""
-        return Store(self._backend, self._runtime, policy, self.requests)
+        return ObjectStore(self._backend, self._runtime, policy, self.requests)
 
     async def put(
         self,
@@ -84,6 +86,7 @@ class Store:
         if_absent: bool = False,
         if_match: str | None = None,
     ) -> ObjectInfo:
+        """Raises `Corrupt` if `crc32c` is not that of `data`, `PreconditionFailed` if the condition does not hold."""
         check_key(key)
         condition = Condition(if_absent, if_match)
         actual = checksum(data) if len(data) < MIB else await self._runtime.in_thread(lambda: checksum(data))
@@ -108,6 +111,10 @@ class Store:
         if_match: str | None = None,
         always_in_parts: bool = False,
     ) -> ObjectInfo:
+        """Puts the bytes of `source` in parts. The object appears when all of it is there; a failure leaves nothing.
+
+        An object that fits into one part is put in one request, unless `always_in_parts`.
+        """
         check_key(key)
         condition = Condition(if_absent, if_match)
         pieces = take(source, self.policy.part_bytes)
@@ -178,6 +185,10 @@ class Store:
         crc32c: int | None = None,
         etag: str | None = None,
     ) -> Content:
+        """Returns the whole object, or a range of it, in memory: read large objects range by range.
+
+        Checks the bytes against `crc32c` if it is given; a whole object against the store's checksum otherwise.
+        """
         check_key(key)
         if start < 0 or (size is not None and size < 0):
             raise ValueError(f"no range: {size} bytes from {start}")
@@ -196,11 +207,7 @@ class Store:
             if wanted is None and len(data) == info.size:
                 wanted = info.crc32c
             if wanted is not None and checksum(data) != wanted:
-                raise Corrupt(
-                    f"the bytes of {key} in {self.url} differ from the stored ones (CRC-32C {checksum(data):08x}, "
-                    f"{wanted:08x} expected)",
-                    MEND,
-                )
+                raise wrong_checksum(key, self.url, checksum(data), wanted)
             return data
 
         much = size is None or size >= MIB
@@ -226,15 +233,6 @@ class Store:
         for at in range(0, len(keys), DELETED_AT_ONCE):
             some = keys[at : at + DELETED_AT_ONCE]
             await self._try(f"deleting {len(some)} objects", partial(self._backend.delete_many, some))
-
-    async def copy(self, source: str, target: str) -> ObjectInfo:
-        check_key(source)
-        check_key(target)
-        return await self._try(
-            f"copying {source} to {target}",
-            lambda: self._backend.copy(source, target),
-            timeout_factor=self.policy.timeout_factor,
-        )
 
     async def uploads(self, prefix: str = "") -> Sequence[Upload]:
         check_prefix(prefix)
@@ -339,11 +337,9 @@ class Store:
 
     async def _give_up(self, upload: Upload, seconds: float) -> None:
         """An upload that stays behind is in `uploads`, and the tier aborts it later."""
-        try:
+        with suppress(StoreError, TimeoutError):
             async with asyncio.timeout(seconds):
                 await self.abort_upload(upload)
-        except (StoreError, TimeoutError):
-            pass
 
     def _new_mark(self) -> str:
         return self._runtime.token_bytes(16).hex()

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Final
 
-from sprawl.objects.contract import Content, ListedObject, ObjectStore
-from sprawl.objects.errors import MEND, Corrupt
+from sprawl.objects.contract import Content, ListedObject
+from sprawl.objects.errors import wrong_checksum
+from sprawl.objects.store import ObjectStore
 from sprawl_protocol.checksum import crc32c as checksum
 
 PIECE_BYTES: Final = 8 * 1024 * 1024
@@ -42,8 +43,4 @@ async def stream(
         actual = checksum(piece, actual)
         yield piece
     if wanted is not None and actual != wanted:
-        raise Corrupt(
-            f"the bytes of {key} in {store.url} differ from the stored ones (CRC-32C {actual:08x}, {wanted:08x} "
-            "expected)",
-            MEND,
-        )
+        raise wrong_checksum(key, store.url, actual, wanted)

@@ -10,7 +10,7 @@ import asyncio
 import io
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from sprawl.objects.contract import Backend, Upload, UploadedPart
 from sprawl.objects.errors import Unsupported
@@ -23,8 +23,8 @@ _COPIED_AT_ONCE: Final = 256 * 1024
 """Bytes between two turns of other tasks. To copy them into new memory takes a fraction of a millisecond."""
 
 
-class Send(Protocol):
-    def __call__(self, what: str, attempt: Callable[[], Awaitable[UploadedPart]], /) -> Awaitable[UploadedPart]: ...
+Send = Callable[[str, Callable[[], Awaitable[UploadedPart]]], Awaitable[UploadedPart]]
+"""Takes the description of a request and one attempt at it. Repeats the attempt if necessary."""
 
 
 async def take(source: AsyncIterable[Buffer], size: int) -> AsyncGenerator[bytes, None]:

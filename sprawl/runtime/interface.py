@@ -351,6 +351,14 @@ _IN_WORDS: Final = {
 }
 
 
+def is_directory(files: FileSystem, path: str) -> bool:
+    try:
+        files.list(path)
+    except (NotADirectoryError, FileNotFoundError):
+        return False
+    return True
+
+
 def is_full(problem: OSError) -> bool:
     return problem.errno in _FULL
 

@@ -25,8 +25,8 @@ from functools import partial
 from typing import Any, Final
 
 from sprawl.config.topics import TopicConfig
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import StoreError
+from sprawl.objects.store import ObjectStore
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime

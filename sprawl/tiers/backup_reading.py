@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import MALFORMED_JSON, Corrupt, NotFound
 from sprawl.objects.probe import read_marker
+from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.backup import (

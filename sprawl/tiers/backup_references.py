@@ -10,8 +10,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from sprawl.objects.contract import Content, ObjectStore
+from sprawl.objects.contract import Content
 from sprawl.objects.errors import NotFound
+from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.tiers.backup import TIER, section_key

@@ -17,9 +17,9 @@ from dataclasses import replace
 from typing import Any, Final, Protocol
 from uuid import UUID
 
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import Corrupt, ForeignBucket, NotFound, PreconditionFailed, StoreError, StoreUnavailable
 from sprawl.objects.probe import read_marker
+from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import METADATA_TOPIC, ConfigKind, MetadataImage, TopicIdPartition

@@ -26,7 +26,7 @@ from contextlib import aclosing
 from dataclasses import field, replace
 from typing import Final
 
-from sprawl.objects.contract import ObjectStore
+from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import stream
 from sprawl.objects.uploading import take
 from sprawl.partitions.partition import Partition

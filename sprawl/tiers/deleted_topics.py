@@ -15,8 +15,8 @@ from collections.abc import Callable
 from typing import Final
 from uuid import UUID
 
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import StoreError, StoreUnavailable
+from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl.tiers.backup_references import BackupReferences

@@ -14,8 +14,9 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from sprawl.objects.contract import Content, ObjectStore
+from sprawl.objects.contract import Content
 from sprawl.objects.errors import Corrupt, NotFound, StoreError
+from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all

@@ -16,8 +16,8 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import Corrupt, NotFound
+from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.backup import BackedPartition, BackedSegment
 from sprawl.tiers.backup_reading import Backup

@@ -13,8 +13,9 @@ import logging
 from collections.abc import AsyncIterator
 from typing import Final
 
-from sprawl.objects.contract import Content, ObjectStore
+from sprawl.objects.contract import Content
 from sprawl.objects.errors import Corrupt, NotFound, StoreError
+from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all, stream
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime

@@ -14,8 +14,8 @@ import asyncio
 import logging
 from uuid import UUID
 
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.probe import TRIALS
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.tiers.backup_references import BackupReferences
 from sprawl.tiers.catalog import SegmentState

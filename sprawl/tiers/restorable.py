@@ -10,7 +10,8 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from sprawl.journal.tails import LeftRecords, find_left_records
-from sprawl.objects.contract import ListedObject, ObjectStore
+from sprawl.objects.contract import ListedObject
+from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, TopicIdPartition
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.later_segments import with_later_segments

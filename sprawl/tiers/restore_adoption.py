@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 from uuid import UUID
 
 from sprawl.journal.objects import start_key
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import PreconditionFailed
 from sprawl.objects.probe import MARKER, Marker, read_marker
+from sprawl.objects.store import ObjectStore
 from sprawl.tiers.backup import (
     CLUSTER,
     GROUPS,

@@ -12,8 +12,8 @@ import logging
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import StoreError
+from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl.storage.walking import Pace

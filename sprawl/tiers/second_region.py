@@ -15,9 +15,9 @@ from typing import Final
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import Identity
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import ForeignBucket, StoreError
 from sprawl.objects.probe import probe, read_marker, refuse_same_place
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.tiers.backups import Backups
 from sprawl.tiers.catalogs import Catalogs

@@ -18,8 +18,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol
 
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import StoreError
+from sprawl.objects.store import ObjectStore
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica_reader import ReplicaReader
 from sprawl.quorum.image import TopicIdPartition

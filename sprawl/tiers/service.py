@@ -17,12 +17,11 @@ from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import Identity
 from sprawl.journal.partitions import BrokerStanding, DisklessPartitions, JournalNames, OpenPartitions
 from sprawl.journal.writer import JOURNAL_POLICY, JournalLimits
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.directory import Directory
 from sprawl.objects.errors import ForeignBucket, StoreError, StoreUnavailable
 from sprawl.objects.opening import OpenStore, open_store
 from sprawl.objects.probe import probe
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BadUrl
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica_reader import ReplicaReader
@@ -266,7 +265,7 @@ class TierService:
             raise ConfigError(setting, url, str(problem)) from problem
 
     def _own_directory(self) -> ObjectStore:
-        return Store(Directory(f"{self._config.data_dir}/tier", self._runtime), self._runtime)
+        return ObjectStore(Directory(f"{self._config.data_dir}/tier", self._runtime), self._runtime)
 
     async def _probed(self) -> None:
         """Returns when the store is usable. Until then nothing is uploaded, and nothing leaves the disk."""

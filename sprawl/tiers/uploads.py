@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
-from sprawl.objects.contract import ObjectStore
+from sprawl.objects.store import ObjectStore
 from sprawl.partitions.partition import Partition
 from sprawl.runtime import Buffer, Runtime
 from sprawl.storage.log_reader import ClosedPart

@@ -13,8 +13,9 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from enum import Enum
 from typing import Final
 
-from sprawl.objects.contract import ListedObject, ObjectStore
+from sprawl.objects.contract import ListedObject
 from sprawl.objects.errors import Corrupt, NotFound
+from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl.tiers.backup import BackedPartition

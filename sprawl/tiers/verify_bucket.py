@@ -12,7 +12,8 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
-from sprawl.objects.contract import ListedObject, ObjectStore
+from sprawl.objects.contract import ListedObject
+from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all

@@ -13,8 +13,8 @@ from typer.testing import CliRunner
 from sprawl.admin import cli
 from sprawl.admin.cluster_restore import restore_groups
 from sprawl.groups.records import GroupRecord, OffsetRecord, decode
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.probe import MARKER, read_marker
+from sprawl.objects.store import ObjectStore
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, REFUSED, UNHEALTHY, USAGE
 from sprawl.runtime.real import RealRuntime
 from sprawl.testing import Cluster

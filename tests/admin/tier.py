@@ -14,9 +14,9 @@ from crc32c import crc32c
 from sprawl.groups.offsets import CommittedOffset
 from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord, encode
 from sprawl.groups.requests import StoredGroup, StoredMember
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.opening import open_store
 from sprawl.objects.probe import MARKER, Marker
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime.real import RealRuntime
 from sprawl.tiers.backup import (
     BackedPartition,

@@ -17,7 +17,7 @@ from sprawl.journal.sections import JournalSection
 from sprawl.journal.tails import seal
 from sprawl.objects.errors import StoreUnavailable
 from sprawl.objects.probe import MARKER, Marker
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import TIER_TOPIC
 from sprawl.tiers.topic import TierTopic
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -114,9 +114,9 @@ def test_open_transactions_go_on_after_the_loss_of_the_disk_or_end_at_their_time
 
 def test_a_node_whose_own_copy_was_stored_without_an_answer_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stored_node, "_OBJECTS", 5)
-    put, puts = Store.put, 0
+    put, puts = ObjectStore.put, 0
 
-    async def without_answer(self: Store, key: str, *arguments: object, **named: object) -> object:
+    async def without_answer(self: ObjectStore, key: str, *arguments: object, **named: object) -> object:
         nonlocal puts
         info = await put(self, key, *arguments, **named)  # type: ignore[arg-type]
         if key == "node/current.json":
@@ -125,7 +125,7 @@ def test_a_node_whose_own_copy_was_stored_without_an_answer_goes_on(monkeypatch:
                 raise StoreUnavailable("no answer")
         return info
 
-    monkeypatch.setattr(Store, "put", without_answer)
+    monkeypatch.setattr(ObjectStore, "put", without_answer)
 
     async def story(it: TieredWorld) -> None:
         await it.start(configs=TOPIC)

@@ -11,7 +11,7 @@ import pytest
 from sprawl.journal.objects import BadJournalObject, JournalHeader, JournalPart, key_of, seal_of, start_key
 from sprawl.journal.tails import find_left_records, list_journals, parts_of, seal, sweep
 from sprawl.journal.writer import raise_start
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import BrokerImage
 from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.records import Record, build_batch
@@ -34,13 +34,17 @@ def stored(number: int, sections: dict[int, bytes], until: int = 0) -> bytes:
     return JournalHeader(JOURNAL, number, parts, stored=until).pack() + b"".join(sections.values())
 
 
-def tell(story: Callable[[Store, Bucket, StoreFaults], Awaitable[None]]) -> None:
+def tell(story: Callable[[ObjectStore, Bucket, StoreFaults], Awaitable[None]]) -> None:
     with Simulation(1) as world:
         runtime, bucket, faults = world.driver.runtime, Bucket(), StoreFaults()
-        world.run(story(Store(Faulty(InMemory(bucket, runtime), faults, runtime), runtime), bucket, faults), limit=600)
+        world.run(
+            story(ObjectStore(Faulty(InMemory(bucket, runtime), faults, runtime), runtime), bucket, faults), limit=600
+        )
 
 
-async def swept(store: Store, named: Container[str], owner: BrokerImage | None, now_ms: int, grace_ms: int) -> int:
+async def swept(
+    store: ObjectStore, named: Container[str], owner: BrokerImage | None, now_ms: int, grace_ms: int
+) -> int:
     return await sweep(store, await list_journals(store), named, lambda _: owner, now_ms, grace_ms)
 
 
@@ -58,7 +62,7 @@ def test_a_header_survives_and_damage_is_found() -> None:
 
 
 def test_a_seal_takes_the_first_free_number() -> None:
-    async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
+    async def story(store: ObjectStore, bucket: Bucket, _: StoreFaults) -> None:
         for number in (0, 1, 2, 4):  # 3 was under way when its owner died, so 4 counts for nothing
             await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}))
         assert await seal(store, JOURNAL) == 3
@@ -73,7 +77,7 @@ def test_a_seal_takes_the_first_free_number() -> None:
 
 
 def test_no_record_is_lost_silently_with_its_object() -> None:
-    async def story(store: Store, _: Bucket, __: StoreFaults) -> None:
+    async def story(store: ObjectStore, _: Bucket, __: StoreFaults) -> None:
         for number in (0, 1, 3, 4):  # 2 was deleted by hand, and 4 began after it was stored
             await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}, until=max(number - 1, 0)))
         for _ in range(2):
@@ -89,7 +93,7 @@ def test_no_record_is_lost_silently_with_its_object() -> None:
 def test_a_seal_at_a_deleted_number_counts_for_nothing() -> None:
     """The sealer has read `start`, and sleeps while the owner deletes that object."""
 
-    async def story(store: Store, _: Bucket, __: StoreFaults) -> None:
+    async def story(store: ObjectStore, _: Bucket, __: StoreFaults) -> None:
         await store.put(key_of(JOURNAL, 7), stored(7, {1: BATCH}))
         put, slept = store.put, False
 
@@ -107,7 +111,7 @@ def test_a_seal_at_a_deleted_number_counts_for_nothing() -> None:
 
 
 def test_a_missing_object_is_reported() -> None:
-    async def story(store: Store, _: Bucket, __: StoreFaults) -> None:
+    async def story(store: ObjectStore, _: Bucket, __: StoreFaults) -> None:
         await store.put(key_of(JOURNAL, 1), stored(1, {1: BATCH}))
         with pytest.raises(BadJournalObject, match="000000000000 in .* is missing"):
             _ = [loaded async for loaded in parts_of(store, JOURNAL, 2, {1})]
@@ -118,7 +122,7 @@ def test_a_missing_object_is_reported() -> None:
 
 
 def test_large_objects_are_read_in_part_and_damage_on_the_way_is_read_again() -> None:
-    async def story(store: Store, _: Bucket, faults: StoreFaults) -> None:
+    async def story(store: ObjectStore, _: Bucket, faults: StoreFaults) -> None:
         first, second = bytes(100_000), b"wanted" * 30_000
         await store.put(key_of(JOURNAL, 0), stored(0, {1: first, 2: second}))
         faults.flipped = 0.3
@@ -129,7 +133,7 @@ def test_large_objects_are_read_in_part_and_damage_on_the_way_is_read_again() ->
 
 
 def test_a_journal_without_partitions_is_deleted_and_its_seal_a_month_later() -> None:
-    async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
+    async def story(store: ObjectStore, bucket: Bucket, _: StoreFaults) -> None:
         await store.put("journal/notes.txt", b"of a user")
         for number in range(3):
             await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}))
@@ -152,7 +156,7 @@ def test_a_journal_without_partitions_is_deleted_and_its_seal_a_month_later() ->
 
 
 def test_an_object_that_was_under_way_is_deleted_behind_the_seal() -> None:
-    async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
+    async def story(store: ObjectStore, bucket: Bucket, _: StoreFaults) -> None:
         for number in range(3):
             await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}))
         later = bucket.objects[key_of(JOURNAL, 2)][1].modified_ms + 7_200_000
@@ -167,7 +171,7 @@ def test_an_object_that_was_under_way_is_deleted_behind_the_seal() -> None:
 def test_an_owner_that_slept_does_not_lower_the_start() -> None:
     """It knew that two of its objects are not needed. Then another node ended its journal and deleted all of them."""
 
-    async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
+    async def story(store: ObjectStore, bucket: Bucket, _: StoreFaults) -> None:
         for number in range(5):
             await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}))
         later = bucket.objects[key_of(JOURNAL, 4)][1].modified_ms + 7_200_000
@@ -181,7 +185,7 @@ def test_an_owner_that_slept_does_not_lower_the_start() -> None:
 def test_a_damaged_journal_keeps_no_other_from_being_deleted_or_restored() -> None:
     other = "2-8-bb"
 
-    async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
+    async def story(store: ObjectStore, bucket: Bucket, _: StoreFaults) -> None:
         for number in range(3):
             await store.put(key_of(JOURNAL, number), stored(number, {1: BATCH}))
             await store.put(key_of(other, number), stored(number, {2: BATCH}))
@@ -201,7 +205,7 @@ def test_a_damaged_journal_keeps_no_other_from_being_deleted_or_restored() -> No
 def test_a_restore_reads_the_records_of_a_journal_and_not_only_its_headers() -> None:
     """Otherwise it would succeed, and the first leader could not begin."""
 
-    async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
+    async def story(store: ObjectStore, bucket: Bucket, _: StoreFaults) -> None:
         for number in range(3):
             data = stored(number, {1: BATCH})
             broken = data[:-1] + b"y" if number == 1 else data
@@ -215,7 +219,7 @@ def test_a_restore_reads_the_records_of_a_journal_and_not_only_its_headers() -> 
 
 
 def test_objects_of_users_among_the_journals_stop_no_node() -> None:
-    async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
+    async def story(store: ObjectStore, bucket: Bucket, _: StoreFaults) -> None:
         theirs = ["journal/1-7-aa-copy/start", "journal/old/000000000001", f"journal/{JOURNAL}/old/000000000000"]
         for name in theirs:
             await store.put(name, b"x")
@@ -236,7 +240,7 @@ def test_objects_of_users_among_the_journals_stop_no_node() -> None:
 
 
 def test_a_seal_below_the_start_hides_no_records_and_ends_no_live_journal() -> None:
-    async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
+    async def story(store: ObjectStore, bucket: Bucket, _: StoreFaults) -> None:
         await store.put(key_of(JOURNAL, 4), seal_of(JOURNAL))  # 4 was deleted while its sealer slept
         await store.put(start_key(JOURNAL), b"5")
         for number in (5, 6):
@@ -252,7 +256,7 @@ def test_a_seal_below_the_start_hides_no_records_and_ends_no_live_journal() -> N
 
 
 def test_a_journal_that_grew_after_the_list_was_read_is_kept() -> None:
-    async def story(store: Store, bucket: Bucket, _: StoreFaults) -> None:
+    async def story(store: ObjectStore, bucket: Bucket, _: StoreFaults) -> None:
         await store.put(key_of(JOURNAL, 0), stored(0, {1: BATCH}))
         listed = await list_journals(store)
         await store.put(key_of(JOURNAL, 1), stored(1, {1: BATCH}))

@@ -11,7 +11,7 @@ from sprawl.journal.objects import JournalHeader, key_of, start_key
 from sprawl.journal.writer import JournalLimits, JournalWriter
 from sprawl.objects.contract import Condition, ObjectInfo
 from sprawl.objects.errors import AccessDenied, StoreUnavailable
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Buffer, Runtime
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager, StorageSettings
@@ -54,7 +54,7 @@ def tell(story: Callable[[Log, JournalWriter, Gated, Bucket], Awaitable[None]]) 
         async def sure() -> None:
             return None
 
-        writer = JournalWriter("1-2-ab", Store(gated, runtime), runtime, LIMITS, sure)
+        writer = JournalWriter("1-2-ab", ObjectStore(gated, runtime), runtime, LIMITS, sure)
         writer.begin(1, log)
         running = asyncio.create_task(writer.run())
         await story(log, writer, gated, bucket)

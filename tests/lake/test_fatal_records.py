@@ -32,7 +32,7 @@ from sprawl.lake.table_writer import TableWriter, WriterSettings
 from sprawl.lake.topic_reader import TopicReader
 from sprawl.lake.topic_table import Lake
 from sprawl.lake.values import ValueColumns
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Buffer, Runtime
 from sprawl_protocol.records import Record, build_batch
 from tools.simulate.objects import Bucket, InMemory
@@ -66,7 +66,7 @@ class CountedProcess(ConverterProcess):
 
 
 async def _written(runtime: Runtime, values: Sequence[bytes]) -> None:
-    topic, store = SimulatedTopic(2, runtime), Store(InMemory(Bucket(), runtime), runtime)
+    topic, store = SimulatedTopic(2, runtime), ObjectStore(InMemory(Bucket(), runtime), runtime)
     topic.healthy = True
     topic.partitions[0].append([b"y"] * 10)
     for at in range(0, len(values), 50):

@@ -19,7 +19,7 @@ from sprawl.lake.table_metadata import Position, TableSnapshot, TableVersion
 from sprawl.lake.table_writer import TableWriter, WriterSettings
 from sprawl.lake.topic_reader import TopicReader
 from sprawl.lake.topic_table import Lake
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulate.tables import SimulatedTopic, rows_of
@@ -64,7 +64,7 @@ def test_objects_without_a_snapshot_and_old_rows_leave_the_store() -> None:
 async def _two_days(runtime: Runtime) -> None:
     topic, bucket = SimulatedTopic(1, runtime), Bucket()
     topic.healthy = True
-    store = Store(InMemory(bucket, runtime), runtime)
+    store = ObjectStore(InMemory(bucket, runtime), runtime)
     settings = WriterSettings(
         TableMode.JSON, 1.0, merged_files=3, retention_ms=24 * HOUR_MS, snapshot_age_ms=HOUR_MS, wait_ms=600_000
     )
@@ -96,7 +96,7 @@ def test_a_writer_waits_shortly_until_a_table_with_many_snapshots_is_clean() -> 
 
 
 async def _many_snapshots(runtime: Runtime) -> None:
-    store = Store(Faulty(InMemory(Bucket(), runtime), StoreFaults(), runtime), runtime)
+    store = ObjectStore(Faulty(InMemory(Bucket(), runtime), StoreFaults(), runtime), runtime)
     table = LakeTable(store, "topics/orders", "memory/topics/orders", runtime)
     version = await table.create(NEW_TABLE, {})
     for number in range(300):
@@ -139,7 +139,7 @@ def test_a_command_that_ends_at_once_cleans_up_too() -> None:
 async def _two_commands(runtime: Runtime) -> None:
     topic, bucket = SimulatedTopic(1, runtime), Bucket()
     topic.healthy = True
-    store = Store(InMemory(bucket, runtime), runtime)
+    store = ObjectStore(InMemory(bucket, runtime), runtime)
     settings = WriterSettings(TableMode.JSON, retention_ms=HOUR_MS)
     await store.put("topics/orders/data/orphan.parquet", b"of a writer that died")
     for at in range(2):

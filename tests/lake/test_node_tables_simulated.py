@@ -15,7 +15,7 @@ from sprawl.lake.lake_table import LakeTable
 from sprawl.lake.node_requests import NodeRequests
 from sprawl.lake.topic_reader import Fetched
 from sprawl.node.services import Services
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import ConfigKind
 from sprawl.runtime import Runtime
 from sprawl.storage import batches_in_file
@@ -44,7 +44,7 @@ from tools.simulated_runtime import Simulation
 SETTINGS = {"sprawl.table.mode": "json", "sprawl.table.target.lag.ms": "1000"}
 
 
-async def scenario(world: Simulation, cluster: SimulatedCluster, store: Store, faults: StoreFaults) -> None:
+async def scenario(world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     runtime = world.driver.runtime
     links = ClientLinks(runtime, list(map("n{}".format, cluster.members)))
     cluster.start()
@@ -60,7 +60,7 @@ async def scenario(world: Simulation, cluster: SimulatedCluster, store: Store, f
     await until_written(table, store, {1, 2})
 
 
-async def deletion(world: Simulation, cluster: SimulatedCluster, store: Store, faults: StoreFaults) -> None:
+async def deletion(world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     """The only replica of the topic is on a node that is down when the topic is deleted."""
     links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
     cluster.start()
@@ -75,7 +75,7 @@ async def deletion(world: Simulation, cluster: SimulatedCluster, store: Store, f
 
 
 async def deletion_without_store(
-    world: Simulation, cluster: SimulatedCluster, store: Store, faults: StoreFaults
+    world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults
 ) -> None:
     """The store is down when the topic is deleted, and all nodes restart before it is back."""
     links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
@@ -96,7 +96,9 @@ async def deletion_without_store(
         await asyncio.sleep(1)
 
 
-async def queries_at_once(world: Simulation, cluster: SimulatedCluster, store: Store, faults: StoreFaults) -> None:
+async def queries_at_once(
+    world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults
+) -> None:
     """The first table of a cluster, and a later one, have their records in the first query, on any node."""
     links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
     cluster.start()
@@ -122,7 +124,7 @@ async def _caught_up(services: Services) -> None:
     await tables.catch_up(TOPIC)
 
 
-async def old_records(world: Simulation, cluster: SimulatedCluster, store: Store, faults: StoreFaults) -> None:
+async def old_records(world: Simulation, cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
     links = ClientLinks(world.driver.runtime, list(map("n{}".format, cluster.members)))
     cluster.start()
     await asyncio.sleep(5)  # until leaders can be on all nodes
@@ -170,7 +172,7 @@ async def produce(links: ClientLinks, partition: int, value: bytes) -> None:
         await asyncio.sleep(0.1)
 
 
-async def until_written(table: LakeTable, store: Store, expected: set[int]) -> None:
+async def until_written(table: LakeTable, store: ObjectStore, expected: set[int]) -> None:
     """Each record must be there once. Producing may have written a value twice, because it tries again."""
     rows = await rows_of(table, store)
     while {row["n"] for row in rows} != expected:
@@ -184,13 +186,13 @@ async def until_written(table: LakeTable, store: Store, expected: set[int]) -> N
 def test_another_node_takes_care_of_the_table(story: Callable[..., Coroutine[Any, Any, None]]) -> None:
     bucket, faults = Bucket(), StoreFaults()
 
-    async def opened(url: str, runtime: Runtime) -> Store:
+    async def opened(url: str, runtime: Runtime) -> ObjectStore:
         assert url == "s3://lake/prod"
-        return Store(Faulty(InMemory(bucket, runtime), faults, runtime), runtime)
+        return ObjectStore(Faulty(InMemory(bucket, runtime), faults, runtime), runtime)
 
     with Simulation(seed=1) as world:
         cluster = SimulatedCluster(world, 3, {"sprawl.table.url": "s3://lake/prod"}, open_store=opened)
-        store = Store(InMemory(bucket, world.driver.runtime), world.driver.runtime)
+        store = ObjectStore(InMemory(bucket, world.driver.runtime), world.driver.runtime)
         world.run(story(world, cluster, store, faults), limit=200)
 
 
@@ -215,14 +217,14 @@ def test_old_records_are_read_from_files(damaged: bool, monkeypatch: pytest.Monk
         led.add(leading)
         return bytes(len(data)) if damaged else bytes(data)
 
-    async def opened(url: str, runtime: Runtime) -> Store:
-        return Store(InMemory(bucket, runtime), runtime)
+    async def opened(url: str, runtime: Runtime) -> ObjectStore:
+        return ObjectStore(InMemory(bucket, runtime), runtime)
 
     monkeypatch.setattr(node_requests, "_BYTES_IN_FILE", 4000)
     monkeypatch.setattr(NodeRequests, "find_in_file", find_noted)
     monkeypatch.setattr(batches_in_file, "read_part", read_part)
     with Simulation(seed=1) as world:
         cluster = SimulatedCluster(world, 3, {"sprawl.table.url": "s3://lake/prod"}, open_store=opened)
-        store = Store(InMemory(bucket, world.driver.runtime), world.driver.runtime)
+        store = ObjectStore(InMemory(bucket, world.driver.runtime), world.driver.runtime)
         world.run(old_records(world, cluster, store, StoreFaults()), limit=200)
     assert led == {False, True}, "also those of partitions that other nodes lead"

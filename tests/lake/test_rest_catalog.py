@@ -10,7 +10,7 @@ import pytest
 from sprawl.lake.rest_catalog import CatalogError, RestCatalog
 from sprawl.lake.table_store import TableDirectory, location, reader_settings
 from sprawl.lake.topic_table import Lake, TopicTable
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime.real import RealRuntime
 from tests.lake.writing import written
 from tools.simulate.objects import Bucket, InMemory
@@ -99,5 +99,5 @@ async def test_readers_are_told_where_the_bucket_is(endpoint: str, expected: dic
 
     backend.place = place  # type: ignore[attr-defined]
     region = {"s3.region": "eu-central-1", "client.region": "eu-central-1"}
-    assert await reader_settings(Store(backend, runtime)) == {**region, **expected}
+    assert await reader_settings(ObjectStore(backend, runtime)) == {**region, **expected}
     runtime.close()

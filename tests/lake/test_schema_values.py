@@ -23,7 +23,7 @@ from sprawl.lake.table_writer import TableWriter, WriterSettings
 from sprawl.lake.topic_reader import TopicReader
 from sprawl.lake.topic_table import Lake
 from sprawl.lake.values import ConvertedValues, ValueColumns
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.schemas.compiled import CompiledSchemas, compiled
 from sprawl.schemas.errors import RegistryError
@@ -414,7 +414,7 @@ def test_records_that_wait_for_a_schema_make_the_table_late(caplog: pytest.LogCa
             raise RegistryError("it does not answer")
 
     async def wait(runtime: Runtime) -> None:
-        topic, store = SimulatedTopic(1, runtime), Store(InMemory(Bucket(), runtime), runtime)
+        topic, store = SimulatedTopic(1, runtime), ObjectStore(InMemory(Bucket(), runtime), runtime)
         topic.healthy = True
         topic.partitions[0].append([b"{}"])
         writer = TableWriter(

@@ -9,7 +9,7 @@ from sprawl.lake.lake_table import TableChange
 from sprawl.lake.table_columns import INVALID_RECORDS, NEW_TABLE, OFFSET_ID, PARTITION_ID
 from sprawl.lake.table_metadata import Position
 from sprawl.lake.topic_table import Lake
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulated_runtime import Simulation
@@ -22,7 +22,7 @@ def test_a_late_writer_does_not_add_invalid_records_that_were_lost_meanwhile() -
 
 
 async def _late_writer(runtime: Runtime) -> None:
-    lake = Lake(Store(InMemory(Bucket(), runtime), runtime), "memory", runtime)
+    lake = Lake(ObjectStore(InMemory(Bucket(), runtime), runtime), "memory", runtime)
     topic, late = [await lake.open("orders", UUID(int=7)) for _ in range(2)]
     place = {PARTITION_ID: 0, OFFSET_ID: 3}
     file = DataFile(1, 1, place, place, "memory/invalid/orders/data/x.parquet")
@@ -48,7 +48,7 @@ def test_a_table_beside_that_of_a_deleted_topic_stays_there_once_that_is_gone() 
 
 
 async def _recreated_topic(runtime: Runtime) -> None:
-    lake = Lake(Store(InMemory(Bucket(), runtime), runtime), "memory", runtime)
+    lake = Lake(ObjectStore(InMemory(Bucket(), runtime), runtime), "memory", runtime)
     old, new = UUID(int=7), UUID("12345678-0000-0000-0000-000000000000")
     await lake.open("orders", old)
     first = await lake.open("orders", new)

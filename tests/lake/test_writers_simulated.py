@@ -12,7 +12,7 @@ from sprawl.lake.lake_table import LakeTable
 from sprawl.lake.table_writer import TableWriter, WriterSettings
 from sprawl.lake.topic_reader import TopicReader
 from sprawl.lake.topic_table import Lake
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulate.planting import Mutant, planted
@@ -67,7 +67,7 @@ def test_a_query_sees_the_records_of_new_partitions() -> None:
 
 
 async def _new_partition(runtime: Runtime) -> None:
-    topic, store = SimulatedTopic(1, runtime), Store(InMemory(Bucket(), runtime), runtime)
+    topic, store = SimulatedTopic(1, runtime), ObjectStore(InMemory(Bucket(), runtime), runtime)
     topic.healthy = True
     lake = Lake(store, "memory", runtime)
     settings = WriterSettings(TableMode.JSON, 3600.0, wait_ms=0)
@@ -91,7 +91,7 @@ def test_queries_do_not_wait_for_records_that_came_after_them() -> None:
 async def _queries_while_records_arrive(runtime: Runtime) -> None:
     topic = SimulatedTopic(1, runtime)
     topic.healthy = True
-    lake = Lake(Store(Faulty(InMemory(Bucket(), runtime), StoreFaults(), runtime), runtime), "memory", runtime)
+    lake = Lake(ObjectStore(Faulty(InMemory(Bucket(), runtime), StoreFaults(), runtime), runtime), "memory", runtime)
     settings = WriterSettings(TableMode.JSON, 1.0, wait_ms=0)
     writer = TableWriter(TopicReader(topic, "orders"), lake, ConverterProcess(runtime), runtime, settings)
 

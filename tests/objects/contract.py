@@ -13,8 +13,8 @@ from typing import Final
 import pytest
 from crc32c import crc32c
 
-from sprawl.objects.contract import ObjectStore
 from sprawl.objects.errors import Corrupt, InvalidKey, NotFound, PreconditionFailed
+from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import stream
 
 Scenario = Callable[[ObjectStore], Awaitable[None]]
@@ -107,7 +107,7 @@ async def damaged_bytes_are_not_put(store: ObjectStore) -> None:
 
 @scenario
 async def what_is_not_there_is_not_found(store: ObjectStore) -> None:
-    for ask in (store.get("nothing"), store.head("nothing"), store.head("no/thing"), store.copy("nothing", "else")):
+    for ask in (store.get("nothing"), store.head("nothing"), store.head("no/thing")):
         with pytest.raises(NotFound, match="nothing|no/thing"):
             await ask
 
@@ -242,29 +242,10 @@ async def what_was_deleted_is_gone(store: ObjectStore) -> None:
 
 
 @scenario
-async def a_copy_is_equal_and_lives_on_its_own(store: ObjectStore) -> None:
-    data = pattern(70_000)
-    await store.put("original", data)
-    info = await store.copy("original", "copies/one")
-    assert info.size == len(data)
-    await store.delete("original")
-    assert await store.get("copies/one") == data
-    assert (await store.head("copies/one")).crc32c in (crc32c(data), None)
-
-
-@scenario
-async def a_large_object_is_copied_whole(store: ObjectStore) -> None:
-    data = pattern(PART + 1000)
-    await store.put_stream("original", pieces(data))
-    await store.copy("original", "copy")
-    assert await store.get("copy") == data
-
-
-@scenario
 async def names_that_could_leave_the_store_are_refused(store: ObjectStore) -> None:
     for name in ("../up", "a/../b", "/etc/passwd", "a//b", "", ".", "a/", ".hidden", "a\\b", "a\0b", "a\nb", "ü", "a b",
                  "%2e%2e/x", "x" * 513, "y" * 256):  # fmt: skip
-        for ask in (store.put(name, b""), store.get(name), store.delete(name), store.copy("a", name)):
+        for ask in (store.put(name, b""), store.get(name), store.delete(name)):
             with pytest.raises(InvalidKey):
                 await ask
     for prefix in ("../", "/", "a/../"):

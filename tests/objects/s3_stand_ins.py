@@ -45,7 +45,6 @@ class Dialect:
     parts."""
     conditional_puts: Does = Does.OBEY
     conditional_completions: Does = Does.OBEY
-    checksums_of_copies: Does = Does.OBEY
     deletes_many: Does = Does.OBEY
     deletes_need_md5: bool = False
     lists_uploads_by_prefix: bool = True
@@ -53,8 +52,8 @@ class Dialect:
 
 
 AWS = Dialect("AWS")
-R2 = Dialect("R2", whole_checksums=Does.REFUSE, checksums_of_copies=Does.REFUSE)
-"""developers.cloudflare.com/r2/api/s3/api: FULL_OBJECT for CRC-64/NVME only; no checksum algorithm in CopyObject."""
+R2 = Dialect("R2", whole_checksums=Does.REFUSE)
+"""developers.cloudflare.com/r2/api/s3/api: FULL_OBJECT for CRC-64/NVME only."""
 MINIO_2024 = Dialect("MinIO", whole_checksums=Does.IGNORE, deletes_need_md5=True, lists_uploads_by_prefix=False)
 """Before RELEASE.2025-02: cmd/erasure-multipart.go, cmd/bucket-handlers.go."""
 CEPH_SQUID = Dialect(
@@ -135,8 +134,6 @@ class StandIn:
         match request.method:
             case "PUT" if "partNumber" in query:
                 name, answer = "UploadPart", self._put_part
-            case "PUT" if "x-amz-copy-source" in request.headers:
-                name, answer = "CopyObject", self._copy
             case "PUT" if key:
                 name, answer = "PutObject", self._put
             case "PUT":
@@ -195,13 +192,6 @@ class StandIn:
             raise _Refused(404, "NoSuchKey")
         if match is not None and there is not None and match != there.etag:
             raise _Refused(412, "PreconditionFailed")
-
-    async def _copy(self, request: web.Request, key: str) -> web.Response:
-        if "x-amz-checksum-algorithm" in request.headers:
-            _obeyed(self.dialect.checksums_of_copies, "x-amz-checksum-algorithm")
-        source = self._found(request.headers["x-amz-copy-source"].lstrip("/").partition("/")[2])
-        made = self._store(key, source.data, _md5(source.data), source.metadata, _encoded(source.data))
-        return _xml(f"<CopyObjectResult><ETag>{escape(made.etag)}</ETag></CopyObjectResult>")
 
     def _found(self, key: str) -> _Object:
         if key not in self.objects:

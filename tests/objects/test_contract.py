@@ -6,7 +6,7 @@ import pytest
 
 from sprawl.objects.directory import Directory
 from sprawl.objects.opening import open_store
-from sprawl.objects.store import Policy, Store
+from sprawl.objects.store import ObjectStore, Policy
 from sprawl.runtime import Runtime
 from tests.objects.conftest import aws_environment, new_bucket
 from tests.objects.contract import PART, SCENARIOS, Scenario, judge
@@ -20,7 +20,7 @@ every_scenario = pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scena
 @every_scenario
 def test_directory(place: Place, scenario: Scenario) -> None:
     async def run(runtime: Runtime) -> None:
-        await scenario(Store(Directory(f"{place.directory}/bucket", runtime), runtime, POLICY))
+        await scenario(ObjectStore(Directory(f"{place.directory}/bucket", runtime), runtime, POLICY))
 
     place.run(run)
 

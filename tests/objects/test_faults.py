@@ -18,7 +18,7 @@ from sprawl.objects.contract import Backend, Condition, ObjectInfo, Upload, Uplo
 from sprawl.objects.directory import Directory
 from sprawl.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreUnavailable
 from sprawl.objects.probe import probe
-from sprawl.objects.store import Policy, Store
+from sprawl.objects.store import ObjectStore, Policy
 from sprawl.runtime import Buffer, Runtime
 from tests.objects.contract import PART, SCENARIOS, Scenario, keys, pattern, pieces
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
@@ -46,7 +46,7 @@ def directory(runtime: Runtime) -> Backend:
 
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 def test_memory_keeps_the_contract(scenario: Scenario) -> None:
-    run(1, lambda runtime: _judge(scenario, Store(in_memory(runtime), runtime, POLICY)))
+    run(1, lambda runtime: _judge(scenario, ObjectStore(in_memory(runtime), runtime, POLICY)))
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -61,12 +61,12 @@ def test_store_passes_contract_with_injected_faults(
     )  # fmt: skip
 
     async def judged(runtime: Runtime) -> None:
-        await scenario(Store(Faulty(backend(runtime), faults, runtime), runtime, POLICY))
+        await scenario(ObjectStore(Faulty(backend(runtime), faults, runtime), runtime, POLICY))
 
     run(seed, judged)
 
 
-async def _judge(scenario: Scenario, store: Store) -> None:
+async def _judge(scenario: Scenario, store: ObjectStore) -> None:
     await scenario(store)
 
 
@@ -75,7 +75,7 @@ def test_same_seed_injects_same_store_faults() -> None:
         faults = StoreFaults(unavailable=0.3, lost_answers=0.2, slow=0.2)
 
         async def work(runtime: Runtime) -> None:
-            store = Store(Faulty(in_memory(runtime), faults, runtime), runtime, POLICY)
+            store = ObjectStore(Faulty(in_memory(runtime), faults, runtime), runtime, POLICY)
             for i in range(20):
                 await store.put(f"k{i}", b"x", if_absent=True)
 
@@ -89,7 +89,7 @@ def test_conditional_put_with_lost_response_succeeds_on_retry() -> None:
     async def scenario(runtime: Runtime) -> None:
         faults = StoreFaults(lost_answers=1.0, calm=frozenset({"head"}))
         bucket = Bucket()
-        store = Store(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, Policy(deadline=60.0))
+        store = ObjectStore(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, Policy(deadline=60.0))
         info = await store.put("once", b"mine", if_absent=True)
         assert bucket.objects["once"][1] == info
         assert faults.happened["lost_answers"] >= 1
@@ -106,7 +106,7 @@ def test_conditional_put_that_the_http_client_repeated_by_itself_succeeds() -> N
             return await super().put(key, data, crc32c, condition, mark)
 
     async def scenario(runtime: Runtime) -> None:
-        store = Store(Repeating(Bucket(), runtime), runtime, POLICY)
+        store = ObjectStore(Repeating(Bucket(), runtime), runtime, POLICY)
         first = await store.put("once", b"mine", if_absent=True)
         await store.put("once", b"mine, too", if_match=first.etag)
         with pytest.raises(PreconditionFailed):
@@ -119,7 +119,7 @@ def test_conditional_put_fails_if_another_writer_was_first() -> None:
     async def scenario(runtime: Runtime) -> None:
         faults = StoreFaults(down=True)
         bucket = Bucket()
-        store = Store(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, POLICY)
+        store = ObjectStore(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, POLICY)
         mine = asyncio.create_task(store.put("once", b"mine", if_absent=True))
         await asyncio.sleep(POLICY.attempt / 2)  # the first try is under way, and will never be answered
         faults.down = False
@@ -135,7 +135,7 @@ def test_conditional_put_fails_if_another_writer_was_first() -> None:
 def test_a_store_that_is_away_is_named_at_the_deadline_and_said_before(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(runtime: Runtime) -> None:
         faults = StoreFaults(down=True)
-        store = Store(Faulty(in_memory(runtime), faults, runtime), runtime, Policy(deadline=60.0, attempt=20.0))
+        store = ObjectStore(Faulty(in_memory(runtime), faults, runtime), runtime, Policy(deadline=60.0, attempt=20.0))
         began = runtime.clock.monotonic()
         with pytest.raises(StoreUnavailable, match="putting k in memory://bucket failed") as caught:
             await store.put("k", b"x")
@@ -151,7 +151,9 @@ def test_a_store_that_is_away_is_named_at_the_deadline_and_said_before(caplog: p
 
 def test_store_request_refused_with_503_has_known_outcome() -> None:
     async def scenario(runtime: Runtime) -> None:
-        store = Store(Faulty(in_memory(runtime), StoreFaults(unavailable=1.0), runtime), runtime, Policy(deadline=5.0))
+        store = ObjectStore(
+            Faulty(in_memory(runtime), StoreFaults(unavailable=1.0), runtime), runtime, Policy(deadline=5.0)
+        )
         with pytest.raises(StoreUnavailable) as caught:
             await store.delete("k")
         assert not caught.value.outcome_unknown
@@ -163,7 +165,7 @@ def test_store_request_refused_with_503_has_known_outcome() -> None:
 def test_requests_wait_their_turn_and_still_end_at_the_deadline() -> None:
     async def scenario(runtime: Runtime) -> None:
         policy = Policy(deadline=30.0, attempt=20.0, requests_at_once=2)
-        store = Store(Faulty(in_memory(runtime), StoreFaults(down=True), runtime), runtime, policy)
+        store = ObjectStore(Faulty(in_memory(runtime), StoreFaults(down=True), runtime), runtime, policy)
         began = runtime.clock.monotonic()
         outcomes = await asyncio.gather(*(store.head(f"k{i}") for i in range(20)), return_exceptions=True)
         assert all(isinstance(one, StoreUnavailable) for one in outcomes)
@@ -175,7 +177,7 @@ def test_requests_wait_their_turn_and_still_end_at_the_deadline() -> None:
 def test_bytes_damaged_where_they_lie_are_never_given() -> None:
     async def scenario(runtime: Runtime) -> None:
         bucket = Bucket()
-        store = Store(InMemory(bucket, runtime), runtime)
+        store = ObjectStore(InMemory(bucket, runtime), runtime)
         await store.put("damaged", pattern(1000))
         bucket.flip("damaged", 500)
         with pytest.raises(Corrupt, match="damaged in memory://bucket differ from the stored ones"):
@@ -189,7 +191,7 @@ def test_bits_flipped_on_the_way_are_asked_for_again() -> None:
 
     async def scenario(runtime: Runtime) -> None:
         faults = StoreFaults(flipped=0.5)
-        store = Store(Faulty(in_memory(runtime), faults, runtime), runtime, POLICY)
+        store = ObjectStore(Faulty(in_memory(runtime), faults, runtime), runtime, POLICY)
         data = pattern(1000)
         await store.put("k", data)
         for at in range(0, 900, 50):
@@ -203,7 +205,7 @@ def test_bits_flipped_on_the_way_are_asked_for_again() -> None:
 @pytest.mark.parametrize("damage", ["cut", "flipped", "trailer", "empty", "longer"])
 def test_a_damaged_file_of_a_directory_is_never_given(damage: str) -> None:
     async def scenario(runtime: Runtime) -> None:
-        store = Store(directory(runtime), runtime)
+        store = ObjectStore(directory(runtime), runtime)
         await store.put("damaged", pattern(1000))
         raw = bytearray(runtime.files.read_bytes("/data/bucket/damaged"))
         if damage == "flipped":
@@ -223,7 +225,7 @@ def test_an_upload_survives_and_holds_few_parts_in_memory() -> None:
         faults = StoreFaults(unavailable=0.3, lost_answers=0.1)
         bucket = Bucket()
         policy = Policy(part_bytes=1000, parts_in_memory=3, deadline=600.0)
-        store = Store(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, policy)
+        store = ObjectStore(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, policy)
         await asyncio.gather(*(store.put_stream(f"large-{i}", pieces(pattern(20_500, i), 333)) for i in range(5)))
         for i in range(5):
             assert bucket.objects[f"large-{i}"][0] == pattern(20_500, i)
@@ -236,7 +238,7 @@ def test_an_upload_that_cannot_be_finished_says_so_and_the_next_ones_go_on() -> 
         faults = StoreFaults()
         bucket = Bucket()
         policy = Policy(part_bytes=1000, parts_in_memory=2, deadline=10.0, attempt=3.0)
-        store = Store(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, policy)
+        store = ObjectStore(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, policy)
         for _ in range(4):
             faults.unavailable, faults.calm = 1.0, frozenset({"begin_upload", "abort_upload"})
             with pytest.raises(StoreUnavailable, match="putting part"):
@@ -278,7 +280,7 @@ def test_a_slow_line_is_given_the_time_that_it_needs() -> None:
     async def scenario(runtime: Runtime) -> None:
         bucket = Bucket()
         line = SlowLine(bucket, runtime, 100)
-        store = Store(line, runtime, Policy(part_bytes=1000))
+        store = ObjectStore(line, runtime, Policy(part_bytes=1000))
         for n in range(5):
             await store.put_stream(f"large-{n}", pieces(pattern(8000), 333))
         assert line.passed < 2 * 5 * 8000, "what was learnt with the first part holds for those that follow"
@@ -289,8 +291,8 @@ def test_a_slow_line_is_given_the_time_that_it_needs() -> None:
 def test_concurrent_downloads_over_slow_link_complete() -> None:
     async def scenario(runtime: Runtime) -> None:
         bucket = Bucket()
-        await Store(InMemory(bucket, runtime), runtime).put("large", pattern(8000))
-        store = Store(SlowLine(bucket, runtime, 300), runtime)
+        await ObjectStore(InMemory(bucket, runtime), runtime).put("large", pattern(8000))
+        store = ObjectStore(SlowLine(bucket, runtime, 300), runtime)
 
         async def reader() -> None:
             while True:
@@ -308,7 +310,7 @@ def test_concurrent_downloads_over_slow_link_complete() -> None:
 
 def test_sources_that_break_take_no_memory_from_the_next_upload() -> None:
     async def scenario(runtime: Runtime) -> None:
-        store = Store(in_memory(runtime), runtime, Policy(part_bytes=1000, parts_in_memory=2))
+        store = ObjectStore(in_memory(runtime), runtime, Policy(part_bytes=1000, parts_in_memory=2))
 
         async def breaking(after: int) -> AsyncIterator[bytes]:
             for _ in range(after):
@@ -328,7 +330,7 @@ def test_sources_that_break_take_no_memory_from_the_next_upload() -> None:
 def test_a_lost_delete_leaves_what_it_should_have_deleted() -> None:
     async def scenario(runtime: Runtime) -> None:
         faults = StoreFaults(lost_deletes=1.0)
-        store = Store(Faulty(in_memory(runtime), faults, runtime), runtime)
+        store = ObjectStore(Faulty(in_memory(runtime), faults, runtime), runtime)
         await store.put("a", b"x")
         await store.put("b", b"x")
         await store.delete("a")
@@ -344,7 +346,7 @@ def test_a_lost_delete_leaves_what_it_should_have_deleted() -> None:
 def test_a_stale_list_shows_what_was_and_catches_up() -> None:
     async def scenario(runtime: Runtime) -> None:
         faults = StoreFaults()
-        store = Store(Faulty(in_memory(runtime), faults, runtime), runtime)
+        store = ObjectStore(Faulty(in_memory(runtime), faults, runtime), runtime)
         await store.put("old", b"x")
         faults.stale_lists = 1.0
         await store.put("new", b"x")
@@ -363,7 +365,7 @@ def test_timed_out_put_may_complete_later() -> None:
         bucket = Bucket()
         faults = StoreFaults(late=1.0)
         policy = Policy(deadline=0.5, attempt=0.2)
-        store = Store(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, policy)
+        store = ObjectStore(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, policy)
         with pytest.raises(StoreUnavailable) as caught:
             await store.put("late", b"x", if_absent=True)
         assert caught.value.outcome_unknown
@@ -379,7 +381,7 @@ def test_a_cancelled_probe_ends_at_once_on_a_disk_that_fails(syncs: int, monkeyp
     """Otherwise a node whose disk is gone would not stop for a minute."""
 
     async def scenario(runtime: Runtime) -> None:
-        store = Store(Directory("/data/bucket", runtime), runtime)
+        store = ObjectStore(Directory("/data/bucket", runtime), runtime)
         files = type(runtime.files)
         probing = asyncio.create_task(probe(store, "cluster-1", now_ms=0, trial="trial"))
         sync_dir, left, cancelled = files.sync_dir, syncs, 0.0
@@ -428,7 +430,7 @@ def test_directory_store_acknowledges_no_object_after_failed_sync(
 
         async def write(runtime: Runtime) -> None:
             nonlocal left
-            store = Store(Directory("/data/bucket", runtime), runtime, Policy(part_bytes=1000))
+            store = ObjectStore(Directory("/data/bucket", runtime), runtime, Policy(part_bytes=1000))
             await store.put("first", small)
             acknowledged["first"] = small
             for key, data, make in (
@@ -442,7 +444,7 @@ def test_directory_store_acknowledges_no_object_after_failed_sync(
                 left = 0
 
         async def read(runtime: Runtime) -> None:
-            store = Store(Directory("/data/bucket", runtime), runtime)
+            store = ObjectStore(Directory("/data/bucket", runtime), runtime)
             for key, data in acknowledged.items():
                 assert await store.get(key) == data
 
@@ -463,13 +465,13 @@ def test_a_power_failure_leaves_each_object_whole_or_absent(seed: int) -> None:
         acknowledged: list[str] = []
 
         async def write(runtime: Runtime) -> None:
-            store = Store(Directory("/data/bucket", runtime), runtime)
+            store = ObjectStore(Directory("/data/bucket", runtime), runtime)
             for i in range(1000):
                 await store.put(f"d{i % 3}/k{i}", data, if_absent=True)
                 acknowledged.append(f"d{i % 3}/k{i}")
 
         async def read(runtime: Runtime) -> None:
-            store = Store(Directory("/data/bucket", runtime), runtime)
+            store = ObjectStore(Directory("/data/bucket", runtime), runtime)
             there = await keys(store)
             assert set(acknowledged) <= set(there)
             for key in there:

@@ -14,7 +14,7 @@ from sprawl.objects.directory import Directory
 from sprawl.objects.errors import AccessDenied, Corrupt, ForeignBucket, NoSuchBucket, Unsupported
 from sprawl.objects.opening import open_store_here
 from sprawl.objects.probe import MARKER, check_conditions, probe, read_marker, refuse_same_place
-from sprawl.objects.store import Policy, Store
+from sprawl.objects.store import ObjectStore, Policy
 from sprawl.objects.urls import BadUrl, BucketAt, DirectoryAt, parse_url
 from sprawl.runtime import Buffer, Runtime
 from tests.objects.conftest import aws_environment, new_bucket
@@ -25,8 +25,8 @@ from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulated_runtime import Simulation
 
 
-def directory(place: Place, runtime: Runtime, name: str = "bucket") -> Store:
-    return Store(Directory(f"{place.directory}/{name}", runtime), runtime, Policy(deadline=5.0))
+def directory(place: Place, runtime: Runtime, name: str = "bucket") -> ObjectStore:
+    return ObjectStore(Directory(f"{place.directory}/{name}", runtime), runtime, Policy(deadline=5.0))
 
 
 def test_a_new_place_is_marked_and_stays_the_clusters(place: Place) -> None:
@@ -89,7 +89,7 @@ def test_a_store_that_lets_several_simultaneous_puts_win_is_refused(
     header: str, lets_pass: Callable[[Condition], bool]
 ) -> None:
     async def story(runtime: Runtime) -> None:
-        store = Store(ComparesBeforeItWrites(runtime, lets_pass), runtime)
+        store = ObjectStore(ComparesBeforeItWrites(runtime, lets_pass), runtime)
         reason = f"4 of 4 simultaneous puts with {header}.*Use a store with conditional writes"
         for check in (
             probe(store, "cluster-a", now_ms=1, trial="x"),
@@ -99,7 +99,7 @@ def test_a_store_that_lets_several_simultaneous_puts_win_is_refused(
                 await check
         assert await keys(store) == [MARKER]
 
-    async def given(store: Store) -> Store:
+    async def given(store: ObjectStore) -> ObjectStore:
         return store
 
     with Simulation(1) as world:
@@ -114,7 +114,7 @@ def test_a_store_that_lists_in_no_order_is_refused() -> None:
 
     async def story(runtime: Runtime) -> None:
         with pytest.raises(Unsupported, match="lists its objects in no order"):
-            await probe(Store(NoOrder(Bucket(), runtime), runtime), "cluster-a", now_ms=1, trial="x")
+            await probe(ObjectStore(NoOrder(Bucket(), runtime), runtime), "cluster-a", now_ms=1, trial="x")
 
     with Simulation(1) as world:
         world.run(story(world.driver.runtime))
@@ -125,7 +125,9 @@ def test_a_store_that_lists_in_no_order_is_refused() -> None:
 def test_a_second_region_is_another_place_whatever_its_url() -> None:
     async def story() -> None:
         runtime = node.runtime
-        first, same, other = (Store(InMemory(each, runtime), runtime) for each in (bucket, bucket, Bucket("other")))
+        first, same, other = (
+            ObjectStore(InMemory(each, runtime), runtime) for each in (bucket, bucket, Bucket("other"))
+        )
         await refuse_same_place(first, other, "x")
         with pytest.raises(Unsupported, match="would protect nothing"):
             await refuse_same_place(first, same, "x")
@@ -248,7 +250,7 @@ def test_a_prefix_that_cannot_be_is_refused_with_what_can() -> None:
 def test_a_node_that_stops_during_the_trial_does_not_wait_for_the_store() -> None:
     async def story(runtime: Runtime) -> None:
         faults = StoreFaults()
-        store = Store(Faulty(InMemory(Bucket(), runtime), faults, runtime), runtime)
+        store = ObjectStore(Faulty(InMemory(Bucket(), runtime), faults, runtime), runtime)
         trial = asyncio.create_task(check_conditions(store, "x"))
         await asyncio.sleep(0.01)
         faults.down = True

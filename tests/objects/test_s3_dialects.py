@@ -11,7 +11,7 @@ from sprawl.objects.errors import AccessDenied, Corrupt, PreconditionFailed, Sto
 from sprawl.objects.opening import open_store_here
 from sprawl.objects.probe import MARKER, probe
 from sprawl.objects.s3 import S3
-from sprawl.objects.store import Policy, Store
+from sprawl.objects.store import ObjectStore, Policy
 from sprawl.runtime import Runtime
 from tests.objects.conftest import aws_environment
 from tests.objects.contract import PART, judge, keys, pattern, pieces
@@ -40,7 +40,7 @@ def named(dialect: Dialect) -> str:
 @asynccontextmanager
 async def opened(
     dialect: Dialect, runtime: Runtime, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[tuple[StandIn, Store]]:
+) -> AsyncIterator[tuple[StandIn, ObjectStore]]:
     async with stand_in(dialect) as server:
         aws_environment(monkeypatch, server.endpoint)
         store = await open_store_here("s3://bucket/some/prefix", runtime, POLICY)

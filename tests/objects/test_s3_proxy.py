@@ -15,7 +15,7 @@ from sprawl.objects.errors import StoreError, StoreUnavailable
 from sprawl.objects.s3 import S3
 from sprawl.objects.s3_proxy import S3Proxy
 from sprawl.objects.s3_rpc import pack, unpack
-from sprawl.objects.store import Policy, Store
+from sprawl.objects.store import ObjectStore, Policy
 from sprawl.objects.urls import BucketAt
 from sprawl.runtime import Runtime
 from tests.objects.conftest import aws_environment, new_bucket
@@ -68,7 +68,7 @@ def test_a_process_that_dies_is_replaced(real: RealPlace, moto_endpoint: str, mo
     async def scenario(runtime: Runtime) -> None:
         await make_bucket(bucket)
         backend = Watched(BucketAt(bucket, "", ""))
-        store = Store(backend, runtime)
+        store = ObjectStore(backend, runtime)
         await store.put("a", b"before")
         first = backend.pid
         putting = asyncio.create_task(store.put("b", bytes(5_000_000)))
@@ -93,7 +93,7 @@ def test_a_process_that_dies_at_the_start_keeps_no_node_from_starting(
         with monkeypatch.context() as broken:
             broken.setattr(s3_proxy, "_MODULE", "sprawl.no_such_module")
             await backend.open()
-        store = Store(backend, runtime)
+        store = ObjectStore(backend, runtime)
         await store.put("a", b"x")
         await store.close()
 
@@ -146,7 +146,7 @@ def test_cancelled_s3_request_closes_its_connection(real: RealPlace, monkeypatch
 
         server = await asyncio.start_server(never_answer, "127.0.0.1", 0)
         aws_environment(monkeypatch, f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
-        store = Store(S3Proxy(BucketAt("bucket", "", "")), runtime, Policy(deadline=600.0, attempt=600.0))
+        store = ObjectStore(S3Proxy(BucketAt("bucket", "", "")), runtime, Policy(deadline=600.0, attempt=600.0))
         waiting = asyncio.create_task(store.get("a"))
         await asked.wait()
         assert not gone.is_set()

@@ -13,7 +13,7 @@ import pytest
 
 from sprawl.objects.directory import Directory
 from sprawl.objects.errors import PreconditionFailed
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime.real import RealRuntime, run
 
 ROUNDS = 150
@@ -39,7 +39,7 @@ def _race(root: str, name: str, rounds: int, begin: float) -> list[int]:
 
     async def play() -> list[int]:
         runtime = RealRuntime()
-        store = Store(Directory(root, runtime), runtime)
+        store = ObjectStore(Directory(root, runtime), runtime)
         won = []
         await asyncio.sleep(max(0.0, begin - time.time()))
         for number in range(rounds):
@@ -62,7 +62,7 @@ def test_conditions_hold_among_processes_on_one_directory(tmp_path: Path) -> Non
 
     async def judge() -> None:
         runtime = RealRuntime()
-        store = Store(Directory(root, runtime), runtime)
+        store = ObjectStore(Directory(root, runtime), runtime)
         for name, won in zip("abc", results, strict=True):
             for number in won:
                 assert await store.get(f"round/{number}") == f"{name} {number}".encode()

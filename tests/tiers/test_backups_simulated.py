@@ -8,7 +8,7 @@ from unittest import mock
 
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.probe import MARKER, Marker
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.tiers.backup import Section
 from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.backups import Backups
@@ -71,7 +71,7 @@ def test_at_any_moment_of_a_bad_day_the_cluster_could_be_restored() -> None:
         world.produce()
         await world.acknowledged(100)
         runtime = world.world.driver.runtime
-        store = Store(InMemory(world.bucket, runtime), runtime)
+        store = ObjectStore(InMemory(world.bucket, runtime), runtime)
         await world.until(lambda: any(name.endswith("/tier-0.json") for name in world.bucket.names()))
         bad_day(world.faults)
         started = 0
@@ -110,7 +110,7 @@ def test_objects_stay_as_long_as_the_backup_speaks_of_them() -> None:
         await world.until(lambda: world.tiering(1).counters.backups > 0)
         await asyncio.sleep(1)
         runtime = world.world.driver.runtime
-        store = Store(InMemory(world.bucket, runtime), runtime)
+        store = ObjectStore(InMemory(world.bucket, runtime), runtime)
         with mock.patch.object(Backups, "round", _nothing):  # the bucket takes no sections, say
             before = told(await backup(world), world)
             await asyncio.sleep(15)  # five times the grace
@@ -130,7 +130,7 @@ async def _nothing(_: Backups) -> None:
     return None
 
 
-async def all_objects(store: Store) -> list[ListedObject]:
+async def all_objects(store: ObjectStore) -> list[ListedObject]:
     found: list[ListedObject] = []
     after: str | None = None
     while True:

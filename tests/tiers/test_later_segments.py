@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.tiers.backup import LogExtent
 from sprawl.tiers.later_segments import with_later_segments
 from sprawl.tiers.manifest import Manifest, Origin
@@ -16,7 +16,7 @@ from tools.simulated_runtime import Simulation
 def ends(chain: list[TierSegment], *uploaded: tuple[TierSegment, int, str], log_start: int = 0) -> list[str]:
     """Returns the segments that are found. `uploaded`: with the leader's epoch and the cluster."""
 
-    async def story(store: Store) -> list[str]:
+    async def story(store: ObjectStore) -> list[str]:
         for each, epoch, cluster in uploaded:
             origin = Origin(cluster, "orders", KEY[0], KEY[1], 1, {}, epoch, 1, 0)
             packed = Manifest(origin, each, 0, 1000, (), None).pack()
@@ -28,7 +28,7 @@ def ends(chain: list[TierSegment], *uploaded: tuple[TierSegment, int, str], log_
 
     with Simulation(1) as world:
         runtime = world.driver.runtime
-        return world.run(story(Store(InMemory(Bucket(), runtime), runtime)))
+        return world.run(story(ObjectStore(InMemory(Bucket(), runtime), runtime)))
 
 
 def test_segments_that_follow_the_last_one_are_found() -> None:
@@ -48,7 +48,7 @@ def test_segments_of_others_are_left_out() -> None:
 
 
 def test_a_damaged_manifest_is_told() -> None:
-    async def story(store: Store) -> None:
+    async def story(store: ObjectStore) -> None:
         key = object_name(*KEY, segment(0, 10)) + MANIFEST
         await store.put(key, b"{")
         found, damages = await with_later_segments(store, backup([], None), [key])
@@ -57,4 +57,4 @@ def test_a_damaged_manifest_is_told() -> None:
 
     with Simulation(1) as world:
         runtime = world.driver.runtime
-        world.run(story(Store(InMemory(Bucket(), runtime), runtime)))
+        world.run(story(ObjectStore(InMemory(Bucket(), runtime), runtime)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from sprawl.objects.probe import MARKER, Marker
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.tiers.backup_reading import read_backup
 from sprawl.tiers.mirror import Behind
 from sprawl.tiers.restore import RestoredPartition, plan_restore
@@ -37,7 +37,7 @@ async def restored(world: TieredWorld) -> RestoredPartition | None:
     runtime = world.world.driver.runtime
     if not any(name.endswith("/cluster.json") for name in world.second_bucket.names()):
         return None
-    store = Store(InMemory(world.second_bucket, runtime), runtime)
+    store = ObjectStore(InMemory(world.second_bucket, runtime), runtime)
     plan = plan_restore(await read_backup(store), {each.key: each.size for each in await all_objects(store)})
     assert plan.damages == []
     found = [topic.partitions[0] for topic in plan.topics if topic.topic.name == TOPIC]
@@ -147,7 +147,7 @@ def test_a_place_that_was_promoted_is_left_alone_and_the_first_works_on() -> Non
         await world.acknowledged(100)
         await world.until(lambda: any(each.usable for each in regions(world)))
         runtime = world.world.driver.runtime
-        store = Store(InMemory(world.second_bucket, runtime), runtime)
+        store = ObjectStore(InMemory(world.second_bucket, runtime), runtime)
         await store.put(MARKER, Marker("N" * 22, 0).pack())
         await world.until(lambda: not any(each.usable for each in regions(world)))
         names = world.second_bucket.names()
@@ -162,7 +162,7 @@ def test_a_place_that_was_promoted_is_left_alone_and_the_first_works_on() -> Non
 def test_a_cluster_takes_over_the_place_of_the_one_that_it_was_built_from() -> None:
     async def story(world: TieredWorld) -> None:
         runtime = world.world.driver.runtime
-        store = Store(InMemory(world.second_bucket, runtime), runtime)
+        store = ObjectStore(InMemory(world.second_bucket, runtime), runtime)
         await store.put(MARKER, Marker("F" * 22, 0).pack())
         await store.put(f"{ROOT}00000000-0000-0000-0000-000000000007/0/00000000000000000000-ab.log", b"of the former")
         await world.start()
@@ -170,7 +170,7 @@ def test_a_cluster_takes_over_the_place_of_the_one_that_it_was_built_from() -> N
         await world.acknowledged(100)
         await asyncio.sleep(5)
         assert not any(each.usable for each in regions(world)), "it is another's"
-        first = Store(InMemory(world.bucket, runtime), runtime)
+        first = ObjectStore(InMemory(world.bucket, runtime), runtime)
         own = Marker.parse(await first.get(MARKER), first.url)
         await first.put(MARKER, Marker(own.cluster_id, 0, ("E" * 22, "F" * 22)).pack())
         await world.until(lambda: any(each.usable for each in regions(world)))

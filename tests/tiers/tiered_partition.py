@@ -12,7 +12,7 @@ from typing import cast
 from uuid import UUID
 
 from sprawl.config.topics import TopicConfig
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import Replica
 from sprawl.partitions.unified_log import Beginning
@@ -62,7 +62,7 @@ class TieredPartition:
     def __init__(self, runtime: Runtime, partition: Partition, bucket: Bucket) -> None:
         self.partition, self.log = partition, partition.log
         self.catalogs = Catalogs()
-        self.store = Store(InMemory(bucket, runtime), runtime)
+        self.store = ObjectStore(InMemory(bucket, runtime), runtime)
         self.topic = cast(TierTopic, TopicAtOnce(self.catalogs))
         counters = TierCounters()
         self.uploads = Uploads("cluster", 1, self.store, self.topic, runtime, lambda _: (1, {}), counters, 700)

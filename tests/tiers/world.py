@@ -8,8 +8,8 @@ from contextlib import contextmanager
 
 from crc32c import crc32c
 
-from sprawl.objects.contract import Condition, ObjectStore
-from sprawl.objects.store import Policy, Store
+from sprawl.objects.contract import Condition
+from sprawl.objects.store import ObjectStore, Policy
 from sprawl.partitions.partition import Partition
 from sprawl.runtime import Runtime
 from sprawl.tiers.backup import BACKUP
@@ -82,9 +82,11 @@ class TieredWorld:
 
     async def open_store(self, url: str, runtime: Runtime) -> ObjectStore:
         if url == SECOND:
-            return Store(Faulty(InMemory(self.second_bucket, runtime), self.second_faults, runtime), runtime, POLICY)
+            return ObjectStore(
+                Faulty(InMemory(self.second_bucket, runtime), self.second_faults, runtime), runtime, POLICY
+            )
         assert url == "s3://shared/prefix"
-        return Store(Faulty(InMemory(self.bucket, runtime), self.faults, runtime), runtime, POLICY)
+        return ObjectStore(Faulty(InMemory(self.bucket, runtime), self.faults, runtime), runtime, POLICY)
 
     async def start(self, replicas: int = 1, configs: dict[str, str] | None = None) -> None:
         self.cluster.start()

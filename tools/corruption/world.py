@@ -12,8 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from sprawl.config.identity import STATE_FILE
-from sprawl.objects.contract import ObjectStore
-from sprawl.objects.store import Policy, Store
+from sprawl.objects.store import ObjectStore, Policy
 from sprawl.partitions.partition import Partition
 from sprawl.runtime import Runtime
 from sprawl.tiers.catalog import Catalog, SegmentState
@@ -80,7 +79,7 @@ class CorruptedWorld:
         return self.cluster.members[VICTIM]
 
     async def open_store(self, url: str, runtime: Runtime) -> ObjectStore:
-        return Store(InMemory(self.bucket, runtime), runtime, _POLICY)
+        return ObjectStore(InMemory(self.bucket, runtime), runtime, _POLICY)
 
     async def start(self) -> None:
         self.cluster.start()

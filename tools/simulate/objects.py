@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 
 from crc32c import crc32c as checksum
 
-from sprawl.objects.contract import ALWAYS, Backend, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.objects.contract import Backend, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
 from sprawl.objects.errors import NotFound, PreconditionFailed, StoreUnavailable
 from sprawl.runtime import Buffer, Runtime
 
@@ -87,10 +87,6 @@ class InMemory:
     async def delete_many(self, keys: Sequence[str]) -> None:
         for key in keys:
             self._bucket.objects.pop(key, None)
-
-    async def copy(self, source: str, target: str) -> ObjectInfo:
-        data, info = self._find(source)
-        return self._put(target, data, info.crc32c or checksum(data), ALWAYS, info.mark)
 
     async def begin_upload(self, key: str, mark: str) -> Upload:
         upload = Upload(key, self._runtime.token_bytes(8).hex(), self._runtime.clock.wall_ms())
@@ -227,9 +223,6 @@ class Faulty:
         for key in kept:
             await self._remember(key)
         await self._ask("delete_many", lambda: self._backend.delete_many(kept), changes=True)
-
-    async def copy(self, source: str, target: str) -> ObjectInfo:
-        return await self._change("copy", target, lambda: self._backend.copy(source, target))
 
     async def begin_upload(self, key: str, mark: str) -> Upload:
         return await self._ask("begin_upload", lambda: self._backend.begin_upload(key, mark))

@@ -11,7 +11,7 @@ import random
 from typing import Any, Final
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
-from sprawl.objects.store import Store
+from sprawl.objects.store import ObjectStore
 from sprawl.tiers.backup import BadBackup
 from sprawl.tiers.backup_reading import read_backup
 from tools.history.ledger import HistoryError
@@ -29,7 +29,7 @@ async def has_backup(cluster: SimulatedCluster) -> bool:
     tier, runtime = cluster.tier, cluster.world.driver.runtime
     assert tier is not None, "a world without a bucket"
     try:
-        backup = await read_backup(Store(InMemory(tier.bucket, runtime), runtime))
+        backup = await read_backup(ObjectStore(InMemory(tier.bucket, runtime), runtime))
     except BadBackup:
         return False
     return any(each.name == TOPIC for each in backup.cluster.topics)

@@ -25,7 +25,7 @@ from sprawl.lake.manifests import read_manifest, read_manifest_list
 from sprawl.lake.table_writer import TableWriter, WriterSettings
 from sprawl.lake.topic_reader import TopicReader
 from sprawl.lake.topic_table import Lake
-from sprawl.objects.store import Policy, Store
+from sprawl.objects.store import ObjectStore, Policy
 from sprawl.routing.topic_client import Leader
 from sprawl.runtime import Runtime
 from sprawl.wire.client import ConnectionLostError
@@ -270,11 +270,11 @@ async def _produce(topic: SimulatedTopic, runtime: Runtime, until: float) -> Non
             partition.finish(producer, commit=rng.random() < 0.5)
 
 
-def _store(bucket: Bucket, faults: StoreFaults, runtime: Runtime) -> Store:
-    return Store(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, _POLICY)
+def _store(bucket: Bucket, faults: StoreFaults, runtime: Runtime) -> ObjectStore:
+    return ObjectStore(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, _POLICY)
 
 
-async def _write(topic: SimulatedTopic, store: Store, runtime: Runtime, *, once: bool = False) -> None:
+async def _write(topic: SimulatedTopic, store: ObjectStore, runtime: Runtime, *, once: bool = False) -> None:
     converter = ConverterProcess(runtime)
     lag = 1 + runtime.rng.random() * 5
     settings = WriterSettings(TableMode.JSON, lag, group="tables", deletes_lost=True, merged_files=3)
@@ -283,7 +283,7 @@ async def _write(topic: SimulatedTopic, store: Store, runtime: Runtime, *, once:
     )
 
 
-async def _writer_that_dies(topic: SimulatedTopic, store: Store, runtime: Runtime, until: float) -> None:
+async def _writer_that_dies(topic: SimulatedTopic, store: ObjectStore, runtime: Runtime, until: float) -> None:
     while runtime.clock.monotonic() < until:
         writing = asyncio.ensure_future(_write(topic, store, runtime))
         await asyncio.sleep(runtime.rng.random() * 20)
@@ -313,7 +313,7 @@ async def _world(runtime: Runtime) -> list[str]:
     return await _differences(topic, store, runtime)
 
 
-async def _differences(topic: SimulatedTopic, store: Store, runtime: Runtime) -> list[str]:
+async def _differences(topic: SimulatedTopic, store: ObjectStore, runtime: Runtime) -> list[str]:
     """Compares both tables with the committed records. Each must be in exactly one of them, once."""
     found: dict[Place, dict[str, Any]] = {}
     problems = []
@@ -350,7 +350,7 @@ def _is_same(found: Any, value: Any) -> bool:
     return bool(found == value or found == json.dumps(value))
 
 
-async def rows_of(table: LakeTable, store: Store) -> list[dict[str, Any]]:
+async def rows_of(table: LakeTable, store: ObjectStore) -> list[dict[str, Any]]:
     newest = await table.newest()
     if newest is None or newest.snapshot is None:
         return []

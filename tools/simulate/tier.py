@@ -9,8 +9,7 @@ from __future__ import annotations
 import random
 from typing import Final
 
-from sprawl.objects.contract import ObjectStore
-from sprawl.objects.store import Policy, Store
+from sprawl.objects.store import ObjectStore, Policy
 from sprawl.runtime import Runtime
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 
@@ -49,7 +48,7 @@ class SimulatedTier:
         """Number of faults that keep the store away."""
 
     async def open(self, url: str, runtime: Runtime) -> ObjectStore:
-        return Store(Faulty(InMemory(self.bucket, runtime), self._faults, runtime), runtime, _POLICY)
+        return ObjectStore(Faulty(InMemory(self.bucket, runtime), self._faults, runtime), runtime, _POLICY)
 
     def go_away(self) -> None:
         self._gone += 1
