@@ -32,7 +32,6 @@ from sprawl.objects.probe import probe
 from sprawl.objects.s3 import S3
 from sprawl.objects.store import ObjectStore, Policy
 from sprawl.runtime import Runtime
-from sprawl.tiers.orphaned_objects import give_up_uploads
 from tests.objects.contract import PART, keys, pattern, pieces
 from tests.runtime.conftest import RealPlace
 from tools.minio import USER, Minio, make_bucket
@@ -294,7 +293,7 @@ def test_unfinished_uploads_are_found_again(real: RealPlace, only_minio: Minio, 
             assert [each.key for each in await store.uploads("topics/")] == ["topics/a.log"]
             only_minio.stop()
             await asyncio.to_thread(only_minio.start)
-            await give_up_uploads(store, "topics/a.log")
+            await store.abort_uploads("topics/a.log")
             assert list(await store.uploads("topics/a.log")) == []
 
     real.run(scenario)

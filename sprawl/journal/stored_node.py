@@ -22,7 +22,7 @@ import logging
 import posixpath
 import tarfile
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import count
 from typing import Any, Final
@@ -62,7 +62,7 @@ from sprawl.runtime import Runtime, SmallState
 from sprawl.runtime.interface import is_directory
 from sprawl.runtime.tasks import cancel_all, until_first_ends
 from sprawl.storage.log import Log
-from sprawl.storage.manager import LogManager, StorageSettings
+from sprawl.storage.manager import logs_to_restore
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import headers
@@ -89,7 +89,6 @@ _SURELY_OLDER_MS: Final = 600_000
 _RETRY_SECONDS: Final = 2.0
 _TAKEOVER_SECONDS: Final = 60.0
 """Time in which a node that has sealed a journal should have replaced `current.json`."""
-_STORAGE: Final = StorageSettings(64 * 1024 * 1024, 0, 2**31, 2**31)
 _CACHED: Final = replace(TopicConfig(), retention_ms=-1, retention_bytes=-1, sprawl_durability=Durability.DISK)
 
 
@@ -110,13 +109,6 @@ class _Current:
 
     def pack(self) -> bytes:
         return json.dumps({"version": 1, "journal": self.journal, "files": self.files}).encode()
-
-
-class _Every:
-    """Has all sections."""
-
-    def __contains__(self, _: object) -> bool:
-        return True
 
 
 class StoredNode:
@@ -155,16 +147,13 @@ class StoredNode:
             await self._runtime.in_thread(lambda: self._unpack(bytes(packed)))
             batches = await self._replay(former.journal, until)
             log_.info("node state restored from %s, with %d batches of its journal", self._store.url, batches)
-        state = open_kept_twice(self._runtime, self._directory)
-        try:
+        with closing(open_kept_twice(self._runtime, self._directory)) as state:
             if former is None:
                 # Another cluster would delete this node's journal.
                 await refuse_other_cluster(self._store, self._found(state))
                 await self._refuse_lost_state()
             await check_conditions(self._store, self._runtime.token_bytes(8).hex())
             await self._store_copy(state)
-        finally:
-            state.close()
         await self._delete_copies("" if former is None else former.files)
 
     async def _refuse_lost_state(self) -> None:
@@ -238,34 +227,23 @@ class StoredNode:
                 file.close()
 
     def _write_state(self, rows: Mapping[str, Any]) -> None:
-        state = open_kept_twice(self._runtime, self._directory)
-        try:
-            for name, value in rows.items():
-                state[name] = value
-        finally:
-            state.close()
+        with closing(open_kept_twice(self._runtime, self._directory)) as state:
+            state.update(rows)
 
     async def _replay(self, journal: str, until: int) -> int:
         """Appends the batches that the copy lacks. Returns their number."""
-        logs, batches = LogManager(self._runtime, self._directory, _STORAGE), 0
-        await logs.start()
-        try:
-            async for loaded in parts_of(self._store, journal, until, _Every()):
+        batches = 0
+        async with logs_to_restore(self._runtime, self._directory) as logs:
+            async for loaded in parts_of(self._store, journal, until, None):
                 for part, data in loaded:
                     log = await logs.open(part.topic_id, part.topic, part.partition, _CACHED)
                     batches += _append_new(log, part, data)
                 await asyncio.sleep(0)
             epoch = max((log.epochs.latest for log in logs.logs if log.topic == METADATA_TOPIC), default=0)
-            await logs.checkpoint()
-        finally:
-            await logs.close()
-        state = open_kept_twice(self._runtime, self._directory)
-        try:
+        with closing(open_kept_twice(self._runtime, self._directory)) as state:
             known = state_in(state)
             if known.epoch < epoch:
                 keep(state, replace(known, epoch=epoch, leader_id=NOBODY, voted_id=NOBODY, begun=True))
-        finally:
-            state.close()
         return batches
 
     # -- running --------------------------------------------------------------------------------------------------

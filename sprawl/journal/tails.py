@@ -145,7 +145,9 @@ async def load(store: ObjectStore, journal: str, number: int, sections: Containe
     raise _unusable(store, key, "is damaged")
 
 
-async def parts_of(store: ObjectStore, journal: str, until: int, sections: Container[int]) -> AsyncIterator[Loaded]:
+async def parts_of(
+    store: ObjectStore, journal: str, until: int, sections: Container[int] | None
+) -> AsyncIterator[Loaded]:
     """Yields what `load` returns for each object before `until`, in order. Several are read at the same time.
 
     Skips objects that their owner deletes meanwhile, because their records are in the tier. Raises as `load`.
@@ -217,17 +219,15 @@ class _Pass:
                 closed()
             async for loaded in parts_of(self._store, self._journal, self._until, self._readers):
                 for part, data in loaded:
-                    await self._give(self._readers, part, data)
+                    await self._give(part, data)
             problem = None
         except Exception as found:  # noqa: BLE001 - all readers must get it
             problem = found
         finally:
             self._end(problem)  # also after a cancellation: a reader may have joined in the same moment
 
-    async def _give(
-        self, readers: Mapping[int, tuple[Take, asyncio.Future[None]]], part: JournalPart, data: memoryview
-    ) -> None:
-        reader = readers.get(part.section)
+    async def _give(self, part: JournalPart, data: memoryview) -> None:
+        reader = self._readers.get(part.section)
         if reader is None or reader[1].done():
             return
         try:

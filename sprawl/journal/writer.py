@@ -236,12 +236,8 @@ class JournalWriter:
 
     async def _close(self) -> _Object | None:
         """Takes as many waiting batches as fit into one object. Returns None if there are none."""
-        room, parts, sections, body = (
-            self._limits.object_bytes,
-            list[JournalPart](),
-            list[JournalSection](),
-            list[Buffer](),
-        )
+        room = self._limits.object_bytes
+        parts, sections, body = list[JournalPart](), list[JournalSection](), list[Buffer]()
         async for section in in_turns(list(self._waiting), _SECTIONS_PER_TURN):
             if room <= 0:
                 break

@@ -171,8 +171,7 @@ class ObjectStore:
     async def _give_up_others(self, key: str) -> None:
         """Removes uploads that a first attempt began, although its answer was lost. The object itself is complete."""
         try:
-            for other in await self.uploads(key):
-                await self.abort_upload(other)
+            await self.abort_uploads(key)
         except StoreError as problem:
             log.warning("parts of another upload of %s may be left in %s: %s", key, self.url, problem)
 
@@ -240,6 +239,10 @@ class ObjectStore:
 
     async def abort_upload(self, upload: Upload) -> None:
         await self._try(f"giving up {upload.key}", lambda: self._backend.abort_upload(upload))
+
+    async def abort_uploads(self, key: str) -> None:
+        for upload in await self.uploads(key):
+            await self.abort_upload(upload)
 
     async def place(self) -> tuple[str, str] | None:
         """Returns endpoint and region of a bucket; None for a directory. Raises `StoreError`."""

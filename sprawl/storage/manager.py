@@ -16,6 +16,7 @@ import json
 import logging
 import posixpath
 from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
@@ -487,6 +488,18 @@ class LogManager:
             self._files.write_atomic(f"{self._directory}/{_CLEAN_SHUTDOWN}", json.dumps(ends).encode())
         except OSError as error:
             log_.warning("clean shutdown not recorded, the next start takes longer: %s", error)
+
+
+@asynccontextmanager
+async def logs_to_restore(runtime: Runtime, directory: str) -> AsyncIterator[LogManager]:
+    """Opens the data directory of a node that does not run yet, to write its logs."""
+    logs = LogManager(runtime, directory, StorageSettings(64 * 1024 * 1024, 0, 2**31, 2**31))
+    await logs.start()
+    try:
+        yield logs
+        await logs.checkpoint()
+    finally:
+        await logs.close()
 
 
 def _take_ends(files: FileSystem, root: str) -> dict[str, int]:

@@ -297,11 +297,6 @@ class ProducerStates:
             elif producer.is_silent_since(now_ms - expiration_ms) and producer_id not in waiting:
                 del self._producers[producer_id]
 
-    def end_transactions(self) -> None:
-        """Counts all transactions as ended, because their markers were lost and their outcomes are known."""
-        self._producers = {key: each._replace(transaction_start=_NONE) for key, each in self._producers.items()}
-        self.unstable = UnstableTransactions()
-
     def clear(self) -> None:
         self._producers.clear()
         self._undo.clear()

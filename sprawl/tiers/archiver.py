@@ -26,10 +26,8 @@ from typing import Any, Final
 
 from sprawl.config.topics import TopicConfig
 from sprawl.objects.errors import StoreError
-from sprawl.objects.store import ObjectStore
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.runtime import Runtime
 from sprawl.runtime.pauses import pause_after
 from sprawl.runtime.tasks import cancel_all
 from sprawl.storage.epochs import LeaderEpochs
@@ -37,18 +35,14 @@ from sprawl.storage.log import Log
 from sprawl.storage.log_reader import ClosedPart
 from sprawl.storage.log_retention import expired
 from sprawl.storage.segment import Segment
-from sprawl.tiers.backup_references import BackupReferences
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Catalog, Entry, SegmentState
-from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.compacting import TierCompaction
-from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.manifest import BadSegment
 from sprawl.tiers.ordered_uploads import OrderedUploads, Turn
-from sprawl.tiers.orphaned_objects import delete_segment
 from sprawl.tiers.records import RecordKind
 from sprawl.tiers.segment_repair import TierSegmentRepair
 from sprawl.tiers.segments import object_name
-from sprawl.tiers.topic import TierTopic
 from sprawl.tiers.uploads import Uploads
 from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
@@ -91,18 +85,12 @@ ROUND_ERRORS: Final = (StoreError, ApiError, ClientError, TimeoutError, OSError,
 class ArchiverDependencies:
     """Services that all archivers of a node share."""
 
-    store: ObjectStore
-    topic: TierTopic
-    references: BackupReferences
-    catalogs: Catalogs
+    bucket: TierBucket
     uploads: Uploads
     repair: TierSegmentRepair
     compaction: TierCompaction
-    runtime: Runtime
-    counters: TierCounters
     slots: asyncio.Semaphore
     """Limits the number of uploads at a time."""
-    grace_ms: int
     retention_seconds: float
     """Seconds between two checks of retention."""
     upload_seconds: float
@@ -115,6 +103,8 @@ class Archiver:
     def __init__(self, partition: Partition, dependencies: ArchiverDependencies) -> None:
         self.partition = partition
         self._dependencies = dependencies
+        self._bucket = dependencies.bucket
+        self._clock = dependencies.bucket.runtime.clock
         self._key = (partition.topic_id, partition.index)
         self._claimed = -1
         self._failures = 0
@@ -124,22 +114,22 @@ class Archiver:
 
     @property
     def _catalog(self) -> Catalog:
-        return self._dependencies.catalogs[self._key]
+        return self._bucket.catalogs[self._key]
 
     @property
     def due(self) -> bool:
         """Returns True if a round has work. Called often, so it is cheap also for a large tier."""
-        partition, now_ms = self.partition, self._dependencies.runtime.clock.expiry_ms()
-        if not partition.replica.established or self._dependencies.runtime.clock.monotonic() < self._not_before:
+        partition, now_ms = self.partition, self._clock.expiry_ms()
+        if not partition.replica.established or self._clock.monotonic() < self._not_before:
             return False
         catalog = self._catalog
         if not partition.config.remote_storage_enable and not len(catalog):
             return False
         return (
             self._claimed != partition.leader_epoch
-            or self._uploadable(catalog)
-            or self._retention_is_due
-            or self._is_trimmable(catalog)
+            or self._next_closed(catalog.end_offset) is not None
+            or self._clock.monotonic() >= self._next_retention
+            or (catalog.first is not None and self._is_deletable(catalog.first))
             or self._dependencies.repair.due(self._key)
             or self._dependencies.compaction.due(partition, catalog)
             or any(self._is_deletable(each) or self._is_due(each, now_ms) for each in catalog.unfinished)
@@ -155,9 +145,9 @@ class Archiver:
         except ROUND_ERRORS as problem:
             self._claimed = -1  # a record without an answer may have taken effect: the next claim is read behind it
             self._failures += 1
-            pause = pause_after(self._failures, _LEAST_PAUSE, _MOST_PAUSE, self._dependencies.runtime.rng)
-            self._not_before = self._dependencies.runtime.clock.monotonic() + pause
-            self._dependencies.counters.copy_errors += 1
+            pause = pause_after(self._failures, _LEAST_PAUSE, _MOST_PAUSE, self._bucket.runtime.rng)
+            self._not_before = self._clock.monotonic() + pause
+            self._bucket.counters.copy_errors += 1
             passing = self._failures == 1 and isinstance(problem, ApiError) and problem.code.retriable
             level = logging.INFO if passing else logging.WARNING  # as of leaders that are just being chosen
             log.log(
@@ -173,7 +163,7 @@ class Archiver:
             self._claimed = epoch
         self._move_start()
         await self._trim(epoch)
-        if self._uploadable(self._catalog):
+        if self._next_closed(self._catalog.end_offset) is not None:
             await self._upload(epoch)
         if self._dependencies.repair.due(self._key) and self._leads(epoch):
             async with self._dependencies.slots, asyncio.timeout(self._dependencies.upload_seconds):
@@ -188,8 +178,7 @@ class Archiver:
         """Raises `Superseded`, and as `TierTopic.write`."""
         if not self._leads(epoch):
             raise Superseded
-        record = self._dependencies.uploads.record(self.partition, epoch, kind, **fields)
-        refusal = await self._dependencies.topic.write(record)
+        refusal = await self._bucket.write(kind, self._key, epoch, **fields)
         if refusal is not None:
             log.info("%s: %s ignored: %s", self.partition, kind.value, refusal)
             raise Superseded
@@ -209,14 +198,6 @@ class Archiver:
             await self._write(epoch, RecordKind.CUT, offset=split)
         here.epochs.precede(catalog.epochs())
 
-    @property
-    def _retention_is_due(self) -> bool:
-        return self._dependencies.runtime.clock.monotonic() >= self._next_retention
-
-    def _is_trimmable(self, catalog: Catalog) -> bool:
-        first = catalog.first
-        return first is not None and self._is_deletable(first)
-
     async def _compact(self, epoch: int) -> None:
         async with self._dependencies.slots, asyncio.timeout(self._dependencies.upload_seconds):
             done = await self._dependencies.compaction.step(self.partition, self._catalog, epoch)
@@ -227,8 +208,8 @@ class Archiver:
 
     def _move_start(self) -> None:
         here, catalog = self.partition.log, self._catalog
-        self._next_retention = self._dependencies.runtime.clock.monotonic() + self._dependencies.retention_seconds
-        start = self._log_start(catalog, self._dependencies.runtime.clock.expiry_ms())
+        self._next_retention = self._clock.monotonic() + self._dependencies.retention_seconds
+        start = self._log_start(catalog, self._clock.expiry_ms())
         if start > here.log_start_offset:
             log.info("%s: log start moved to %d", self.partition, start)
             here.advance_log_start(start)
@@ -256,32 +237,31 @@ class Archiver:
         return not config.remote_storage_enable and config.remote_log_delete_on_disable
 
     def _is_deletable(self, entry: Entry) -> bool:
-        """Returns True if its deletion is to begin. An unfinished upload is a former leader's, because this leader's
-        own uploads end within a round."""
+        """Returns True if the segment's deletion is to begin.
+
+        An unfinished upload is a former leader's, because this leader's own uploads end within a round.
+        """
         if entry.state is SegmentState.COPY_FINISHED:
             return self._is_given_up or entry.end_offset <= self.partition.log.log_start_offset
         return entry.state is SegmentState.COPY_STARTED
 
-    def _trimmable(self, catalog: Catalog) -> list[Entry]:
-        return list(itertools.takewhile(self._is_deletable, catalog.chain))
-
     def _is_due(self, entry: Entry, now_ms: int) -> bool:
-        """Returns True if its objects are to be deleted now."""
+        """Returns True if the segment's objects are to be deleted now."""
         return (
             entry.state is SegmentState.DELETE_STARTED
-            and now_ms - entry.since_ms >= self._dependencies.grace_ms
-            and self._dependencies.runtime.clock.monotonic() >= self._next_deletion
+            and now_ms - entry.since_ms >= self._bucket.delete_grace_ms
+            and self._clock.monotonic() >= self._next_deletion
         )
 
     async def _trim(self, epoch: int) -> None:
         catalog = self._catalog
-        for entry in [*self._trimmable(catalog), *catalog.unfinished]:
+        for entry in [*itertools.takewhile(self._is_deletable, catalog.chain), *catalog.unfinished]:
             if self._is_deletable(entry):
                 await self._write(epoch, RecordKind.DELETE_STARTED, segment_id=entry.segment.id)
         try:
             await self._delete_objects(epoch)
         except StoreError as problem:
-            self._next_deletion = self._dependencies.runtime.clock.monotonic() + _DELETION_PAUSE
+            self._next_deletion = self._clock.monotonic() + _DELETION_PAUSE
             log.warning(
                 "%s: old segments not deleted from the tier, retrying in %.0f s: %s",
                 self.partition,
@@ -291,20 +271,16 @@ class Archiver:
 
     async def _delete_objects(self, epoch: int) -> None:
         """Deletes the objects of segments whose grace time has passed. Raises `StoreError`, and as `_write`."""
-        now_ms = self._dependencies.runtime.clock.expiry_ms()
+        now_ms = self._clock.expiry_ms()
         due = [entry for entry in self._catalog.unfinished if self._is_due(entry, now_ms)]
-        referenced = await self._dependencies.references.of(self._key, [entry.segment.id for entry in due])
+        referenced = await self._bucket.references.of(self._key, [entry.segment.id for entry in due])
         for entry in due:
             if entry.segment.id not in referenced:
-                name = object_name(*self._key, entry.segment)
-                await delete_segment(self._dependencies.store, name)
+                await self._bucket.delete_segment(object_name(*self._key, entry.segment))
                 await self._write(epoch, RecordKind.DELETE_FINISHED, segment_id=entry.segment.id)
-                self._dependencies.counters.deleted_segments += 1
+                self._bucket.counters.deleted_segments += 1
 
     # -- uploading ------------------------------------------------------------------------------------------
-
-    def _uploadable(self, catalog: Catalog) -> bool:
-        return self._next_closed(catalog.end_offset) is not None
 
     def _next_closed(self, uploaded: int) -> Segment | None:
         """Returns the next segment to upload, after all records below that offset."""
@@ -312,9 +288,7 @@ class Archiver:
         if not config.remote_storage_enable or config.remote_log_copy_disable or here.damaged is not None:
             return None
         found = here.reader.next_closed(max(uploaded, here.log_start_offset), self.partition.last_stable_offset)
-        ripe = found is not None and is_ripe(
-            found, here.segments.all, config, self._dependencies.runtime.clock.agreed_ms()
-        )
+        ripe = found is not None and is_ripe(found, here.segments.all, config, self._clock.agreed_ms())
         return found if ripe else None
 
     async def _upload(self, epoch: int) -> None:
@@ -454,7 +428,7 @@ class Archivers:
                 archiver = self._archivers[key] = Archiver(partition, self._dependencies)
             if key not in self._rounds and archiver.due:
                 task = self._rounds[key] = asyncio.create_task(archiver.round(), name=f"tier {partition}")
-                task.add_done_callback(lambda done, key=key: self._ended(key, done))  # type: ignore[misc]
+                task.add_done_callback(partial(self._ended, key))
 
     def _ended(self, key: TopicIdPartition, task: asyncio.Task[None]) -> None:
         self._rounds.pop(key, None)

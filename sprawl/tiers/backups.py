@@ -19,12 +19,10 @@ from uuid import UUID
 
 from sprawl.objects.errors import Corrupt, ForeignBucket, NotFound, PreconditionFailed, StoreError, StoreUnavailable
 from sprawl.objects.probe import read_marker
-from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import METADATA_TOPIC, ConfigKind, MetadataImage, TopicIdPartition
 from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.runtime import Runtime
 from sprawl.tiers.backup import (
     BACKUP,
     CLUSTER,
@@ -44,9 +42,9 @@ from sprawl.tiers.backup import (
     TierBody,
     section_key,
 )
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Entry
 from sprawl.tiers.catalogs import Catalogs
-from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.owned_partitions import OwnedPartitions
 from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.dataclass import dataclass
@@ -94,31 +92,24 @@ def _same(one: object, other: object) -> bool:
 class Backups:
     def __init__(
         self,
-        cluster_id: str,
-        node_id: int,
-        store: ObjectStore,
+        bucket: TierBucket,
         owned_partitions: OwnedPartitions,
         contents: BucketContents,
-        catalogs: Catalogs,
         quorum: MetadataQuorum,
         partitions: Callable[[], Iterable[Partition]],
         groups: GroupRecords,
-        runtime: Runtime,
-        counters: TierCounters,
         interval: float,
     ) -> None:
         """`interval`: seconds between two rounds."""
-        self._cluster_id = cluster_id
-        self._node_id = node_id
-        self._store = store
+        self._bucket = bucket
+        self._cluster_id = bucket.cluster_id
+        self._store = bucket.store
+        self._runtime = bucket.runtime
         self._owned_partitions = owned_partitions
         self._contents = contents
-        self._catalogs = catalogs
         self._quorum = quorum
         self._partitions = partitions
         self._groups = groups
-        self._runtime = runtime
-        self._counters = counters
         self._interval = interval
         self._put: dict[str, _Put] = {}
         self._topics: frozenset[UUID] = frozenset()
@@ -148,11 +139,11 @@ class Backups:
             there = await self._look_what_is_there()
             await self._write_all(there, topics_only=topics_only)
             if not topics_only:
-                self._counters.last_backup = self._runtime.clock.monotonic()
+                self._bucket.counters.last_backup = self._runtime.clock.monotonic()
         except ForeignBucket:
             raise
         except (StoreError, BadBackup) as problem:
-            self._counters.backup_errors += 1
+            self._bucket.counters.backup_errors += 1
             log.warning("backup in the bucket not updated, retrying: %s", problem)
 
     async def _write_all(self, there: Container[str], *, topics_only: bool) -> None:
@@ -195,9 +186,9 @@ class Backups:
             made_of = (image.topics, image.configs, image.next_producer_id)
             yield _Due(CLUSTER, self._quorum.epoch, lambda: self._cluster(image).to_json(), made_of)
         yield from self._tier()
-        me = image.brokers.get(self._node_id)
+        me = image.brokers.get(self._bucket.node_id)
         if me is not None and me.active:
-            yield _Due(f"{NODE}{self._node_id}", me.epoch, self._node().to_json)
+            yield _Due(f"{NODE}{self._bucket.node_id}", me.epoch, self._node().to_json)
         for index, epoch, records in self._groups():
             name = f"{GROUPS}{index}"
             if records or section_key(self._cluster_id, name) in there:  # most partitions never had a group
@@ -229,7 +220,7 @@ class Backups:
 
     def _backed(self, key: TopicIdPartition) -> BackedPartition:
         segments = tuple(BackedSegment(each.segment, each.end_offset) for each in self._contents.in_bucket(key))
-        return BackedPartition(key, self._catalogs[key].leader_epoch, segments)
+        return BackedPartition(key, self._bucket.catalogs[key].leader_epoch, segments)
 
     def _node(self) -> NodeBody:
         return NodeBody(
@@ -265,7 +256,7 @@ class Backups:
             log.info("%s in %s: another node has written it in the meantime", key, self._store.url)
             return
         self._put[due.name] = _Put(info.etag, due.epoch, body, due.made_of)
-        self._counters.backups += 1
+        self._bucket.counters.backups += 1
 
     async def _etag_of(self, key: str, epoch: int) -> str | None:
         """Returns the etag of a section that may be replaced; None if there is none.

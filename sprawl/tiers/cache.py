@@ -88,11 +88,8 @@ class ChunkCache:
     async def _read(self, name: Name, size: int) -> Content | None:
         """Reads on the event loop if the page cache has the file, which is usual, and faster than a thread."""
         try:
-            file = self._files.open(self._path(name))
-            try:
+            with contextlib.closing(self._files.open(self._path(name))) as file:
                 return await file.read(0, size)
-            finally:
-                file.close()
         except OSError:
             return None
 
@@ -110,12 +107,9 @@ class ChunkCache:
 
         def write() -> None:
             self._remove(gone)
-            file = self._files.open(self._path(name), create=True)
-            try:
+            with contextlib.closing(self._files.open(self._path(name), create=True)) as file:
                 file.truncate(0)
                 file.append([data])
-            finally:
-                file.close()
 
         try:
             async with self._writing:
@@ -134,12 +128,9 @@ class ChunkCache:
         def write() -> FilePart | None:
             if self._files.free_bytes(self._directory) < self._budget:
                 return None
-            file = self._files.open(path, create=True)
-            try:
+            with contextlib.closing(self._files.open(path, create=True)) as file:
                 self._files.remove(path)
                 return file.part(0, file.append(buffers))
-            finally:
-                file.close()
 
         try:
             return await self._runtime.in_thread(write)

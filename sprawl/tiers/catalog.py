@@ -22,6 +22,7 @@ from bisect import bisect_right
 from collections.abc import Iterable
 from dataclasses import replace
 from enum import Enum
+from operator import attrgetter
 from typing import Final, Self
 
 from sprawl.tiers.records import RecordKind, TierRecord
@@ -70,6 +71,7 @@ class JournalTail:
 
 
 NO_JOURNAL: Final = JournalTail()
+_BASE_OFFSET: Final = attrgetter("segment.base_offset")
 
 
 class Catalog:
@@ -101,7 +103,7 @@ class Catalog:
         made.leader_epoch, made.compacted_until, made.dated_until = leader_epoch, compacted_until, dated_until
         made._entries = {each.segment.id: each for each in entries}
         finished = made.in_state(SegmentState.COPY_FINISHED)
-        made._chain = sorted(finished, key=_base)
+        made._chain = sorted(finished, key=_BASE_OFFSET)
         made._open = {id_: each for id_, each in made._entries.items() if each.state is not SegmentState.COPY_FINISHED}
         return made
 
@@ -145,7 +147,7 @@ class Catalog:
 
     def at_or_after(self, offset: int) -> Entry | None:
         """Returns the readable segment that has `offset`, or else the next one."""
-        at = max(bisect_right(self._chain, offset, key=_base) - 1, 0)
+        at = max(bisect_right(self._chain, offset, key=_BASE_OFFSET) - 1, 0)
         while at < len(self._chain) and self._chain[at].end_offset <= offset:
             at += 1
         return self._chain[at] if at < len(self._chain) else None
@@ -296,7 +298,3 @@ class Catalog:
         entry.state = SegmentState.DELETE_STARTED
         entry.leader_epoch = record.leader_epoch
         entry.since_ms = record.time_ms
-
-
-def _base(entry: Entry) -> int:
-    return entry.segment.base_offset

@@ -40,9 +40,7 @@ class Catalogs:
 
     def apply(self, record: TierRecord) -> None:
         key = (record.topic_id, record.partition)
-        catalog = self._catalogs.get(key)
-        if catalog is None:
-            catalog = self._catalogs[key] = Catalog()
+        catalog = self._catalogs[key] = self[key]
         refusal = catalog.apply(record)
         if refusal is not None:
             self.refused += 1

@@ -37,6 +37,7 @@ from sprawl.storage.compaction import Compactor, KeyMap, Rules
 from sprawl.storage.epochs import LeaderEpochs
 from sprawl.storage.large_batches import cost_of
 from sprawl.storage.log import Log
+from sprawl.storage.segment import size_at
 from sprawl.storage.transactions import AbortedBatches
 from sprawl.storage.walking import Pace
 from sprawl.tiers.catalog import Catalog, Entry
@@ -46,7 +47,7 @@ from sprawl.tiers.uploads import Uploads
 from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.records import HEADER_SIZE, LOG_OVERHEAD, BatchHeader, check_crc, read_header
+from sprawl_protocol.records import HEADER_SIZE, BatchHeader, check_crc, read_header
 
 log = logging.getLogger(__name__)
 
@@ -119,9 +120,9 @@ class TierCompaction:
             return False
         if self._runtime.clock.in_doubt:
             return False  # tombstones go by their age
-        if self._run is not None and now - self._run.stepped < _ABANDONED:
-            return self._run.key == (partition.topic_id, partition.index)
         key = (partition.topic_id, partition.index)
+        if self._run is not None and now - self._run.stepped < _ABANDONED:
+            return self._run.key == key
         if config.remote_log_copy_disable or self._look_again.get(key, 0.0) > now:
             return False
         self._look_again[key] = now + self._settings().backoff
@@ -213,8 +214,7 @@ class TierCompaction:
             manifest_crc32c=-1,
         )
         unfinished = set(run.unfinished)
-        pieces = take(self._rewritten(run, part, rules, unfinished), self._uploads.chunk_bytes)
-        try:
+        async with aclosing(take(self._rewritten(run, part, rules, unfinished), self._uploads.chunk_bytes)) as pieces:
             published = await self._uploads.publish(
                 partition,
                 segment,
@@ -224,8 +224,6 @@ class TierCompaction:
                 part.aborted,
                 replaces=entry.segment.id,
             )
-        finally:
-            await pieces.aclose()
         run.unfinished = unfinished
         if not published:
             self._run = None
@@ -338,7 +336,7 @@ def _size_of_batch(data: memoryview, at: int) -> int | None:
     """Returns None if the batch is incomplete."""
     if len(data) - at < HEADER_SIZE:
         return None
-    size = LOG_OVERHEAD + int.from_bytes(data[at + 8 : at + 12], "big", signed=True)
+    size = size_at(data, at)
     if size < HEADER_SIZE:
         raise BadSegment(f"no batch at byte {at}")
     return size if len(data) - at >= size else None

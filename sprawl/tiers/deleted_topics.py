@@ -16,17 +16,12 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.objects.errors import StoreError, StoreUnavailable
-from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
-from sprawl.runtime import Runtime
-from sprawl.tiers.backup_references import BackupReferences
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
-from sprawl.tiers.catalogs import Catalogs
-from sprawl.tiers.counters import TierCounters
-from sprawl.tiers.orphaned_objects import OrphanedObjects, delete_segment
-from sprawl.tiers.records import TOPIC_IS_GONE, RecordKind, TierRecord
+from sprawl.tiers.orphaned_objects import OrphanedObjects
+from sprawl.tiers.records import TOPIC_IS_GONE, RecordKind
 from sprawl.tiers.segments import object_name
-from sprawl.tiers.topic import TierTopic
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
 
@@ -38,32 +33,13 @@ _LOOKS: Final = 8
 
 
 class DeletedTopics:
-    def __init__(
-        self,
-        node_id: int,
-        store: ObjectStore,
-        topic: TierTopic,
-        references: BackupReferences,
-        orphaned_objects: OrphanedObjects,
-        catalogs: Catalogs,
-        image: Callable[[], MetadataImage],
-        runtime: Runtime,
-        counters: TierCounters,
-        *,
-        grace_ms: int,
-        delete_grace_ms: int,
-    ) -> None:
-        self._node_id = node_id
-        self._store = store
-        self._topic = topic
-        self._references = references
-        self._catalogs = catalogs
+    def __init__(self, bucket: TierBucket, image: Callable[[], MetadataImage], grace_ms: int) -> None:
+        self._bucket = bucket
+        self._catalogs = bucket.catalogs
+        self._clock = bucket.runtime.clock
         self._image = image
-        self._runtime = runtime
-        self._counters = counters
         self._grace_ms = grace_ms
-        self._delete_grace_ms = delete_grace_ms
-        self._orphaned_objects = orphaned_objects
+        self._orphaned_objects = OrphanedObjects(bucket, grace_ms)
         self._missing_since: dict[UUID, float] = {}
         """Topics with segments that are not in the image; monotonic times."""
 
@@ -85,7 +61,7 @@ class DeletedTopics:
     async def _collect_topics(self) -> None:
         """A partition that cannot be deleted keeps no other from being deleted. Raises `StoreUnavailable`."""
         for key in self._catalogs.keys():  # noqa: SIM118 - not a mapping
-            if self._is_gone(key[0]) and self._topic.led_here(*key):
+            if self._is_gone(key[0]) and self._bucket.topic.led_here(*key):
                 try:
                     await self._collect(key)
                 except StoreUnavailable:
@@ -95,30 +71,28 @@ class DeletedTopics:
 
     def _is_gone(self, topic_id: UUID) -> bool:
         """Returns True if the topic was missing for the whole grace time. Only a node with a current image may tell."""
-        image, now = self._image(), self._runtime.clock.monotonic()
-        me = image.brokers.get(self._node_id)
+        image, now = self._image(), self._clock.monotonic()
+        me = image.brokers.get(self._bucket.node_id)
         if topic_id in image.topics_by_id or me is None or not me.active:
             self._missing_since.pop(topic_id, None)
             return False
         return now - self._missing_since.setdefault(topic_id, now) >= self._grace_ms / 1000
 
     async def _collect(self, key: TopicIdPartition) -> None:
-        now_ms = self._runtime.clock.expiry_ms()
+        now_ms = self._clock.expiry_ms()
         entries = self._catalogs[key].entries
-        referenced = await self._references.of(key, [each.segment.id for each in entries])
+        referenced = await self._bucket.references.of(key, [each.segment.id for each in entries])
         for entry in entries:
             if entry.state is not SegmentState.DELETE_STARTED:
                 await self._write(key, RecordKind.DELETE_STARTED, entry.segment.id)
-            elif now_ms - entry.since_ms >= self._delete_grace_ms and entry.segment.id not in referenced:
-                name = object_name(*key, entry.segment)
-                await delete_segment(self._store, name)
+            elif now_ms - entry.since_ms >= self._bucket.delete_grace_ms and entry.segment.id not in referenced:
+                await self._bucket.delete_segment(object_name(*key, entry.segment))
                 await self._write(key, RecordKind.DELETE_FINISHED, entry.segment.id)
-                self._counters.deleted_segments += 1
+                self._bucket.counters.deleted_segments += 1
         if not len(self._catalogs[key]):
             self._catalogs.forget(key)
 
     async def _write(self, key: TopicIdPartition, kind: RecordKind, segment_id: str) -> None:
-        record = TierRecord.now(self._runtime, self._node_id, kind, key, TOPIC_IS_GONE, segment_id=segment_id)
-        refusal = await self._topic.write(record)
+        refusal = await self._bucket.write(kind, key, TOPIC_IS_GONE, segment_id=segment_id)
         if refusal is not None:
             log.warning("%s of %s-%d ignored: %s", kind.value, *key, refusal)

@@ -97,11 +97,8 @@ class TierFetching:
         try:
             return await self._get_manifest(key, segment)
         except _DAMAGE as problem:
-            self._report_damage(key, segment, problem)
+            self._found_damaged(key, segment, str(problem))
             raise
-
-    def _report_damage(self, key: TopicIdPartition, segment: TierSegment, problem: Exception) -> None:
-        self._found_damaged(key, segment, str(problem))
 
     async def _get_manifest(self, key: TopicIdPartition, segment: TierSegment) -> Manifest:
         name = object_name(*key, segment) + MANIFEST
@@ -191,7 +188,7 @@ class TierFetching:
         except Exception as problem:  # noqa: BLE001 - waiting readers must get every error
             self._counters.fetch_errors += 1
             if isinstance(problem, _DAMAGE):
-                self._report_damage(key, manifest.segment, problem)
+                self._found_damaged(key, manifest.segment, str(problem))
             for future in futures:
                 if not future.done():
                     future.set_exception(problem)

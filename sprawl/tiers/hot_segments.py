@@ -1,7 +1,7 @@
 """Chooses the segments of the cloud tier that are kept whole on this node's disk.
 
 In: reads, and the time. Out: segments to fetch and to release. Pure. A segment's heat is the number of bytes read
-divided by its size, halved every `half_life` seconds. One consumer that reads a segment once makes its heat 1 at most;
+divided by its size, halved every ten minutes. One consumer that reads a segment once makes its heat 1 at most;
 only a second one makes it hot. A hot segment is fetched if the budget has room, or in place of a much cooler one. It
 stays until it has cooled down, so that a segment is seldom fetched more than once.
 """
@@ -29,6 +29,7 @@ COOL: Final = 0.5
 """A segment below this heat is released."""
 _HOTTER: Final = 2.0
 """A segment must be so many times as hot as another to take its place."""
+_HALF_LIFE: Final = 600.0
 _WATCHED: Final = 4096
 
 
@@ -49,10 +50,9 @@ class HotSegmentChanges:
 
 
 class HotSegments:
-    def __init__(self, budget: int, half_life: float = 600.0) -> None:
+    def __init__(self, budget: int) -> None:
         """`budget`: bytes of all segments that are kept here."""
         self._budget = budget
-        self._half_life = half_life
         self._heats: OrderedDict[str, _Heat] = OrderedDict()
         """Segments that were read lately, the latest last."""
         self._placed: dict[str, int] = {}
@@ -129,7 +129,7 @@ class HotSegments:
         return going
 
     def _now(self, heat: _Heat, now: float) -> float:
-        return float(heat.value * 0.5 ** (max(now - heat.at, 0.0) / self._half_life))
+        return float(heat.value * 0.5 ** (max(now - heat.at, 0.0) / _HALF_LIFE))
 
 
 log = logging.getLogger(__name__)
@@ -150,14 +150,12 @@ class HotSegmentCache:
         cache: ChunkCache,
         now: Callable[[], float],
         counters: TierCounters,
-        every: float = _EVERY,
     ) -> None:
         self._hot_segments = hot_segments
         self._fetching = fetching
         self._cache = cache
         self._now = now
         self._counters = counters
-        self._every = every
         self._where: OrderedDict[str, tuple[TopicIdPartition, TierSegment]] = OrderedDict()
         self._something_read = asyncio.Event()
         fetching.on_read(self.read)
@@ -176,7 +174,7 @@ class HotSegmentCache:
             if not self._hot_segments.placed:
                 self._something_read.clear()
                 await self._something_read.wait()
-            await asyncio.sleep(self._every)
+            await asyncio.sleep(_EVERY)
             await self.once()
 
     async def once(self) -> None:

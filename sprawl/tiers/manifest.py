@@ -26,19 +26,13 @@ from sprawl.objects.contract import Content
 from sprawl.objects.errors import MALFORMED_JSON
 from sprawl.runtime import Buffer
 from sprawl.storage.epochs import LeaderEpochs
+from sprawl.storage.segment import size_at
 from sprawl.storage.transactions import AbortedBatches, TransactionIndexEntry
 from sprawl.tiers.segments import TierSegment
 from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.records import (
-    HEADER_SIZE,
-    LOG_OVERHEAD,
-    BatchHeader,
-    check_crc,
-    newest_timestamp,
-    read_header,
-)
+from sprawl_protocol.records import HEADER_SIZE, BatchHeader, check_crc, newest_timestamp, read_header
 
 CHUNK_BYTES: Final = 1024 * 1024
 _FORMAT: Final = 1
@@ -195,7 +189,7 @@ class ManifestBuilder:
         data = memoryview(self._left + bytes(piece)) if self._left else memoryview(piece)
         first, newest, at = (-1, -1), -1, 0
         while len(data) - at >= HEADER_SIZE:
-            size = LOG_OVERHEAD + int.from_bytes(data[at + 8 : at + 12], "big", signed=True)
+            size = size_at(data, at)
             if size >= HEADER_SIZE and len(data) - at < size:
                 break
             base, timestamp = self._batch(data, at)

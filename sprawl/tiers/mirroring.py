@@ -18,14 +18,11 @@ from sprawl.objects.errors import Corrupt, NotFound, StoreError
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all, stream
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.runtime import Runtime
 from sprawl.runtime.pauses import pause_after
 from sprawl.storage.walking import Pace
-from sprawl.tiers.catalogs import Catalogs
-from sprawl.tiers.counters import TierCounters
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.manifest import BadSegment, Manifest
 from sprawl.tiers.mirror import DueCopy, Mirror
-from sprawl.tiers.orphaned_objects import give_up_uploads
 from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name, partition_prefix
 
 log = logging.getLogger(__name__)
@@ -37,22 +34,13 @@ _MOST_PAUSE: Final = 60.0
 
 
 class Mirroring:
-    def __init__(
-        self,
-        first: ObjectStore,
-        second: ObjectStore,
-        mirror: Mirror,
-        catalogs: Catalogs,
-        runtime: Runtime,
-        counters: TierCounters,
-        bytes_per_second: int,
-    ) -> None:
+    def __init__(self, first: ObjectStore, bucket: TierBucket, mirror: Mirror, bytes_per_second: int) -> None:
+        """`bucket`: that of the second region."""
         self._first = first
-        self._second = second
+        self._second = bucket.store
+        self._bucket = bucket
         self._mirror = mirror
-        self._catalogs = catalogs
-        self._runtime = runtime
-        self._counters = counters
+        self._runtime = bucket.runtime
         self._pace = Pace(lambda: bytes_per_second)
         self._turn = asyncio.Lock()
 
@@ -87,7 +75,7 @@ class Mirroring:
                 failures = 0
             except StoreError as problem:
                 failures += 1
-                self._counters.copy_errors += 1
+                self._bucket.counters.copy_errors += 1
                 log.warning("second region: bucket not listed, retrying: %s", problem)
             await asyncio.sleep(
                 pause_after(failures, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng) if failures else _IDLE
@@ -97,7 +85,7 @@ class Mirroring:
         """Returns the segments whose objects are both in the second bucket's list."""
         sizes = {each.key: each.size async for each in list_all(self._second, partition_prefix(*key))}
         found = set()
-        for entry in self._catalogs[key].chain:
+        for entry in self._bucket.catalogs[key].chain:
             name = object_name(*key, entry.segment)
             if name + MANIFEST in sizes and sizes.get(name + LOG) == entry.segment.size:
                 found.add(entry.segment.id)
@@ -127,7 +115,7 @@ class Mirroring:
             try:
                 await self._copy(due.key, due.entry.segment)
                 self._mirror.copied(due)
-                self._counters.copied_segments += 1
+                self._bucket.counters.copied_segments += 1
             except (StoreError, BadSegment) as problem:
                 self._failed(due, problem)
             finally:
@@ -135,12 +123,12 @@ class Mirroring:
 
     def _failed(self, due: DueCopy, problem: Exception) -> None:
         segment_id = due.entry.segment.id
-        if isinstance(problem, NotFound) and due.entry not in self._catalogs[due.key].chain:
+        if isinstance(problem, NotFound) and due.entry not in self._bucket.catalogs[due.key].chain:
             return  # deleted meanwhile
         due.failures += 1
         pause = pause_after(due.failures, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng)
         due.not_before = self._runtime.clock.monotonic() + pause
-        self._counters.copy_errors += 1
+        self._bucket.counters.copy_errors += 1
         log.warning(
             "second region: segment %s of %s-%d not copied, retrying in %.1f s: %s",
             segment_id,
@@ -156,7 +144,7 @@ class Mirroring:
         manifest = await self._runtime.in_thread(lambda: Manifest.parse(packed))
         if not await self._is_there(name + LOG, segment.size, manifest.crc32c):
             await self._second.put_stream(name + LOG, self._bytes(name + LOG, manifest.crc32c), crc32c=manifest.crc32c)
-            await give_up_uploads(self._second, name + LOG)  # left by nodes that died while they copied it
+            await self._second.abort_uploads(name + LOG)  # left by nodes that died while they copied it
         if not await self._is_there(name + MANIFEST, len(packed), segment.manifest_crc32c):
             await self._second.put(name + MANIFEST, packed, crc32c=segment.manifest_crc32c)
 
@@ -164,5 +152,5 @@ class Mirroring:
         async for piece in stream(self._first, name, crc32c=crc32c):
             async with self._turn:
                 await self._pace.keep(len(piece))
-            self._counters.copied_bytes += len(piece)
+            self._bucket.counters.copied_bytes += len(piece)
             yield piece

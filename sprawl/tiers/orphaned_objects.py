@@ -15,49 +15,18 @@ import logging
 from uuid import UUID
 
 from sprawl.objects.probe import TRIALS
-from sprawl.objects.store import ObjectStore
-from sprawl.runtime import Runtime
-from sprawl.tiers.backup_references import BackupReferences
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
-from sprawl.tiers.catalogs import Catalogs
-from sprawl.tiers.counters import TierCounters
-from sprawl.tiers.segments import LOG, MANIFEST, ROOT, parse_object_name
-from sprawl.tiers.topic import TierTopic
+from sprawl.tiers.segments import ROOT, parse_object_name
 
 log = logging.getLogger(__name__)
 
 
-async def delete_segment(store: ObjectStore, name: str) -> None:
-    """Deletes both objects, and unfinished uploads of them.
-
-    `OrphanedObjects` does not find all unfinished uploads, because MinIO lists them by the whole key only.
-    """
-    await give_up_uploads(store, name + LOG)
-    await store.delete_many([name + MANIFEST, name + LOG])
-
-
-async def give_up_uploads(store: ObjectStore, key: str) -> None:
-    for upload in await store.uploads(key):
-        await store.abort_upload(upload)
-
-
 class OrphanedObjects:
-    def __init__(
-        self,
-        store: ObjectStore,
-        topic: TierTopic,
-        references: BackupReferences,
-        catalogs: Catalogs,
-        runtime: Runtime,
-        counters: TierCounters,
-        grace_ms: int,
-    ) -> None:
-        self._store = store
-        self._topic = topic
-        self._references = references
-        self._catalogs = catalogs
-        self._runtime = runtime
-        self._counters = counters
+    def __init__(self, bucket: TierBucket, grace_ms: int) -> None:
+        self._bucket = bucket
+        self._store = bucket.store
+        self._clock = bucket.runtime.clock
         self._grace_ms = grace_ms
 
     async def clean_up(self) -> None:
@@ -65,8 +34,8 @@ class OrphanedObjects:
         after: str | None = None
         while True:
             page = await self._store.list(ROOT, after=after)
-            listed = self._runtime.clock.monotonic()
-            limit = self._runtime.clock.expiry_ms() - self._grace_ms
+            listed = self._clock.monotonic()
+            limit = self._clock.expiry_ms() - self._grace_ms
             old = [each.key for each in page.objects if each.modified_ms < limit and self._is_unknown(each.key)]
             if old:
                 await self._delete_unknown(old, listed)
@@ -82,35 +51,35 @@ class OrphanedObjects:
 
     async def _delete_unknown(self, keys: list[str], listed: float) -> None:
         """Waits first until this node has read every record that existed when the objects were listed."""
-        await asyncio.sleep(self._topic.longest_wait)
+        await asyncio.sleep(self._bucket.topic.longest_wait)
         deletable = []
         for key in keys:
             found = parse_object_name(key)
             assert found is not None, "otherwise it would not be unknown"
             topic_id, partition, segment_id = found
-            if not self._topic.up_to_date(topic_id, partition, listed) or not self._is_unknown(key):
+            if not self._bucket.topic.up_to_date(topic_id, partition, listed) or not self._is_unknown(key):
                 continue
-            if not await self._references.of((topic_id, partition), [segment_id]):
+            if not await self._bucket.references.of((topic_id, partition), [segment_id]):
                 deletable.append(key)
         if deletable:
             log.warning("deleting %d orphaned objects in %s: %s, ...", len(deletable), self._store.url, deletable[0])
             await self._store.delete_many(deletable)
-            self._counters.orphans_deleted += len(deletable)
+            self._bucket.counters.orphans_deleted += len(deletable)
 
     def _is_unknown(self, key: str) -> bool:
         """Returns True if this node owns the partition, and the object belongs to none of its segments."""
         owned = self._owned(key)
-        return owned is not None and self._catalogs[owned[:2]].get(owned[2]) is None
+        return owned is not None and self._bucket.catalogs[owned[:2]].get(owned[2]) is None
 
     def _is_over(self, key: str) -> bool:
         """Returns True if an upload's segment is unknown, or was finished by another upload."""
         owned = self._owned(key)
         if owned is None:
             return False
-        entry = self._catalogs[owned[:2]].get(owned[2])
+        entry = self._bucket.catalogs[owned[:2]].get(owned[2])
         return entry is None or entry.state is SegmentState.COPY_FINISHED
 
     def _owned(self, key: str) -> tuple[UUID, int, str] | None:
         """Returns topic, partition and segment id if this node owns the partition."""
         found = parse_object_name(key)
-        return None if found is None or not self._topic.led_here(found[0], found[1]) else found
+        return None if found is None or not self._bucket.topic.led_here(found[0], found[1]) else found

@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar
 
@@ -104,16 +105,11 @@ class TieredRecords:
 
     async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
         entry = self._entry_at(offset, until)
-        reading = asyncio.ensure_future(self._read(entry, offset, max_bytes, until, minimum_one))
         try:
             async with asyncio.timeout(self._timeouts().read):
-                return await self._told(asyncio.shield(reading))
+                return await self._told(self._read(entry, offset, max_bytes, until, minimum_one))
         except TimeoutError:
-            reading.cancel()  # its requests to the store go on
-            return LogRead([], 0, offset)
-        except BaseException:
-            reading.cancel()
-            raise
+            return LogRead([], 0, offset)  # the requests to the store go on
 
     async def _read(self, entry: Entry, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
         manifest = await self._fetching.manifest(self._key, entry.segment)
@@ -237,15 +233,13 @@ class TieredRecords:
         if not catalog.chain:
             return None
         last = catalog.chain[-1]
-        if last.end_offset < last.segment.end_offset:
-            return Beginning(last.end_offset, tuple(catalog.epochs()), ProducerStates())
-        manifest = self._fetching.manifest_now(self._key, last.segment)
-        if manifest is None:
-            return None
-        try:
-            producers = ProducerStates.load(manifest.producers or b"")
-        except ValueError:
-            producers = ProducerStates()
+        producers = ProducerStates()
+        if last.end_offset >= last.segment.end_offset:
+            manifest = self._fetching.manifest_now(self._key, last.segment)
+            if manifest is None:
+                return None
+            with suppress(ValueError):
+                producers = ProducerStates.load(manifest.producers or b"")
         return Beginning(last.end_offset, tuple(catalog.epochs()), producers)
 
     async def beginning(self) -> Beginning:

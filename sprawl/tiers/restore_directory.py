@@ -8,8 +8,8 @@ first segments to the tier. Sends no request to the bucket.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import closing
 from dataclasses import replace
 from typing import Final
 from uuid import UUID
@@ -42,7 +42,7 @@ from sprawl.quorum.snapshots import MetadataSnapshotId, Snapshot, partition_reco
 from sprawl.quorum.voters import ReplicaKey, Voters
 from sprawl.runtime import Runtime
 from sprawl.storage.log import Log
-from sprawl.storage.manager import LogManager, StorageSettings
+from sprawl.storage.manager import LogManager, logs_to_restore
 from sprawl.storage.producers import ProducerStates
 from sprawl.tiers.catalog import Catalog
 from sprawl.tiers.restore import OFFSETS_TOPIC, RestoredPartition, RestorePlan, tier_records
@@ -51,7 +51,6 @@ from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.identifiers import new_uuid, uuid_of
 from sprawl_protocol.records import Record, build_batch, headers
 
-_STORAGE: Final = StorageSettings(64 * 1024 * 1024, 0, 2**31, 2**31)
 _SYNCED: Final = replace(TopicConfig(), retention_ms=-1, retention_bytes=-1, sprawl_durability=Durability.FSYNC)
 _IDS_SKIPPED: Final = 1_000_000
 """Producer ids that may have been assigned after the backup was written."""
@@ -101,11 +100,11 @@ async def build_directory(runtime: Runtime, directory: str, plan: RestorePlan, r
     image = _image(runtime, plan, restored, identity)
     wanted = [(topic.topic, partition) for topic in plan.topics for partition in topic.partitions]
     for at in range(0, len(wanted), _OPEN_AT_ONCE):
-        async with _logs(runtime, directory) as logs:
+        async with logs_to_restore(runtime, directory) as logs:
             for topic, partition in wanted[at : at + _OPEN_AT_ONCE]:
                 log = await logs.open(topic.id, topic.name, partition.index, _SYNCED)
                 await begin_log(log, partition, restored.producers.get((topic.id, partition.index), b""))
-    async with _logs(runtime, directory) as logs:
+    async with logs_to_restore(runtime, directory) as logs:
         tier = image.topics[TIER_TOPIC]
         now_ms = runtime.clock.wall_ms()
         records: dict[int, list[tuple[bytes, bytes]]] = {}
@@ -122,24 +121,10 @@ async def build_directory(runtime: Runtime, directory: str, plan: RestorePlan, r
 
 
 def _identify(runtime: Runtime, directory: str, restored: Restored) -> Identity:
-    state = open_kept_twice(runtime, directory)
-    try:
+    with closing(open_kept_twice(runtime, directory)) as state:
         identity = establish(state, runtime, node_id=restored.node_id, cluster_id=restored.cluster_id)
-    finally:
-        state.close()
     runtime.files.write_atomic(f"{directory}/{SECRET_FILE}", new_secret(runtime))
     return identity
-
-
-@asynccontextmanager
-async def _logs(runtime: Runtime, directory: str) -> AsyncIterator[LogManager]:
-    logs = LogManager(runtime, directory, _STORAGE)
-    await logs.start()
-    try:
-        yield logs
-        await logs.checkpoint()
-    finally:
-        await logs.close()
 
 
 # -- metadata --------------------------------------------------------------------------------------------------
@@ -204,9 +189,8 @@ async def begin_log(log: Log, partition: RestoredPartition, producers: bytes) ->
         refusal = catalog.apply(record)
         assert refusal is None, f"the backup has a chain that can be read: {refusal}"
     states = ProducerStates.load(producers) if producers else ProducerStates()
-    states.end_open_transactions()
     # A marker may not have been uploaded, but the manifests list the aborted transactions among the records.
-    states.end_transactions()
+    states.end_open_transactions()
     await log.truncation.begin_behind_tier(partition.end, partition.start, catalog.epochs(), states)
 
 

@@ -13,13 +13,10 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from sprawl.objects.errors import StoreError
-from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.runtime import Runtime
 from sprawl.storage.walking import Pace
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
-from sprawl.tiers.catalogs import Catalogs
-from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.segments import TierSegment
 from sprawl.tiers.verify import read_through
 from sprawl_protocol.checksum import crc32c
@@ -38,34 +35,28 @@ class TierScrubber:
         self,
         interval_ms: int,
         bytes_per_second: float,
-        store: ObjectStore,
-        catalogs: Catalogs,
+        bucket: TierBucket,
         led: Callable[[], Iterable[TopicIdPartition]],
         found: Callable[[TopicIdPartition, TierSegment, str], None],
-        runtime: Runtime,
-        counters: TierCounters,
     ) -> None:
         """`interval_ms`: -1 turns the scrubber off."""
         self._interval_ms = interval_ms if interval_ms < 0 else max(interval_ms, _LEAST_MS)
-        self._store = store
-        self._catalogs = catalogs
+        self._bucket = bucket
         self._led = led
         self._found = found
-        self._runtime = runtime
-        self._counters = counters
         self._pace = Pace(lambda: bytes_per_second)
 
     async def run(self) -> None:
         """Ends with the node."""
         if self._interval_ms < 0:
             await asyncio.Event().wait()
-        clock = self._runtime.clock
+        clock = self._bucket.runtime.clock
         since, missed = clock.wall_ms(), set[str]()
         while True:
             await asyncio.sleep(min(_LOOK_SECONDS, self._interval_ms / 1000 / _LOOKS))
             now, before, missed = clock.wall_ms(), missed, set()
             for key in self._led():
-                for entry in self._catalogs[key].chain:
+                for entry in self._bucket.catalogs[key].chain:
                     id_ = entry.segment.id
                     due = id_ in before or is_due(id_, since, now, self._interval_ms)
                     if due and not await self._look(key, entry.segment):
@@ -74,18 +65,19 @@ class TierScrubber:
 
     async def _look(self, key: TopicIdPartition, segment: TierSegment) -> bool:
         """Returns False if the store did not answer."""
+        bucket = self._bucket
         try:
-            findings = await read_through(self._store, self._runtime, key, segment, self._came, _READ_BYTES)
+            findings = await read_through(bucket.store, bucket.runtime, key, segment, self._came, _READ_BYTES)
         except StoreError as problem:
             log.info("segment %s not checked, retrying later: %s", segment.id, problem)
             return False
-        there = self._catalogs[key].get(segment.id)
+        there = bucket.catalogs[key].get(segment.id)
         if findings and there is not None and there.state is SegmentState.COPY_FINISHED:
             self._found(key, segment, f"{findings[0].object}: {findings[0].trouble.value}, {findings[0].what}")
         return True
 
     async def _came(self, size: int) -> None:
-        self._counters.scrubbed_bytes += size
+        self._bucket.counters.scrubbed_bytes += size
         await self._pace.keep(size)
 
 

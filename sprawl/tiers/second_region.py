@@ -14,12 +14,12 @@ from typing import Final
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import Identity
 from sprawl.objects.errors import ForeignBucket, StoreError
 from sprawl.objects.probe import probe, read_marker, refuse_same_place
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.tiers.backups import Backups
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.mirror import Behind, Mirror
@@ -34,50 +34,29 @@ _PROBE_PAUSE: Final = 15.0
 _OWNERSHIP_PAUSE: Final = 5.0
 _ERRORS: Final = (StoreError, ApiError, TimeoutError)
 
-NewBackups = Callable[[ObjectStore, Mirror, TierCounters], Backups]
-NewOrphanedObjects = Callable[[ObjectStore, TierCounters], OrphanedObjects]
-
 
 class SecondRegion:
-    def __init__(
-        self,
-        config: BrokerConfig,
-        identity: Identity,
-        runtime: Runtime,
-        catalogs: Catalogs,
-        owned_partitions: OwnedPartitions,
-    ) -> None:
+    def __init__(self, config: BrokerConfig, runtime: Runtime, catalogs: Catalogs, owned: OwnedPartitions) -> None:
         self._config = config
-        self._identity = identity
         self._runtime = runtime
-        self._catalogs = catalogs
-        self._owned_partitions = owned_partitions
+        self._owned_partitions = owned
         self.counters = TierCounters()
         self.usable = False
         """The store answered, and has all features that the tier needs."""
         self._mirror = Mirror(catalogs)
         self._second: ObjectStore | None = None
 
-    def open(
-        self, first: ObjectStore, second: ObjectStore, backups: NewBackups, orphaned_objects: NewOrphanedObjects
-    ) -> None:
+    def open(self, first: ObjectStore, second: TierBucket, backups: Callable[[TierBucket, Mirror], Backups]) -> None:
         """Call it before `run`. Raises `ConfigError` if both stores are the same."""
-        self._first, self._second = first, second
-        if first.url == second.url:
+        config = self._config
+        self._first, self._second, self._cluster_id = first, second.store, second.cluster_id
+        if first.url == second.store.url:
             raise ConfigError(
-                "sprawl.tier.replica.url", self._config.sprawl_tier_replica_url, "must differ from sprawl.tier.url."
+                "sprawl.tier.replica.url", config.sprawl_tier_replica_url, "must differ from sprawl.tier.url."
             )
-        self._mirroring = Mirroring(
-            first,
-            second,
-            self._mirror,
-            self._catalogs,
-            self._runtime,
-            self.counters,
-            self._config.sprawl_tier_replica_bytes_per_second,
-        )
-        self._backups = backups(second, self._mirror, self.counters)
-        self._orphaned_objects = orphaned_objects(second, self.counters)
+        self._mirroring = Mirroring(first, second, self._mirror, config.sprawl_tier_replica_bytes_per_second)
+        self._backups = backups(second, self._mirror)
+        self._orphaned_objects = OrphanedObjects(second, config.sprawl_tier_orphan_grace_ms)
 
     @property
     def behind(self) -> Behind:
@@ -97,7 +76,6 @@ class SecondRegion:
             await self._second.close()
 
     async def _follow_ownership(self) -> None:
-        """Follows changes of the partitions that this node owns."""
         while True:
             self._mirror.answer_for(key for owned in self._owned_partitions.now() for key in owned.keys)
             await asyncio.sleep(_OWNERSHIP_PAUSE)
@@ -110,7 +88,7 @@ class SecondRegion:
                 own = await read_marker(self._first)
                 await probe(
                     self._second,
-                    self._identity.cluster_id,
+                    self._cluster_id,
                     now_ms=self._runtime.clock.wall_ms(),
                     trial=self._runtime.token_bytes(8).hex(),
                     former=() if own is None else own.former,

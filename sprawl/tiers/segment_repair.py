@@ -19,16 +19,15 @@ from functools import partial
 from typing import Final, Protocol
 
 from sprawl.objects.errors import StoreError
-from sprawl.objects.store import ObjectStore
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica_reader import ReplicaReader
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.runtime import Buffer, Clock
+from sprawl.runtime import Buffer
 from sprawl.runtime.pauses import pause_after
 from sprawl.storage.reading import LogRead
 from sprawl.storage.transactions import AbortedBatches, TransactionIndexEntry
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Catalog, Entry, SegmentState
-from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.fetching import TierFetching
 from sprawl.tiers.manifest import BadSegment
 from sprawl.tiers.segments import LOG, object_name
@@ -67,20 +66,17 @@ class TierSegmentRepair:
         self,
         damages: DamagedSegments,
         uploads: Uploads,
-        store: ObjectStore,
+        bucket: TierBucket,
         fetching: TierFetching,
         elsewhere: ReplicaReader,
-        clock: Clock,
-        counters: TierCounters,
         note_event: NoteEvent,
     ) -> None:
         self.damages = damages
         self._uploads = uploads
-        self._store = store
+        self._bucket = bucket
         self._fetching = fetching
         self._elsewhere = elsewhere
-        self._clock = clock
-        self._counters = counters
+        self._clock = bucket.runtime.clock
         self._note_event = note_event
 
     def due(self, key: TopicIdPartition) -> bool:
@@ -126,7 +122,7 @@ class TierSegmentRepair:
                 log.info("%s: offsets %s not uploaded again, retrying later: %r", partition, offsets, problem)
                 continue
             if published:
-                self._counters.repaired_segments += 1
+                self._bucket.counters.repaired_segments += 1
                 self._note_event("tier-mended", str(partition), f"uploaded again: {damage.what}", **offsets)
             return published
         if damage.tries == 0:
@@ -203,7 +199,7 @@ class TierSegmentRepair:
             raise BadSegment("the log was cut within the segment, and only the manifest has the place")
         name = object_name(partition.topic_id, partition.index, segment) + LOG
         for at in range(0, segment.size, size):
-            data = await self._store.get(name, at, min(size, segment.size - at))
+            data = await self._bucket.store.get(name, at, min(size, segment.size - at))
             if len(data) != min(size, segment.size - at):
                 raise BadSegment(f"{name} ends at byte {at + len(data)}, not {segment.size}")
             yield data

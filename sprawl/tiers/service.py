@@ -34,8 +34,8 @@ from sprawl.storage.cleaner import CleanerSettings
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager
 from sprawl.tiers.archiver import ArchiverDependencies, Archivers, divergence
-from sprawl.tiers.backup_references import BackupReferences
 from sprawl.tiers.backups import Backups, BucketContents, Catalogued, GroupRecords
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.cache import ChunkCache
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.compacting import TierCompaction
@@ -45,7 +45,6 @@ from sprawl.tiers.deleted_topics import DeletedTopics
 from sprawl.tiers.fetching import TierFetching
 from sprawl.tiers.hot_segments import HotSegmentCache, HotSegments
 from sprawl.tiers.journal_catalog import JournalCatalog
-from sprawl.tiers.orphaned_objects import OrphanedObjects
 from sprawl.tiers.owned_partitions import OwnedPartitions
 from sprawl.tiers.reading import Readers, ReadTimeouts, TieredRecords
 from sprawl.tiers.scrubber import TierScrubber
@@ -102,7 +101,7 @@ class TierService:
         self._hot_segment_cache: HotSegmentCache | None = None
         self.second_region: SecondRegion | None = None
         if config.sprawl_tier_replica_url:
-            self.second_region = SecondRegion(config, identity, runtime, self.catalogs, self._owned_partitions)
+            self.second_region = SecondRegion(config, runtime, self.catalogs, self._owned_partitions)
         self._records = records
         self._group_records = group_records
         self.note_event = note_event
@@ -134,7 +133,7 @@ class TierService:
         )
         if self.second_region is not None:
             second = await self._opened("sprawl.tier.replica.url", config.sprawl_tier_replica_url, opened)
-            self.second_region.open(self._store, second, self._backups, self._orphaned_objects)
+            self.second_region.open(self._store, self._bucket(second, self.second_region.counters), self._backups)
         self._quorum.subscribe(lambda before, after: self._topic.image_changed())
         self._started = runtime.clock.monotonic()
 
@@ -205,10 +204,12 @@ class TierService:
     def cached_bytes(self) -> int:
         return 0 if self._cache is None else self._cache.disk_bytes
 
+    def _led(self) -> list[TopicIdPartition]:
+        return [(each.topic_id, each.index) for each in self._partitions() if each.leading]
+
     def _found_damaged(self, key: TopicIdPartition, segment: TierSegment, what: str) -> None:
         """Notes damage if this node leads the partition, because its leader repairs it."""
-        led = any((each.topic_id, each.index) == key for each in self._partitions() if each.leading)
-        if led and self.damages.found(key, segment.id, what):
+        if key in self._led() and self.damages.found(key, segment.id, what):
             log.error("%s-%d, offsets %d to %d in the tier: %s", *key, segment.base_offset, segment.end_offset, what)
 
     def tiered_until(self, log: Log) -> int:
@@ -234,12 +235,15 @@ class TierService:
     async def _work(self) -> None:
         """Returns if the bucket has become another cluster's."""
         assert self._store is not None, "started"
+        config, bucket = self._config, self._bucket(self._store, self.counters)
+        deleted_topics = DeletedTopics(bucket, lambda: self._quorum.image, config.sprawl_tier_orphan_grace_ms)
+        interval_ms, rate = config.sprawl_tier_verify_interval_ms, config.sprawl_tier_verify_bytes_per_second
         try:
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._archivers().run())
-                tasks.create_task(self._deleted_topics().run())
-                tasks.create_task(self._backups(self._store, self._contents, self.counters).run())
-                tasks.create_task(self._scrubber().run())
+                tasks.create_task(self._archivers(bucket).run())
+                tasks.create_task(deleted_topics.run())
+                tasks.create_task(self._backups(bucket, self._contents).run())
+                tasks.create_task(TierScrubber(interval_ms, rate, bucket, self._led, self._found_damaged).run())
                 if self.diskless is not None:
                     tasks.create_task(self.diskless.sweep())
                 if self._hot_segment_cache is not None:
@@ -286,103 +290,41 @@ class TierService:
         interval = self._config.log_retention_check_interval_ms / 1000
         return Condensing(self._owned_partitions, self._topic, self.catalogs, self._records(), self._runtime, interval)
 
-    def _archivers(self) -> Archivers:
-        assert self._store is not None, "started"
-        assert self._fetching is not None, "started"
-        config, identity = self._config, self._identity
-        uploads = Uploads(
-            identity.cluster_id,
-            identity.node_id,
-            self._store,
-            self._topic,
-            self._runtime,
-            self._described,
-            self.counters,
+    def _bucket(self, store: ObjectStore, counters: TierCounters) -> TierBucket:
+        me, grace_ms = self._identity, self._config.sprawl_tier_delete_grace_ms
+        return TierBucket(
+            me.cluster_id, me.node_id, store, self._topic, self.catalogs, self._runtime, counters, grace_ms
         )
+
+    def _archivers(self, bucket: TierBucket) -> Archivers:
+        assert self._fetching is not None, "started"
+        config, uploads = self._config, Uploads(bucket, self._described)
         repair = TierSegmentRepair(
             self.damages,
             uploads,
-            self._store,
+            bucket,
             self._fetching,
             self._elsewhere,
-            self._runtime.clock,
-            self.counters,
             lambda kind, subject, reason, **more: self.note_event(kind, subject, reason, **more),
         )
         dependencies = ArchiverDependencies(
-            self._store,
-            self._topic,
-            self._references(self._store),
-            self.catalogs,
+            bucket,
             uploads,
             repair,
             TierCompaction(
-                lambda: CleanerSettings.of(self._present()), self._store, uploads, self._runtime, self._unwritten
+                lambda: CleanerSettings.of(self._present()), bucket.store, uploads, self._runtime, self._unwritten
             ),
-            self._runtime,
-            self.counters,
             asyncio.Semaphore(config.sprawl_tier_uploads_max),
-            config.sprawl_tier_delete_grace_ms,
             config.log_retention_check_interval_ms / 1000,
             config.sprawl_tier_upload_timeout_ms / 1000,
             self._unwritten,
         )
         return Archivers(self._partitions, dependencies, config.remote_log_manager_task_interval_ms / 1000)
 
-    def _references(self, store: ObjectStore) -> BackupReferences:
-        grace_ms = self._config.sprawl_tier_delete_grace_ms
-        return BackupReferences(self._identity.cluster_id, store, self._topic, self._runtime.clock, grace_ms)
-
-    def _scrubber(self) -> TierScrubber:
-        assert self._store is not None, "started"
-        config = self._config
-        return TierScrubber(
-            config.sprawl_tier_verify_interval_ms,
-            config.sprawl_tier_verify_bytes_per_second,
-            self._store,
-            self.catalogs,
-            lambda: [(each.topic_id, each.index) for each in self._partitions() if each.leading],
-            self._found_damaged,
-            self._runtime,
-            self.counters,
-        )
-
-    def _deleted_topics(self) -> DeletedTopics:
-        assert self._store is not None, "started"
-        return DeletedTopics(
-            self._identity.node_id,
-            self._store,
-            self._topic,
-            self._references(self._store),
-            self._orphaned_objects(self._store, self.counters),
-            self.catalogs,
-            lambda: self._quorum.image,
-            self._runtime,
-            self.counters,
-            grace_ms=self._config.sprawl_tier_orphan_grace_ms,
-            delete_grace_ms=self._config.sprawl_tier_delete_grace_ms,
-        )
-
-    def _orphaned_objects(self, store: ObjectStore, counters: TierCounters) -> OrphanedObjects:
-        grace_ms = self._config.sprawl_tier_orphan_grace_ms
-        return OrphanedObjects(
-            store, self._topic, self._references(store), self.catalogs, self._runtime, counters, grace_ms
-        )
-
-    def _backups(self, store: ObjectStore, contents: BucketContents, counters: TierCounters) -> Backups:
+    def _backups(self, bucket: TierBucket, contents: BucketContents) -> Backups:
+        interval = self._config.sprawl_tier_backup_interval_ms / 1000
         return Backups(
-            self._identity.cluster_id,
-            self._identity.node_id,
-            store,
-            self._owned_partitions,
-            contents,
-            self.catalogs,
-            self._quorum,
-            self._partitions,
-            self._group_records,
-            self._runtime,
-            counters,
-            self._config.sprawl_tier_backup_interval_ms / 1000,
+            bucket, self._owned_partitions, contents, self._quorum, self._partitions, self._group_records, interval
         )
 
     def _described(self, topic_id: UUID) -> tuple[int, Mapping[str, str]]:

@@ -116,9 +116,7 @@ class TierTopic:
         """Returns True if this node has read all records about that partition at some time after `since`
         (monotonic)."""
         topic = self._quorum.image.topics.get(TIER_TOPIC)
-        if topic is None:
-            return False
-        return self._read_to_end.get(partition_of(topic, topic_id, partition), -1.0) > since
+        return topic is not None and self.read_since(partition_of(topic, topic_id, partition), since)
 
     def read_since(self, index: int, since: float) -> bool:
         """The same for a partition of the topic itself."""
@@ -241,13 +239,13 @@ class TierTopic:
             for position, header in headers(records):
                 if not check_crc(records, position, header):
                     raise ProtocolError(f"{TIER_TOPIC}-{index}: a wrong checksum at offset {header.base_offset}")
-                if header.next_offset <= self._next.get(index, 0):
+                if header.next_offset <= self.position(index):
                     continue
                 for record in records_of(records, position):
-                    if record.offset >= self._next.get(index, 0) and record.value is not None and not header.is_control:
+                    if record.offset >= self.position(index) and record.value is not None and not header.is_control:
                         self._apply(index, record.offset, bytes(record.key or b""), bytes(record.value))
                 self._next[index] = header.next_offset
-        if self._next.get(index, 0) >= data.high_watermark:
+        if self.position(index) >= data.high_watermark:
             if index in self._catching_up:
                 log.warning("%s-%d: waiting for the snapshot that replaces its deleted records", TIER_TOPIC, index)
             elif self._established.get(index) == leader_epoch:

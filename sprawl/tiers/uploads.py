@@ -16,18 +16,16 @@ from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
-from sprawl.objects.store import ObjectStore
 from sprawl.partitions.partition import Partition
-from sprawl.runtime import Buffer, Runtime
+from sprawl.quorum.image import TopicIdPartition
+from sprawl.runtime import Buffer
 from sprawl.storage.log_reader import ClosedPart
 from sprawl.storage.transactions import AbortedBatches
-from sprawl.tiers.counters import TierCounters
-from sprawl.tiers.manifest import CHUNK_BYTES, BadSegment, Manifest, ManifestBuilder, Origin
+from sprawl.tiers.bucket import TierBucket
+from sprawl.tiers.manifest import CHUNK_BYTES, BadSegment, ManifestBuilder, Origin
 from sprawl.tiers.ordered_uploads import Turn
-from sprawl.tiers.orphaned_objects import delete_segment
-from sprawl.tiers.records import RecordKind, TierRecord
+from sprawl.tiers.records import RecordKind
 from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
-from sprawl.tiers.topic import TierTopic
 from sprawl_protocol.checksum import crc32c
 
 log = logging.getLogger(__name__)
@@ -39,32 +37,18 @@ _AT_ONCE: Final = 8
 class Uploads:
     def __init__(
         self,
-        cluster_id: str,
-        node_id: int,
-        store: ObjectStore,
-        topic: TierTopic,
-        runtime: Runtime,
+        bucket: TierBucket,
         described: Callable[[UUID], tuple[int, Mapping[str, str]]],
-        counters: TierCounters,
         chunk_bytes: int = CHUNK_BYTES,
     ) -> None:
         """`described`: returns the number of a topic's partitions, and its settings."""
-        self._cluster_id = cluster_id
-        self._node_id = node_id
-        self._store = store
-        self._topic = topic
-        self._runtime = runtime
+        self._bucket = bucket
+        self._runtime = bucket.runtime
         self._described = described
-        self._counters = counters
         self.chunk_bytes = chunk_bytes
 
     def new_id(self) -> str:
         return self._runtime.token_bytes(16).hex()
-
-    def record(self, partition: Partition, leader_epoch: int, kind: RecordKind, **fields: Any) -> TierRecord:
-        """`fields`: see `TierRecord.now`."""
-        key = (partition.topic_id, partition.index)
-        return TierRecord.now(self._runtime, self._node_id, kind, key, leader_epoch, **fields)
 
     async def copy(self, partition: Partition, part: ClosedPart, leader_epoch: int, turn: Turn) -> bool:
         """Publishes a part of the log on the disk. Raises as `publish`."""
@@ -95,67 +79,53 @@ class Uploads:
         Returns False if another node leads by now. Raises `StoreError`, `ApiError`, `ClientError`, `TimeoutError`,
         `OSError`, `ValueError`, `BadSegment`: the caller may try again, with another id.
         """
-        started = self.record(partition, leader_epoch, RecordKind.COPY_STARTED, segment=segment)
-        if await self._void(started):
+        key = (partition.topic_id, partition.index)
+        if await self._void(RecordKind.COPY_STARTED, key, leader_epoch, segment=segment):
             return False
-        name = object_name(partition.topic_id, partition.index, segment)
-        manifest = await self._put(partition, segment, pieces, producers, leader_epoch, aborted, name)
-        finished = replace(manifest.segment, manifest_crc32c=await self._put_manifest(name, manifest))
+        name = object_name(*key, segment)
+        builder = ManifestBuilder(segment.base_offset, segment.end_offset, self.chunk_bytes, segment.epochs, aborted)
+        info = await self._bucket.store.put_stream(name + LOG, self._looked_at(pieces, builder), if_absent=True)
+        manifest = builder.finish(self._origin(partition, leader_epoch), segment, producers)
+        if info.size != manifest.segment.size or info.crc32c not in (None, manifest.crc32c):
+            raise BadSegment(f"the store has other bytes of {name + LOG}: {info.size} of {manifest.segment.size}")
+        packed = await self._runtime.in_thread(manifest.pack)
+        await self._bucket.store.put(name + MANIFEST, packed, if_absent=True)
+        finished = replace(manifest.segment, manifest_crc32c=crc32c(packed))
         if turn is not None:
             await turn()
         if partition.leader_epoch != leader_epoch or not partition.leading:
             return False
-        record = self.record(
-            partition, leader_epoch, RecordKind.COPY_FINISHED, segment=finished, replaces=replaces, dated=dated
-        )
-        if await self._void(record):
-            await delete_segment(self._store, name)
+        if await self._void(
+            RecordKind.COPY_FINISHED, key, leader_epoch, segment=finished, replaces=replaces, dated=dated
+        ):
+            await self._bucket.delete_segment(name)
             return False
-        self._counters.copied_segments += 1
-        self._counters.copied_bytes += finished.size
+        self._bucket.counters.copied_segments += 1
+        self._bucket.counters.copied_bytes += finished.size
         log.info("%s: uploaded offsets %d to %d", partition, finished.base_offset, finished.end_offset - 1)
         return True
 
-    async def _void(self, record: TierRecord) -> bool:
-        refusal = await self._topic.write(record)
+    async def _void(self, kind: RecordKind, key: TopicIdPartition, leader_epoch: int, **fields: Any) -> bool:
+        """Writes a record. Returns True if it is void."""
+        refusal = await self._bucket.write(kind, key, leader_epoch, **fields)
         if refusal is not None:
-            self._counters.copies_refused += 1
-            log.info("%s-%d: %s ignored: %s", record.topic_id, record.partition, record.kind.value, refusal)
+            self._bucket.counters.copies_refused += 1
+            log.info("%s-%d: %s ignored: %s", *key, kind.value, refusal)
         return refusal is not None
 
-    async def _put(
-        self,
-        partition: Partition,
-        segment: TierSegment,
-        pieces: AsyncIterator[Buffer],
-        producers: bytes | None,
-        leader_epoch: int,
-        aborted: AbortedBatches,
-        name: str,
-    ) -> Manifest:
-        builder = ManifestBuilder(segment.base_offset, segment.end_offset, self.chunk_bytes, segment.epochs, aborted)
-        info = await self._store.put_stream(name + LOG, self._looked_at(pieces, builder), if_absent=True)
+    def _origin(self, partition: Partition, leader_epoch: int) -> Origin:
         partitions, configs = self._described(partition.topic_id)
-        origin = Origin(
-            self._cluster_id,
+        return Origin(
+            self._bucket.cluster_id,
             partition.topic,
             partition.topic_id,
             partition.index,
             partitions,
             configs,
             leader_epoch,
-            self._node_id,
+            self._bucket.node_id,
             self._runtime.clock.agreed_ms(),
         )
-        manifest = builder.finish(origin, segment, producers)
-        if info.size != manifest.segment.size or info.crc32c not in (None, manifest.crc32c):
-            raise BadSegment(f"the store has other bytes of {name + LOG}: {info.size} of {manifest.segment.size}")
-        return manifest
-
-    async def _put_manifest(self, name: str, manifest: Manifest) -> int:
-        packed = await self._runtime.in_thread(manifest.pack)
-        await self._store.put(name + MANIFEST, packed, if_absent=True)
-        return crc32c(packed)
 
     async def _looked_at(self, pieces: AsyncIterator[Buffer], builder: ManifestBuilder) -> AsyncIterator[Buffer]:
         def look(piece: Buffer) -> None:

@@ -11,7 +11,7 @@ import pytest
 from sprawl.objects.errors import AccessDenied
 from sprawl.runtime import Runtime
 from sprawl.tiers.archiver import Archiver, ArchiverDependencies
-from sprawl.tiers.backup_references import BackupReferences
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.counters import TierCounters
@@ -21,7 +21,7 @@ from sprawl.tiers.segments import TierSegment
 from sprawl.tiers.topic import TierTopic
 from sprawl.tiers.uploads import Uploads
 from sprawl_protocol.records import Record, build_batch
-from tests.tiers.tiered_partition import TieredPartition, tiered
+from tests.tiers.tiered_partition import KEY, TieredPartition, tiered
 from tools.simulate.objects import Bucket
 from tools.simulated_runtime import Simulation
 
@@ -49,18 +49,13 @@ class LateTopic:
 def archiver_of(
     tier: TieredPartition, topic: TierTopic, runtime: Runtime, counters: TierCounters, grace_ms: int = 60_000
 ) -> Archiver:
+    bucket = TierBucket("cluster", 1, tier.store, topic, tier.catalogs, runtime, counters, grace_ms)
     dependencies = ArchiverDependencies(
-        tier.store,
-        topic,
-        BackupReferences("cluster", tier.store, topic, runtime.clock, 60_000),
-        tier.catalogs,
-        Uploads("cluster", 1, tier.store, topic, runtime, lambda _: (1, {}), counters, 700),
+        bucket,
+        Uploads(bucket, lambda _: (1, {}), 700),
         cast(TierSegmentRepair, SimpleNamespace(due=lambda key: False)),
         tier.compaction,
-        runtime,
-        counters,
         asyncio.Semaphore(1),
-        grace_ms=grace_ms,
         retention_seconds=1.0,
         upload_seconds=10.0,
     )
@@ -105,10 +100,7 @@ def test_segments_are_uploaded_although_old_ones_cannot_be_deleted(monkeypatch: 
                 counters = TierCounters()
                 archiver = archiver_of(tier, tier.topic, node.runtime, counters, grace_ms=0)
                 unfinished = TierSegment("ab" * 16, 0, 1, 1, 0, ((0, 0),))
-                record = archiver._dependencies.uploads.record(
-                    tier.partition, tier.partition.leader_epoch, RecordKind.COPY_STARTED, segment=unfinished
-                )
-                await tier.topic.write(record)
+                await tier.in_tier.write(RecordKind.COPY_STARTED, KEY, tier.partition.leader_epoch, segment=unfinished)
                 monkeypatch.setattr(type(tier.store), "delete_many", refuse)
                 await archiver.round()
                 states = {each.segment.id: each.state for each in tier.catalog.entries}

@@ -11,6 +11,7 @@ import pytest
 import sprawl.tiers.scrubber
 from sprawl.objects.errors import StoreUnavailable
 from sprawl.runtime import Runtime
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Catalog, Entry, SegmentState
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.scrubber import TierScrubber, is_due
@@ -40,9 +41,8 @@ def test_a_segment_is_looked_at_again_if_the_store_did_not_answer(monkeypatch: p
         return []
 
     async def story(runtime: Runtime) -> None:
-        scrubber = TierScrubber(
-            600_000, 1e6, None, {(TOPIC, 0): catalog}, lambda: [(TOPIC, 0)], lambda *_: None, runtime, TierCounters()
-        )
+        bucket = TierBucket("cluster", 1, None, None, {(TOPIC, 0): catalog}, runtime, TierCounters(), 0)
+        scrubber = TierScrubber(600_000, 1e6, bucket, lambda: [(TOPIC, 0)], lambda *_: None)
         with suppress(TimeoutError):
             async with asyncio.timeout(1190):  # the segment is due once in ten minutes
                 await scrubber.run()

@@ -20,6 +20,7 @@ from sprawl.quorum.image import PartitionImage
 from sprawl.runtime import Runtime
 from sprawl.storage.cleaner import Cleaner, CleanerSettings, due
 from sprawl.storage.manager import LogManager, StorageSettings
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.cache import ChunkCache
 from sprawl.tiers.catalog import Catalog
 from sprawl.tiers.catalogs import Catalogs
@@ -65,7 +66,8 @@ class TieredPartition:
         self.store = ObjectStore(InMemory(bucket, runtime), runtime)
         self.topic = cast(TierTopic, TopicAtOnce(self.catalogs))
         counters = TierCounters()
-        self.uploads = Uploads("cluster", 1, self.store, self.topic, runtime, lambda _: (1, {}), counters, 700)
+        self.in_tier = TierBucket("cluster", 1, self.store, self.topic, self.catalogs, runtime, counters, 60_000)
+        self.uploads = Uploads(self.in_tier, lambda _: (1, {}), 700)
         self.cache = ChunkCache(runtime, "/cache", 1 << 20)
         self.fetching = TierFetching(self.store, self.cache, runtime, counters)
         self.compaction = TierCompaction(lambda: CLEANING, self.store, self.uploads, runtime)
@@ -114,10 +116,8 @@ class TieredPartition:
         while self.compaction.due(self.partition, self.catalog):
             done = await self.compaction.step(self.partition, self.catalog, EPOCH)
             if done is not None:
-                record = self.uploads.record(
-                    self.partition, EPOCH, RecordKind.COMPACTED, offset=done.until, dated=done.dated_until
-                )
-                assert await self.topic.write(record) is None
+                offsets = {"offset": done.until, "dated": done.dated_until}
+                assert await self.in_tier.write(RecordKind.COMPACTED, KEY, EPOCH, **offsets) is None
                 return
 
     async def compact_disk(self) -> None:
