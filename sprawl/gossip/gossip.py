@@ -61,7 +61,7 @@ class Gossip:
         port: int,
         settings: SwimSettings | None = None,
         tls_to: TlsTo | None = None,
-        on_event: Callable[[MemberEvent], None] | None = None,
+        on_event: Callable[[MemberEvent], None] = lambda _: None,
     ) -> None:
         """Prepares gossip for member `me`, bound to `host` and `port`. Other nodes reach it at the addresses in `me`.
 
@@ -91,11 +91,9 @@ class Gossip:
         self._exchanges: Exchanges | None = None
         self._datagram: Datagram
         self._seeds: list[Address] = []
-        self._on_event = on_event or _ignore
+        self._on_event = on_event
         self.refused: Counter[Reason] = Counter()
         """Number of refused packets since the start, by reason."""
-        self.sent_bytes = 0
-        self.received_bytes = 0
 
     # -- lifecycle --------------------------------------------------------------------------------------------------
 
@@ -118,16 +116,12 @@ class Gossip:
         if leave and not running.done():
             self._swim.leave(self._now())
             self._wake.set()
-            await self._say_goodbye()
+            await set_within(self._goodbye_sent, _FAREWELL * self._settings.gossip_interval)
         running.cancel()
         await asyncio.wait([running])
         self._close()
         if not running.cancelled():
             running.exception()  # already logged
-
-    async def _say_goodbye(self) -> None:
-        """Waits until the goodbye has spread, for a limited time."""
-        await set_within(self._goodbye_sent, _FAREWELL * self._settings.gossip_interval)
 
     async def ended(self) -> None:
         """Returns once gossip has been stopped. Raises the exception of a failed task, which is already logged."""
@@ -173,10 +167,6 @@ class Gossip:
 
     # -- membership -------------------------------------------------------------------------------------------------
 
-    @property
-    def me(self) -> GossipMember:
-        return self._swim.me
-
     def members(self) -> list[tuple[GossipMember, State]]:
         """Returns all remembered members, this node first."""
         return self._swim.members()
@@ -210,7 +200,6 @@ class Gossip:
     async def _receive(self, exchanges: Exchanges) -> None:
         while True:
             packet, (host, port) = await self._datagram.receive()
-            self.received_bytes += len(packet)
             try:
                 opened = self._envelope.open(packet)
                 message = decode(opened.message)
@@ -252,7 +241,6 @@ class Gossip:
                 exchanges.resolve(peer.host, peer.port, self._addresses)
                 continue
             packet = self._envelope.seal(encode(message), peer)
-            self.sent_bytes += len(packet)
             with contextlib.suppress(ValueError):  # an address family that this socket does not support
                 await self._datagram.send(packet, address, peer.port)
         if swim.next_due < self._due:
@@ -303,7 +291,7 @@ class Gossip:
             self._timer = None
 
     def _sleep_on(self) -> None:
-        """Sleeps longer if the answer has come that the timer was for, as nearly always."""
+        """Postpones the timer once the answer to a probe has come, so that `_tick` does not wake in vain."""
         now = self._now()
         if self._timer is not None and now < self._due < self._swim.next_due:
             self._set_timer(now, self._swim.next_due)
@@ -338,8 +326,4 @@ class Gossip:
 
 
 async def _plain_text(_host: str, _port: int) -> None:
-    return None
-
-
-def _ignore(_: MemberEvent) -> None:
     return None

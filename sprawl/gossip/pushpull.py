@@ -1,7 +1,7 @@
 """Push-pull: two nodes exchange their whole gossip state over TCP, after each has proved that it belongs to the
 cluster.
 
-The result is the identity of the other node and its snapshot, or `PushPullRefused` with the reason, which both sides
+The result is the identity of the other node and its snapshot, or `PeerRefused` with the reason, which both sides
 get. The proof is the handshake of `security/peers.py`. The snapshots are encrypted with keys used only for this
 exchange. Every frame has one answer, so frames travel over the port for clients, in SaslAuthenticate requests with a
 SASL mechanism of their own.
@@ -22,7 +22,7 @@ import hashlib
 import logging
 import ssl
 from collections.abc import Awaitable, Callable, Coroutine
-from functools import lru_cache
+from functools import lru_cache, partial
 from ipaddress import ip_address
 from typing import Any, Final, TypeVar
 
@@ -119,19 +119,17 @@ class Exchanges:
         """Exchanges state with a seed. Returns False if the seed is this node itself."""
         try:
             await self._exchange(host, port)
-        except ReachedItself:
+        except ConnectedToItself:
             return False
-        except PushPullRefused as problem:
+        except PeerRefused as problem:
             self._warn(f"seed {host}:{port}: cannot join the cluster", problem)
         except _FAILURES as problem:
             log.debug("gossip: seed %s:%d: no node to join yet: %s", host, port, problem)
         return True
 
     def accept(self, client_host: str) -> IncomingPushPull:
-        return IncomingPushPull(
-            PushPullServer(self._mine, self._welcome, self._merged),
-            lambda problem: self._warn(f"push-pull from {client_host} refused", problem),
-        )
+        refused = partial(self._warn, f"push-pull from {client_host} refused")
+        return IncomingPushPull(self._mine, self._welcome, self._merged, refused)
 
     def _start(self, host: str, port: int, work: Coroutine[Any, Any, None]) -> None:
         if (host, port) in self._outgoing or len(self._outgoing) >= _MOST_OUTGOING:
@@ -146,7 +144,7 @@ class Exchanges:
             await (self._check_tcp(host, port) if only_check else self._exchange(host, port))
         except _FAILURES as problem:
             log.debug("gossip: node %d (%s:%d): push-pull failed: %s", node_id, host, port, problem)
-        except PushPullRefused as problem:
+        except PeerRefused as problem:
             self._warn(f"node {node_id} ({host}:{port}): push-pull refused", problem)
 
     async def _exchange(self, host: str, port: int) -> None:
@@ -157,7 +155,9 @@ class Exchanges:
         self._reached(server, port)
 
     async def _check_tcp(self, host: str, port: int) -> None:
-        self._reached(await self._talk(host, port, lambda send: identify(send, self._mine)), port)
+        """Learns the identity of the other node, without an exchange of state."""
+        server, _ = await self._talk(host, port, lambda send: _proved(send, self._mine))
+        self._reached(server, port)
 
     def _reached(self, server: PeerIdentity, port: int) -> None:
         now = self._runtime.clock.monotonic()
@@ -219,7 +219,7 @@ class Exchanges:
                 f"{known[0].gossip_port}: give one of them another node.id"
             )
 
-    def _merged(self, client: PeerIdentity, theirs: GossipSnapshot) -> GossipSnapshot:
+    def _merged(self, theirs: GossipSnapshot) -> GossipSnapshot:
         self._swim.merge(theirs, self._runtime.clock.monotonic())
         self._touched()
         return self._swim.snapshot()
@@ -259,30 +259,6 @@ def is_literal(host: str) -> bool:
     return True
 
 
-class IncomingPushPull:
-    """A push-pull that another node started, answered frame by frame."""
-
-    def __init__(self, answering: PushPullServer, warn: Callable[[PushPullRefused], None]) -> None:
-        self._answering = answering
-        self._warn = warn
-
-    @property
-    def client(self) -> PeerIdentity | None:
-        """Identity that the other node has proved."""
-        return self._answering.client
-
-    def reply(self, frame: bytes) -> bytes:
-        """Raises `PeerRefused` if the frame does not belong to a push-pull."""
-        try:
-            answer = self._answering.reply(frame)
-        except InvalidFrame as problem:
-            raise PeerRefused(f"invalid push-pull frame: {problem}") from problem
-        refusal = self._answering.refusal
-        if refusal is not None and not isinstance(refusal, ReachedItself):
-            self._warn(refusal)
-        return answer
-
-
 @dataclass(frozen=True, slots=True)
 class GossipCredentials:
     identity: PeerIdentity
@@ -293,34 +269,25 @@ class GossipCredentials:
 async def exchange_snapshots(
     send: SendFrame, mine: GossipCredentials, snapshot: Callable[[], GossipSnapshot]
 ) -> tuple[PeerIdentity, GossipSnapshot]:
-    """Runs the client side. Raises `PushPullRefused`, `InvalidFrame`, and the errors of `send`."""
+    """Runs the client side. Raises `PeerRefused`, `InvalidFrame`, and the errors of `send`."""
     server, cipher = await _proved(send, mine)
     answer = await send(cipher.encrypt(_CLIENT_NONCE, encode_snapshot(snapshot()), None))
     return server, _snapshot_in(answer, cipher, _SERVER_NONCE)
-
-
-async def identify(send: SendFrame, mine: GossipCredentials) -> PeerIdentity:
-    """Returns the proved identity of the other node without exchanging state. Raises as `exchange_snapshots`."""
-    server, _ = await _proved(send, mine)
-    return server
 
 
 async def _proved(send: SendFrame, mine: GossipCredentials) -> tuple[PeerIdentity, ChaCha20Poly1305]:
     handshake = PeerClientHandshake(mine.identity, mine.secret, mine.token_bytes(NONCE_BYTES))
     hello = handshake.hello()
     challenge = _accepted(await send(hello))
-    try:
-        proof = handshake.answer(challenge)
-        verdict = await send(proof)  # also sent to an untrusted server, so that it learns the reason
-        server = handshake.server()
-    except PeerRefused as problem:
-        raise _refusal(problem) from problem
+    proof = handshake.answer(challenge)
+    verdict = await send(proof)  # also sent to an untrusted server, so that it learns the reason
+    server = handshake.server()
     _accepted(verdict)
     return server, _cipher(mine, hello, challenge, proof)
 
 
-class PushPullServer:
-    """The server side: answers three frames. It sends a refusal to the client and keeps it in `refusal`.
+class IncomingPushPull:
+    """The server side of a push-pull: answers three frames. It tells a refusal to the client and to `refused`.
 
     `welcome` may raise `PeerRefused`. `merged` takes the client's snapshot and returns the one to send.
     """
@@ -329,9 +296,11 @@ class PushPullServer:
         self,
         mine: GossipCredentials,
         welcome: Callable[[PeerIdentity], None],
-        merged: Callable[[PeerIdentity, GossipSnapshot], GossipSnapshot],
+        merged: Callable[[GossipSnapshot], GossipSnapshot],
+        refused: Callable[[PeerRefused], None],
     ) -> None:
         self._mine = mine
+        self._refused = refused
         self._welcome = welcome
         self._merged = merged
         self._handshake = PeerServerHandshake(mine.identity, mine.secret, mine.token_bytes(NONCE_BYTES))
@@ -339,22 +308,24 @@ class PushPullServer:
         self._cipher: ChaCha20Poly1305 | None = None
         self.client: PeerIdentity | None = None
         """Identity that the client has proved."""
-        self.refusal: PushPullRefused | None = None
-        self.over = False
+        self._over = False
         """True if no more frames are answered."""
 
     def reply(self, frame: bytes) -> bytes:
-        """Raises `InvalidFrame`."""
-        if self.over:
-            raise InvalidFrame("the push-pull has ended")
+        """Raises `PeerRefused` if the frame does not belong to a push-pull."""
         try:
+            if self._over:
+                raise InvalidFrame("the push-pull has ended")
             if self._cipher is not None:
-                self.over = True
+                self._over = True
                 return self._exchanged(frame, self._cipher)
             return _YES + (self._proved(frame) if self._handshake.begun else self._challenge(frame))
+        except InvalidFrame as problem:
+            raise PeerRefused(f"invalid push-pull frame: {problem}") from problem
         except PeerRefused as problem:
-            self.over = True
-            self.refusal = _refusal(problem)
+            self._over = True
+            if not isinstance(problem, ConnectedToItself):
+                self._refused(problem)
             return _NO + str(problem).encode()[:MAX_MESSAGE_BYTES]
 
     def _challenge(self, hello: bytes) -> bytes:
@@ -370,25 +341,12 @@ class PushPullServer:
         return b""
 
     def _exchanged(self, sealed: bytes, cipher: ChaCha20Poly1305) -> bytes:
-        assert self.client is not None, "keys exist only after the proof"
         theirs = _snapshot_in(sealed, cipher, _CLIENT_NONCE)
-        return cipher.encrypt(_SERVER_NONCE, encode_snapshot(self._merged(self.client, theirs)), None)
-
-
-class PushPullRefused(Exception):
-    """One node refuses the other. The text gives the reason and the next step."""
-
-
-class ReachedItself(PushPullRefused):
-    """The other end is this node itself, because one of its seeds is its own address."""
+        return cipher.encrypt(_SERVER_NONCE, encode_snapshot(self._merged(theirs)), None)
 
 
 class InvalidFrame(Exception):
     """A frame that does not follow the push-pull protocol."""
-
-
-def _refusal(problem: PeerRefused) -> PushPullRefused:
-    return (ReachedItself if isinstance(problem, ConnectedToItself) else PushPullRefused)(str(problem))
 
 
 def _snapshot_in(sealed: bytes, cipher: ChaCha20Poly1305, nonce: bytes) -> GossipSnapshot:
@@ -404,7 +362,7 @@ def _snapshot_in(sealed: bytes, cipher: ChaCha20Poly1305, nonce: bytes) -> Gossi
 
 def _accepted(frame: bytes) -> bytes:
     if frame[:1] == _NO:
-        raise PushPullRefused("".join(filter(str.isprintable, frame[1:].decode("utf-8", "replace"))))
+        raise PeerRefused("".join(filter(str.isprintable, frame[1:].decode("utf-8", "replace"))))
     if frame[:1] != _YES:
         raise InvalidFrame("the remote end does not speak gossip")
     return frame[1:]

@@ -63,11 +63,8 @@ class Forecasting:
     def latest(self) -> Expectation | None:
         """Returns the latest forecast; None if there is none or it is too old."""
         expectation = self._expected
-        return (
-            None
-            if expectation is None or self._runtime.clock.wall_ms() - expectation.at_ms >= _FRESH_MS
-            else expectation
-        )
+        fresh = expectation is not None and self._runtime.clock.wall_ms() - expectation.at_ms < _FRESH_MS
+        return expectation if fresh else None
 
     async def run(self, wanted: Callable[[], bool]) -> None:
         """Keeps the forecaster running as long as `wanted` returns True."""

@@ -53,7 +53,7 @@ def location(url: str) -> str:
 
 async def reader_settings(store: TableStore) -> dict[str, str]:
     """Returns what Iceberg's readers need to find the bucket, without secrets. Raises `StoreError`."""
-    place = await store.place()
+    place = await store.place() if isinstance(store, ObjectStore) else None
     if place is None:
         return {}
     endpoint, region = place

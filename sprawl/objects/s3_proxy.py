@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import count
-from typing import Any, Final
+from typing import Any, Final, TypeVar, cast
 
-from sprawl.objects.contract import Condition, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.objects.contract import Backend, Condition, Content, HasPlace, ObjectInfo, Page, Upload, UploadedPart
 from sprawl.objects.errors import StoreError, StoreUnavailable
 from sprawl.objects.s3_rpc import READY, pack, unpack
 from sprawl.objects.urls import BucketAt
@@ -23,6 +23,7 @@ from sprawl.runtime.real.child_process import ChildProcess
 
 log = logging.getLogger(__name__)
 
+R = TypeVar("R")
 _MODULE: Final = "sprawl.objects.s3_process"
 
 
@@ -49,51 +50,42 @@ class S3Proxy:
         return self._url
 
     async def put(self, key: str, data: Buffer, crc32c: int, condition: Condition, mark: str) -> ObjectInfo:
-        info: ObjectInfo = await self._ask("put", key, data, crc32c, condition, mark)
-        return info
+        return await self._ask(Backend.put, key, data, crc32c, condition, mark)
 
-    async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[bytearray, ObjectInfo]:
-        found: tuple[bytearray, ObjectInfo] = await self._ask("get", key, start, size, etag)
-        return found
+    async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[Content, ObjectInfo]:
+        return await self._ask(Backend.get, key, start, size, etag)
 
     async def head(self, key: str) -> ObjectInfo:
-        info: ObjectInfo = await self._ask("head", key)
-        return info
+        return await self._ask(Backend.head, key)
 
     async def list(self, prefix: str, after: str | None, limit: int) -> Page:
-        page: Page = await self._ask("list", prefix, after, limit)
-        return page
+        return await self._ask(Backend.list, prefix, after, limit)
 
     async def delete(self, key: str) -> None:
-        await self._ask("delete", key)
+        await self._ask(Backend.delete, key)
 
     async def delete_many(self, keys: Sequence[str]) -> None:
-        await self._ask("delete_many", keys)
+        await self._ask(Backend.delete_many, keys)
 
     async def begin_upload(self, key: str, mark: str) -> Upload:
-        upload: Upload = await self._ask("begin_upload", key, mark)
-        return upload
+        return await self._ask(Backend.begin_upload, key, mark)
 
     async def put_part(self, upload: Upload, number: int, offset: int, data: Buffer, crc32c: int) -> UploadedPart:
-        part: UploadedPart = await self._ask("put_part", upload, number, offset, data, crc32c)
-        return part
+        return await self._ask(Backend.put_part, upload, number, offset, data, crc32c)
 
     async def complete_upload(
         self, upload: Upload, parts: Sequence[UploadedPart], crc32c: int, condition: Condition, mark: str
     ) -> ObjectInfo:
-        info: ObjectInfo = await self._ask("complete_upload", upload, parts, crc32c, condition, mark)
-        return info
+        return await self._ask(Backend.complete_upload, upload, parts, crc32c, condition, mark)
 
     async def abort_upload(self, upload: Upload) -> None:
-        await self._ask("abort_upload", upload)
+        await self._ask(Backend.abort_upload, upload)
 
     async def uploads(self, prefix: str) -> Sequence[Upload]:
-        found: tuple[Upload, ...] = await self._ask("uploads", prefix)
-        return found
+        return await self._ask(Backend.uploads, prefix)
 
     async def place(self) -> tuple[str, str]:
-        endpoint, region = await self._ask("place")
-        return endpoint, region
+        return await self._ask(HasPlace.place)
 
     async def close(self) -> None:
         async with self._starting:
@@ -101,14 +93,14 @@ class S3Proxy:
                 await self._companion.stop()
                 self._companion = None
 
-    async def _ask(self, call: str, *arguments: Any) -> Any:
+    async def _ask(self, call: Callable[..., Awaitable[R]], *arguments: Any) -> R:
         companion = await self._running()
         number = next(self._numbers)
         packed, body = pack(arguments)
         with self._answer(number) as answer:
-            companion.exchange.send([number, call, packed], body)
+            companion.exchange.send([number, call.__name__, packed], body)
             try:
-                return await answer
+                return cast("R", await answer)
             except asyncio.CancelledError:
                 companion.exchange.send([number, None, None])
                 raise

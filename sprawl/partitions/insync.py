@@ -60,7 +60,7 @@ class FollowerState:
         return self.last_caught_up if self.has_everything is None else self.has_everything.at
 
     def has_news(self, session: LatestFetch) -> None:
-        """The leader has more by now than a follower which had everything."""
+        """Notes that the leader has new records for a follower that had everything."""
         if self.has_everything is session:
             self.last_fetch = self.last_caught_up = session.at
             self.has_everything = None
@@ -96,7 +96,7 @@ class InSync:
         self.assign(replicas, now)
 
     def assign(self, replicas: Iterable[int], now: float) -> None:
-        """The replicas there are. New ones have a grace of one lag."""
+        """Sets the replicas. A new follower counts as caught up now."""
         self.joining = ()
         self.followers = {
             each: self.followers.get(each) or FollowerState(last_caught_up=now) for each in replicas if each != self._me
@@ -121,11 +121,11 @@ class InSync:
         state.fetched(offset, leader_end, now)
 
     def begun_everywhere(self, my_start: int) -> int:
-        """No replica has anything older."""
+        """Returns the lowest start of all replicas."""
         return min([my_start, *(each.start for each in self.followers.values())])
 
     def low_watermark(self, my_start: int) -> int:
-        """No replica that may lead next has anything older."""
+        """Returns the lowest start of the replicas that may lead next."""
         members = {*self.isr, *(self.pending or ())} & self.followers.keys()
         return min([my_start, *(self.followers[each].start for each in members)])
 
@@ -169,7 +169,7 @@ class InSync:
         now: float,
         eligible: Callable[[int, int], bool],
     ) -> tuple[int, ...] | None:
-        """The ISR as it should be, if that is another than it is and no change is under way.
+        """Returns the ISR to ask for; None if the present ISR is right, or a change is under way.
 
         `eligible` is asked with a broker and the epoch it fetches in: whether the controller would take it.
         """
@@ -229,7 +229,7 @@ class InSync:
         return state is not None and (state.end_offset >= leader_end or now - state.caught_up_at <= lag)
 
     def settle(self, isr: Iterable[int], partition_epoch: int) -> bool:
-        """The controller's word; True if it is news. An older word than the last changes nothing."""
+        """Takes the ISR that the controller has set, unless its epoch is older. Returns True if it is news."""
         if partition_epoch < self.partition_epoch:
             return False
         if partition_epoch > self.partition_epoch:

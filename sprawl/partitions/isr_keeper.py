@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 from uuid import UUID
 
-from sprawl.partitions.insync import JOIN_SECONDS, InSync
+from sprawl.partitions.insync import JOIN_SECONDS
 from sprawl.partitions.replica import Replica
 from sprawl.quorum.image import MetadataImage
 from sprawl.runtime.pauses import set_within
@@ -156,12 +156,11 @@ class IsrKeeper:
             insync, topic_id, index = replica.insync, replica.log.topic_id, replica.log.partition
             if insync is None:
                 continue
+            epochs = {each: my_epoch if each == self._node_id else insync.followers[each].broker_epoch for each in isr}
             data = AlterPartitionRequestPartitionData(
                 partition_index=index,
                 leader_epoch=replica.leader_epoch,
-                new_isr_with_epochs=[
-                    BrokerState(broker_id=each, broker_epoch=self._epoch_of(insync, each, my_epoch)) for each in isr
-                ],
+                new_isr_with_epochs=[BrokerState(broker_id=each, broker_epoch=epochs[each]) for each in isr],
                 partition_epoch=insync.partition_epoch,
             )
             topic = topics.setdefault(topic_id, AlterPartitionRequestTopicData(topic_id=topic_id))
@@ -182,9 +181,6 @@ class IsrKeeper:
             self._unanswered.update(dict.fromkeys(asked.values()))
             return
         self._settle(asked, answer)
-
-    def _epoch_of(self, insync: InSync, member: int, my_epoch: int) -> int:
-        return my_epoch if member == self._node_id else insync.followers[member].broker_epoch
 
     def _settle(self, asked: dict[tuple[UUID, int], Replica], answer: AlterPartitionResponse) -> None:
         changed: list[tuple[Replica, list[int]]] = []

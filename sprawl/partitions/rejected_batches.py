@@ -81,7 +81,7 @@ class RejectedBatches:
         return reason
 
     def reason_for_first(self, header: BatchHeader, now: float) -> ApiError | None:
-        """The same for the first batch of a producer that this log does not know.
+        """Returns as `reason_for_gap`, for the first batch of a producer that this log does not know.
 
         Its first batches may have come before this node was ready to lead. A log without them has no gap."""
         return self.reason_for_gap(header, now) if header.base_sequence else self.reason_before(header, now)

@@ -102,23 +102,19 @@ class UnifiedLog:
 
     # -- by time --------------------------------------------------------------------------------------------------
 
-    async def offset_for_timestamp(self, timestamp: int) -> tuple[int, int, int] | None:
-        """Offset, timestamp, leader epoch of the first record that is as new as `timestamp`. Raises `ApiError`."""
+    async def offset_for_timestamp(self, timestamp: int) -> Located | None:
+        """Returns the first record that is as new as `timestamp`. Raises `ApiError`."""
         start = self._log.log_start_offset
         cold = self._cold_at(start)
         found = None if cold is None else await cold.first_at_or_after(timestamp, start)
-        if found is not None:
-            return found.offset, found.timestamp, found.leader_epoch
-        return await self._reader.offset_for_timestamp(timestamp)
+        return found or await self._reader.offset_for_timestamp(timestamp)
 
-    async def max_timestamp_offset(self) -> tuple[int, int, int] | None:
-        """Returns the same for the first record with the largest timestamp."""
+    async def max_timestamp_offset(self) -> Located | None:
+        """Returns the first record with the largest timestamp."""
         start, here = self._log.log_start_offset, await self._reader.max_timestamp_offset()
         cold = self._cold_at(start)
         found = None if cold is None else await cold.newest(start)
-        if found is not None and (here is None or found.timestamp >= here[1]):
-            return found.offset, found.timestamp, found.leader_epoch
-        return here
+        return found if found is not None and (here is None or found.timestamp >= here.timestamp) else here
 
     # -- by leader epoch ------------------------------------------------------------------------------------------
 

@@ -123,7 +123,7 @@ class FetchWait:
         """Wakes the fetch, because its partition has more records or another state."""
         self._grown[room] = None
         if self._waiting is not None:
-            _end(self._waiting)
+            _wake(self._waiting)
 
     async def within(self, seconds: float) -> Collection[Room]:
         """Returns the partitions with news since the last call, as soon as there is one; none after `seconds`."""
@@ -131,18 +131,13 @@ class FetchWait:
             loop = asyncio.get_running_loop()
             waiting = self._waiting = loop.create_future()
             # No `asyncio.timeout`: it ends by an exception, which took a sixth of a poll that finds nothing.
-            timer = loop.call_later(seconds, _end, waiting)
+            timer = loop.call_later(seconds, _wake, waiting)
             try:
                 await waiting
             finally:
                 timer.cancel()
         grown, self._grown = self._grown, {}
         return grown
-
-
-def _end(waiting: asyncio.Future[None]) -> None:
-    if not waiting.done():
-        waiting.set_result(None)
 
 
 class WaitingRoom:
@@ -182,19 +177,19 @@ class WaitingRoom:
         self.fetches.pop(waiter, None)
 
     async def until_durable(self, offset: int) -> None:
-        """Returns when everything below is, or when one should look again."""
+        """Returns when all records below `offset` are durable, or when the log has lost some of them."""
         waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.durables.append((offset, waiting))
         await waiting
 
     async def until_established(self) -> None:
-        """Raises the `ApiError` with which all are refused."""
+        """Raises the `ApiError` of `refuse`."""
         waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._established.append(waiting)
         await waiting
 
     async def until_deleted(self, before_offset: int) -> None:
-        """Raises the `ApiError` with which all are refused."""
+        """Raises the `ApiError` of `refuse`."""
         waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.deletions.append((before_offset, waiting))
         await waiting
@@ -208,8 +203,7 @@ class WaitingRoom:
         if established and self._established:
             waiting, self._established = self._established, []
             for each in waiting:
-                if not each.done():
-                    each.set_result(None)
+                _wake(each)
         for waiter in tuple(self.fetches):
             if waiter.committed:
                 waiter.wake(self)
@@ -225,7 +219,7 @@ class WaitingRoom:
             writes.popleft().settle(None)
 
     def deleted(self, low_watermark: int) -> None:
-        """No replica has anything before it."""
+        """Wakes deletions up to `low_watermark`, below which no replica has records."""
         for before_offset, waiting in self.deletions:
             if before_offset <= low_watermark:
                 _wake(waiting)

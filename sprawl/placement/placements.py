@@ -40,9 +40,8 @@ class Placements:
         self.lead_bounds = self.bounds
         self.reasons: Final[dict[int, str]] = {}
         self.changes = 0
-        self.fresh: Final[
-            dict[tuple[int, int], None]
-        ] = {}  # partition and place of moved replicas, in order of the moves
+        self.fresh: Final[dict[tuple[int, int], None]] = {}
+        """Partition and place of moved replicas, in order of the moves."""
         self._portions: Final[dict[int, Portion]] = {}
         self._open: set[int] | None = None
 
@@ -114,7 +113,8 @@ class Placements:
         found = self._emptiest(order, others, portion)
         if found is None or counts[found] >= high[found]:
             below = [place for place in range(self.live) if counts[place] < high[place]]
-            found = _first(self._emptiest(below, others, portion), found)
+            if (roomy := self._emptiest(below, others, portion)) is not None:
+                return roomy
         return self._emptiest(range(self.live), others, portion) if found is None else found
 
     def leading_home(self, slot: int) -> int | None:
@@ -204,10 +204,6 @@ class Placements:
             self._open = set(range(self.live))
         self._open.difference_update([place for place in self._open if counts[place] >= tight[place]])
         return self._open
-
-
-def _first(*places: int | None) -> int | None:
-    return next((place for place in places if place is not None), None)
 
 
 @dataclass(frozen=True, slots=True)

@@ -130,9 +130,8 @@ class Rebalancing:
         placements, counts, bounds = self._placements, self._placements.counts, self._placements.bounds
         if all(map(int.__ge__, counts, bounds.high)):
             return
-        for partition in sorted(
-            held, key=lambda one: (one, place) not in placements.fresh
-        ):  # moved replicas first: no extra copy
+        # Moved replicas come first, because they need no further copy.
+        for partition in sorted(held, key=lambda one: (one, place) not in placements.fresh):
             if counts[place] <= bounds.high[place] or self.spent:
                 return
             if place not in placements.replicas[partition]:

@@ -200,11 +200,8 @@ class Healing:
         return actions
 
     def _candidates(self, image: MetadataImage, gone: set[int]) -> list[dht.Candidate]:
-        return [self._candidate(image, each) for each in image.brokers.values() if each.id not in gone]
-
-    def _candidate(self, image: MetadataImage, broker: BrokerImage) -> dht.Candidate:
-        weight = self._weight_in(image, broker.id)
-        return dht.Candidate(id=broker.id, weight=weight, host=self._host_of(broker), rack=broker.rack or "")
+        present = (each for each in image.brokers.values() if each.id not in gone)
+        return [_candidate(each, self._weight_in(image, each.id), self._host_of) for each in present]
 
     def _next_steps(self, image: MetadataImage, ramping: set[int], now: float) -> Iterable[SetRamp]:
         """Yields the next step for each node that has all replicas of its present step."""
@@ -248,6 +245,10 @@ def _elsewhere(
     return new if len(new) == len(old) else old
 
 
+def _candidate(broker: BrokerImage, weight: float, host_of: Label) -> dht.Candidate:
+    return dht.Candidate(id=broker.id, weight=weight, host=host_of(broker), rack=broker.rack or "")
+
+
 def _move(image: MetadataImage, move: dht.ReplicaMove) -> MovePartition:
     topic = image.topics_by_id[move.topic_id]
     return MovePartition(Reassignment(topic.name, move.partition, move.new), move.old, move.reason)
@@ -276,7 +277,8 @@ class RingPlacement:
         weighted = [each for each in brokers if self._weight_of(each.id) > 0]
         fit = placeable(weighted if len(weighted) >= replication_factor else brokers, replication_factor)
         active = [each for each in fit if each.active and self._weight_of(each.id) > 0]
-        candidates = [self.candidate(each) for each in (active if len(active) >= replication_factor else fit)]
+        chosen = active if len(active) >= replication_factor else fit
+        candidates = [_candidate(each, self._weight_of(each.id), self._host_of) for each in chosen]
         self._count(self._image())
         load = dht.Load(self._replicas, self._leaders)
         try:
@@ -286,11 +288,6 @@ class RingPlacement:
                 ErrorCode.INVALID_REPLICATION_FACTOR,
                 f"Unable to replicate the partition {replication_factor} time(s): {problem} that are not drained.",
             ) from problem
-
-    def candidate(self, broker: BrokerImage) -> dht.Candidate:
-        return dht.Candidate(
-            id=broker.id, weight=self._weight_of(broker.id), host=self._host_of(broker), rack=broker.rack or ""
-        )
 
     def _count(self, image: MetadataImage) -> None:
         before: Mapping[str, TopicImage] = {} if self._counted is None else self._counted.topics

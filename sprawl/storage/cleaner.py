@@ -252,12 +252,12 @@ class Cleaner:
             if segment.next_offset <= work.start or segment.next_offset > work.until:
                 continue
             aborted = _aborted_in(work.log, [segment])
-            async for data, pos, header in batches(work.log, segment, self._pace):
+            async for batch, header in batches(work.log, segment, self._pace):
                 if header.last_offset < work.start:
                     continue
                 if not keys.has_room_for(header):
                     return keys, header.base_offset
-                await learn_keys(keys, data[pos : pos + header.size], header, aborted, self._in_thread)
+                await learn_keys(keys, batch, header, aborted, self._in_thread)
         return keys, work.until
 
     def _runs(self, log: Log, until: int) -> list[list[Segment]]:
@@ -326,8 +326,7 @@ class Cleaner:
 
     async def _left(self, log: Log, run: Sequence[Segment], compactor: Compactor) -> AsyncIterator[Buffer]:
         for segment in run:
-            async for data, pos, header in batches(log, segment, self._pace):
-                batch = data[pos : pos + header.size]
+            async for batch, header in batches(log, segment, self._pace):
                 for left in await compacted(compactor, batch, header, self._in_thread):
                     yield left
         for left in compactor.finish():

@@ -181,7 +181,7 @@ class Compactor:
         yield compacted
 
     def _marker(self, batch: memoryview, header: BatchHeader) -> Buffer | None:
-        """Returns what is left of a control batch; None if it goes."""
+        """Returns the control batch as it stays, or None if it is removed."""
         rules = self._rules
         has_batches = header.producer_id in self._unfinished
         self._unfinished.discard(header.producer_id)
@@ -205,7 +205,7 @@ class Compactor:
         return None
 
     def leaves_some(self) -> None:
-        """A batch is kept whole that may have any key."""
+        """Notes that a batch stays unread. It may have any key, so later tombstones must stay."""
         self._rules.newest.left_some = True
 
     def finish(self) -> Iterator[Buffer]:
@@ -214,7 +214,7 @@ class Compactor:
             self._due = self._end
 
     def _leave_gap(self, header: BatchHeader) -> Iterator[Buffer]:
-        """Offsets without a batch, as another broker's compaction leaves them, count as batches that went."""
+        """Fills the gap before a batch with empty batches. Kafka's compaction leaves such gaps."""
         end = header.base_offset
         if self._end < end:
             found = list(self._epochs(self._end, end)) or [(header.partition_leader_epoch, self._end)]
@@ -222,7 +222,7 @@ class Compactor:
                 yield from self._leave_empty(self._end, upto, epoch)
 
     def _leave_empty(self, start: int, end: int, epoch: int) -> Iterator[Buffer]:
-        """A batch has one leader epoch."""
+        """Extends the next empty batch. Ends it first if the epoch changes, because a batch has one leader epoch."""
         if epoch != self._epoch:
             yield from self.finish()
         assert start == self._end, "batches follow each other"

@@ -1,9 +1,9 @@
-"""The partition directories of a data directory: their names, and whose they are.
+"""The partition directories of a data directory: their names, and their topics.
 
 Named as Kafka names them, `topic-0`, with Kafka's `partition.metadata` inside, which holds the topic's id: a topic that
 was deleted and made again by the same name has another. A directory to be deleted is renamed first.
 
-What makes or renames a directory waits for the disk: it is for threads.
+Call functions that make or rename a directory in a thread, because they wait for the disk.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def write_metadata(files: FileSystem, path: str, topic_id: UUID) -> None:
 
 
 def read_metadata(files: FileSystem, path: str) -> UUID | None:
-    """None if the directory does not say, or says nothing that can be read."""
+    """Returns the topic's id; None if the file is missing or unreadable."""
     try:
         lines = files.read_bytes(f"{path}/{METADATA_FILE}").decode().splitlines()
         fields = dict(line.split(": ", 1) for line in lines if line)

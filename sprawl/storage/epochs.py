@@ -14,7 +14,6 @@ class LeaderEpochs:
     def __init__(self, entries: Iterable[tuple[int, int]] = ()) -> None:
         self._entries: list[tuple[int, int]] = []
         """(epoch, start offset), ascending in both."""
-        self._end_offset = 0
         for epoch, start in entries:
             self.assign(epoch, start)
 
@@ -28,9 +27,9 @@ class LeaderEpochs:
         return self._entries[-1][0] if self._entries else -1
 
     def assign(self, epoch: int, start_offset: int) -> bool:
-        """Epoch `epoch` writes from `start_offset` on. True if that was news.
+        """Notes that `epoch` writes from `start_offset` on. Returns True if that was news.
 
-        An older epoch is, where the newer ones wrote nothing: a leader of one of them gave way before it had records.
+        An older epoch replaces newer ones that wrote nothing, because their leaders gave way before they had records.
         """
         if self._entries and self._entries[-1][0] == epoch:  # as for nearly every batch
             return False

@@ -24,7 +24,7 @@ import json
 import logging
 import struct
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, astuple
 from itertools import islice
 from typing import Any, Final
 from uuid import UUID
@@ -215,7 +215,7 @@ class LogIndex:
         return 0, segment
 
     def closed(self, segment: int, facts: SegmentFacts) -> list[Change]:
-        return [(self._id + b"s" + _LONG.pack(segment), _facts(facts))]
+        return [(self._id + b"s" + _LONG.pack(segment), _SEGMENT.pack(*astuple(facts)))]
 
     def began(self, segment: int, producers: bytes) -> list[Change]:
         return [(self._id + b"q" + _LONG.pack(segment), producers)]
@@ -242,7 +242,7 @@ class LogIndex:
 
     def swapping(self, segment: int, facts: SegmentFacts) -> None:
         """Another file takes the segment's place, or has taken it."""
-        self._store.write([(self._id + b"n" + _LONG.pack(segment), _facts(facts))])
+        self._store.write([(self._id + b"n" + _LONG.pack(segment), _SEGMENT.pack(*astuple(facts)))])
 
     def swapped(self, segment: int) -> list[Change]:
         """The segment's places are complete again."""
@@ -391,7 +391,3 @@ def _checkpoint(fields: dict[str, Any]) -> Checkpoint:
     """Raises `ValueError`, `TypeError` and `KeyError`."""
     fields["epochs"] = tuple((int(epoch), int(start)) for epoch, start in fields["epochs"])
     return Checkpoint(**fields)
-
-
-def _facts(facts: SegmentFacts) -> bytes:
-    return _SEGMENT.pack(facts.size, facts.next_offset, facts.max_timestamp, facts.max_timestamp_base)

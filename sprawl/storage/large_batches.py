@@ -8,11 +8,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from sprawl_protocol.compression import TooLargeError
 from sprawl_protocol.contents import FEW_RECORDS, read_contents
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import BatchHeader, content_of
 
@@ -56,8 +55,7 @@ Times = Iterable[tuple[int, int]]
 """Timestamps and offsets of records, in the order of the batch."""
 
 
-@dataclass(slots=True)
-class Located:
+class Located(NamedTuple):
     """A record found by its time."""
 
     offset: int

@@ -161,9 +161,7 @@ class Log:
         self._tail = Tail(budget)
         self._reading = LogFiles(segments, state.index, state.epochs, state.in_thread)
         self.reader = LogReader(self, state, self._tail, self._reading)
-        self._sync = LogSync(
-            str(self), segments, state.clock, self._checkpoint_if_due, self._became_stable, self._cannot_sync
-        )
+        self._sync = LogSync(segments, state.clock, self._checkpoint_if_due, self._became_stable, self._cannot_sync)
         self._writer = LogWriter(state, self._tail, budget, self._sync, roll_jitter_ms, self._reading.recent)
         self.truncation = Truncation(self, state, self._reading, self._sync, self._writer)
         self.replacement = SegmentReplacement(self, state, self._reading, self._tail)
@@ -198,6 +196,11 @@ class Log:
     def last_epoch(self) -> int:
         """The leader epoch of the last record; -1 if there is none, or if that is not known."""
         return self.epochs.epoch_of(self.log_end_offset - 1) if self.log_end_offset > self.log_start_offset else -1
+
+    @property
+    def _is_steady(self) -> bool:
+        """Returns True if the log has not failed, is not damaged, and is not being truncated."""
+        return self.failed is None and self.damaged is None and self.truncation.running is None
 
     def last_stable_offset(self, high_watermark: int) -> int:
         """Returns the offset below which every record is committed, and its transaction decided. Exclusive (KIP-98)."""
@@ -308,19 +311,14 @@ class Log:
             if header.producer_id >= 0:
                 # A right clock would expire at once a producer that a wrong one dated.
                 heard_ms = 0 if self._clock.in_doubt else now_ms
-                if header.attributes & CONTROL:
-                    self._end_transaction(header, view, heard_ms)
-                else:
+                if not header.attributes & CONTROL:
                     self.producers.update(header, heard_ms)
+                elif (aborted := self.producers.note(header, view, 0, heard_ms)) is not None:
+                    self.aborted.add(aborted)
         self.log_end_offset = end
         if write_later and not self._write_scheduled:
             self._write_scheduled = True
             asyncio.get_running_loop().call_soon(self._turn_ended)
-
-    def _end_transaction(self, header: BatchHeader, batch: memoryview, heard_ms: int) -> None:
-        aborted = self.producers.note(header, batch, 0, heard_ms)
-        if aborted is not None:
-            self.aborted.add(aborted)
 
     def refuse_if_unfit(self) -> None:
         """Raises `ApiError` if nothing can be appended now."""
@@ -599,8 +597,7 @@ class Log:
     def roll(self) -> None:
         """Begin a new segment, unless the active one is empty, or cannot be written to now. Raises `ApiError`."""
         self.write_pending()
-        fit = self.failed is None and self.damaged is None and self.truncation.running is None
-        if fit and not self.segments.active.is_empty:
+        if self._is_steady and not self.segments.active.is_empty:
             self._changed = True
             try:
                 self._writer.roll()
@@ -677,10 +674,7 @@ class Log:
 
         With `may_wait`, a log of many producers waits until a restart would read for as long as the checkpoint takes.
         """
-        active = self.segments.active
-        if self.failed is not None or self.damaged is not None or self.truncation.running is not None:
-            return
-        if self._sync.stable_offset < active.next_offset:
+        if not self._is_steady or self._sync.stable_offset < self.segments.active.next_offset:
             return
         self._writer.write_index()
         if self.index.broken:
@@ -740,9 +734,7 @@ class Log:
     def clean_end(self) -> int | None:
         """Returns the end of the log if its files and its part of the index are complete and on stable storage."""
         active = self.segments.active
-        unfit = (
-            self.failed is not None or self.damaged is not None or self.truncation.running is not None or self.was_full
-        )
+        unfit = not self._is_steady or self.was_full
         if unfit or self._writer.pending_bytes or not self._sync.is_complete or active.synced < active.size:
             return None
         return active.next_offset if self.index.has(self._newest_checkpoint()) else None

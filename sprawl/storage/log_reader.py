@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from sprawl.runtime import Buffer
 from sprawl.storage.batches_in_file import BatchesInFile
+from sprawl.storage.large_batches import Located
 from sprawl.storage.log_state import LogState
 from sprawl.storage.reading import CutError, LogFiles, LogPart, LogRead
 from sprawl.storage.segment import DamagedError, Segment
@@ -172,22 +173,15 @@ class LogReader:
 
     # -- by time --------------------------------------------------------------------------------------------
 
-    async def offset_for_timestamp(self, timestamp: int) -> tuple[int, int, int] | None:
-        """Returns offset, timestamp and leader epoch of the first record that is as new as `timestamp`."""
-        return await self._locate(timestamp)
+    async def offset_for_timestamp(self, timestamp: int) -> Located | None:
+        """Returns the first record that is as new as `timestamp`."""
+        self._log.write_pending()
+        return await self._from_files(lambda: self._files.first_at_or_after(timestamp, self._log.log_start_offset))
 
-    async def max_timestamp_offset(self) -> tuple[int, int, int] | None:
-        """Returns the same for the first record with the largest timestamp."""
-        return await self._locate(None)
-
-    async def _locate(self, timestamp: int | None) -> tuple[int, int, int] | None:
-        log, files = self._log, self._files
-        log.write_pending()
-        if timestamp is None:
-            found = await self._from_files(lambda: files.newest(log.log_start_offset))
-        else:
-            found = await self._from_files(lambda: files.first_at_or_after(timestamp, log.log_start_offset))
-        return None if found is None else (found.offset, found.timestamp, found.leader_epoch)
+    async def max_timestamp_offset(self) -> Located | None:
+        """Returns the first record with the largest timestamp."""
+        self._log.write_pending()
+        return await self._from_files(lambda: self._files.newest(self._log.log_start_offset))
 
     # -- by segment -----------------------------------------------------------------------------------------
 

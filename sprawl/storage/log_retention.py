@@ -164,21 +164,6 @@ def _below_start(log: Log) -> int:
     return log.segments.holding(log.log_start_offset)
 
 
-class IdleSegment(Protocol):
-    """Facts about a segment that idleness depends on."""
-
-    @property
-    def base_offset(self) -> int: ...
-
-    @property
-    def next_offset(self) -> int: ...
-
-    @property
-    def reads(self) -> int:
-        """Grows with each read."""
-        ...
-
-
 class IdleSegments:
     """Finds segments of all logs of a node that were not read from the disk for a while.
 
@@ -189,7 +174,7 @@ class IdleSegments:
         self._seen: dict[Hashable, dict[int, tuple[int, int]]] = {}
         """Number of reads and the time of its last change, by log and base offset."""
 
-    def count(self, log: Hashable, segments: Sequence[IdleSegment], *, until: int, idle_ms: int, now_ms: int) -> int:
+    def count(self, log: Hashable, segments: Sequence[Segment], *, until: int, idle_ms: int, now_ms: int) -> int:
         """Counts a log's oldest closed segments that were not read for `idle_ms` and end by `until`.
 
         The last of `segments` is the active one. With -1 for `idle_ms`, no segment is ever idle.
@@ -200,9 +185,8 @@ class IdleSegments:
         before = self._seen.get(log, {})
         seen: dict[int, tuple[int, int]] = {}
         for segment in segments[:-1]:
-            known = before.get(segment.base_offset)
-            unread = known is not None and known[0] == segment.reads
-            seen[segment.base_offset] = known if known is not None and unread else (segment.reads, now_ms)
+            reads, since_ms = before.get(segment.base_offset, (segment.reads, now_ms))
+            seen[segment.base_offset] = segment.reads, since_ms if reads == segment.reads else now_ms
         self._seen[log] = seen
         count = 0
         for segment in segments[:-1]:

@@ -53,7 +53,7 @@ def begin_reset(files: FileSystem, directory: str, offset: int) -> None:
 
 
 def finish_reset(files: FileSystem, directory: str) -> None:
-    """Make it so, if a reset was begun: one empty segment. Raises `OSError`."""
+    """Completes a reset if one was begun, and leaves one empty segment. Raises `OSError`."""
     offset = _offset_in(files, f"{directory}/{_RESET_FILE}", "remove it to have the log as it was")
     if offset is None:
         return

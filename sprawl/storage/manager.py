@@ -103,7 +103,7 @@ class LogManager:
         log of the node itself, if the object store has these."""
         self._runtime = runtime
         self._files = runtime.files
-        self._directory = directory
+        self.directory = directory
         self._settings = settings
         self._power_failed = power_failed
         self.budget = MemoryBudget(settings.memory_bytes, frames)
@@ -134,10 +134,6 @@ class LogManager:
         )
 
     @property
-    def directory(self) -> str:
-        return self._directory
-
-    @property
     def full(self) -> bool:
         """True while logs refuse records because the disk is full."""
         return self._short_of_room.is_set()
@@ -152,20 +148,20 @@ class LogManager:
 
     async def start(self) -> None:
         """Raises `OSError` if the directory cannot be used."""
-        self._files.make_dirs(self._directory)
-        self._files.sync_dir(posixpath.dirname(self._directory.rstrip("/")) or ".")
-        for name in self._files.list(self._directory):
+        self._files.make_dirs(self.directory)
+        self._files.sync_dir(posixpath.dirname(self.directory.rstrip("/")) or ".")
+        for name in self._files.list(self.directory):
             if name.endswith(DELETED):
-                self._files.remove_tree(f"{self._directory}/{name}")
-        self._clean_ends = _take_ends(self._files, self._directory)
-        self._files.sync_dir(self._directory)  # earlier releases claimed a directory before it was durable
+                self._files.remove_tree(f"{self.directory}/{name}")
+        self._clean_ends = _take_ends(self._files, self.directory)
+        self._files.sync_dir(self.directory)  # earlier releases claimed a directory before it was durable
         if not self._hold_reserve() and self._reserve.given_up:
             self._refuse_records()
         self._store = IndexStore(self._open_index, self._runtime.in_thread)
         self._background = asyncio.create_task(self._tick_for_ever(), name="storage ticks")
 
     def _open_index(self) -> KeyValueStore:
-        path = f"{self._directory}/{INDEX_DIRECTORY}"
+        path = f"{self.directory}/{INDEX_DIRECTORY}"
         try:
             return self._runtime.open_kv(path)
         except OSError as error:
@@ -192,7 +188,7 @@ class LogManager:
         key = (topic_id, partition)
         if key in self._logs:
             return self._logs[key]
-        path = f"{self._directory}/{directory_name(topic, partition)}"
+        path = f"{self.directory}/{directory_name(topic, partition)}"
         if not self._files.may_open_many():
             raise OSError(errno.EMFILE, _TOO_MANY_FILES, path)
         await self._in_thread(lambda: claim(self._files, path, topic_id))
@@ -222,7 +218,7 @@ class LogManager:
             log_start_offset=start,
             damaged=found.damaged,
             budget=self.budget,
-            roll_jitter_ms=self._jitter(config),
+            roll_jitter_ms=self._runtime.rng.randint(0, min(config.segment_jitter_ms, config.segment_ms)),
             full=self._short_of_room.is_set(),
             make_room=self._give_up_reserve,
             may_use_reserve=may_use_reserve,
@@ -269,9 +265,6 @@ class LogManager:
         found.damaged = found.damaged or f"its records begin at {start}, its files end at {end}"
         return found, end
 
-    def _jitter(self, config: TopicConfig) -> int:
-        return self._runtime.rng.randint(0, min(config.segment_jitter_ms, config.segment_ms))
-
     def apply_config(self, log: Log, config: TopicConfig) -> None:
         """Changes the settings of a log. Limits on the age of its segments hold within a second."""
         log.apply_config(config)
@@ -297,7 +290,7 @@ class LogManager:
 
     async def on_disk(self) -> list[PartitionDirectory]:
         """Returns all partition directories, open or not."""
-        return await self._in_thread(lambda: partition_directories(self._files, self._directory))
+        return await self._in_thread(lambda: partition_directories(self._files, self.directory))
 
     async def set_aside(self, directory: PartitionDirectory) -> None:
         """Keeps the directory of a replica that was deleted or moved, under a name that tells it, for the operator to
@@ -407,10 +400,10 @@ class LogManager:
     def _look_for_room(self) -> None:
         full = [log for log in self._full if log.full and not log.closed]
         assert self._store is not None
-        free = self._files.free_bytes(self._directory)
+        free = self._files.free_bytes(self.directory)
         if full:
             self._refuse_records()
-        elif free >= _SCARCE * self._files.total_bytes(self._directory):
+        elif free >= _SCARCE * self._files.total_bytes(self.directory):
             self._scarce.clear()
         else:
             self._scarce.set()
@@ -485,7 +478,7 @@ class LogManager:
 
     def _note_ends(self, ends: dict[str, int]) -> None:
         try:
-            self._files.write_atomic(f"{self._directory}/{_CLEAN_SHUTDOWN}", json.dumps(ends).encode())
+            self._files.write_atomic(f"{self.directory}/{_CLEAN_SHUTDOWN}", json.dumps(ends).encode())
         except OSError as error:
             log_.warning("clean shutdown not recorded, the next start takes longer: %s", error)
 

@@ -121,7 +121,7 @@ class ProducerStates:
         return {each.batches[-1].last_offset for each in self._producers.values() if each.batches}
 
     def epochs_without_batches(self) -> dict[int, int]:
-        """Returns epochs that only markers have, by producer id. A marker ended a transaction and raised the epoch."""
+        """Returns the epochs of producers that have sent no batch since a marker raised their epoch, by producer id."""
         return {key: each.epoch for key, each in self._producers.items() if not each.batches}
 
     def in_transaction(self, producer_id: int, epoch: int) -> bool:
@@ -230,7 +230,7 @@ class ProducerStates:
         return None if marker.commit else TransactionIndexEntry(producer_id, known.transaction_start, offset, stable)
 
     def end_open_transactions(self) -> None:
-        """End them without markers: a restored log has only decided records, and no coordinator would end them."""
+        """Ends transactions without markers, because no coordinator would end those of a restored log."""
         for producer_id in self._open_transactions():
             self._producers[producer_id] = self._producers[producer_id]._replace(transaction_start=_NONE)
         self.unstable = UnstableTransactions()
@@ -269,7 +269,7 @@ class ProducerStates:
         return {key: each.transaction_start for key, each in self._producers.items() if each.transaction_start >= 0}
 
     def restore(self, state: ProducerStates) -> None:
-        """Be as `state`, for good."""
+        """Takes over all producers of `state`. `roll_back` cannot revert this."""
         self._producers = dict(state._producers)
         self._undo.clear()
         self.unstable = state.unstable.copy()

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from sprawl.runtime import Buffer, FilePart
@@ -241,55 +241,51 @@ class LogFiles:
         """
         if segment.max_timestamp > 0 or segment.timeless or segment.is_empty:
             return
-        position, due = self._index.place_of(segment.base_offset, segment.next_offset - 1)
-        while position < segment.size:
-            _, batches = await self.batches_at(segment, position, due)
-            for _, header in batches:
-                position, due = position + header.size, header.next_offset
-                if header.max_timestamp > segment.max_timestamp:
-                    segment.max_timestamp, segment.max_timestamp_base = header.max_timestamp, header.base_offset
+        last = self._index.place_of(segment.base_offset, segment.next_offset - 1)
+        async for _, header, _ in self.walk(segment, last):
+            if header.max_timestamp > segment.max_timestamp:
+                segment.max_timestamp, segment.max_timestamp_base = header.max_timestamp, header.base_offset
         segment.timeless = segment.max_timestamp <= 0
         if not segment.timeless and segment is not self._segments.active:
             self._index.write(self._index.closed(segment.base_offset, SegmentFacts.of(segment)))
 
     async def _newest_behind(self, segment: Segment, from_offset: int) -> int:
         """The largest timestamp from an offset in the middle of a segment on: its newest record may lie before."""
-        position, due = self._index.place_of(segment.base_offset, from_offset)
         largest = -1
-        while position < segment.size:
-            data, batches = await self.batches_at(segment, position, due)
-            for pos, header in batches:
-                position, due = position + header.size, header.next_offset
-                if header.last_offset < from_offset or header.max_timestamp <= largest:
-                    continue
-                if header.base_offset >= from_offset:
-                    largest = header.max_timestamp
-                else:
-                    largest = max(largest, await newest_time(data[pos:], header, from_offset, self._in_thread))
+        async for data, header, _ in self.walk(segment, self._index.place_of(segment.base_offset, from_offset)):
+            if header.last_offset < from_offset or header.max_timestamp <= largest:
+                continue
+            if header.base_offset >= from_offset:
+                largest = header.max_timestamp
+            else:
+                largest = max(largest, await newest_time(data, header, from_offset, self._in_thread))
         return largest
 
     async def _scan(self, segment: Segment, place: tuple[int, int], timestamp: int, from_offset: int) -> Located | None:
-        position, due = place
-        while position < segment.size:
-            data, batches = await self.batches_at(segment, position, due)
-            for pos, header in batches:
-                if header.max_timestamp >= timestamp and header.last_offset >= from_offset:
-                    found = await first_record(data[pos:], header, timestamp, from_offset, self._in_thread)
-                    if found is not None:
-                        return found
-                position, due = position + header.size, header.next_offset
+        async for data, header, _ in self.walk(segment, place):
+            if header.max_timestamp >= timestamp and header.last_offset >= from_offset:
+                found = await first_record(data, header, timestamp, from_offset, self._in_thread)
+                if found is not None:
+                    return found
         return None
 
     async def position_of(self, segment: Segment, offset: int) -> int:
         """Returns the position of the first batch that ends behind `offset`. Raises as `first_at_or_after`."""
-        position, due = self._index.place_of(segment.base_offset, offset)
+        async for _, header, position in self.walk(segment, self._index.place_of(segment.base_offset, offset)):
+            if header.next_offset > offset:
+                return position
+        return segment.size
+
+    async def walk(
+        self, segment: Segment, place: tuple[int, int]
+    ) -> AsyncIterator[tuple[memoryview, BatchHeader, int]]:
+        """Yields each batch with its header and position. `place`: the first position, and the offset due there."""
+        position, due = place
         while position < segment.size:
-            _, batches = await self.batches_at(segment, position, due)
-            for _, header in batches:
-                if header.next_offset > offset:
-                    return position
+            data, batches = await self.batches_at(segment, position, due)
+            for pos, header in batches:
+                yield data[pos : pos + header.size], header, position
                 position, due = position + header.size, header.next_offset
-        return position
 
     async def batches_at(
         self, segment: Segment, position: int, due: int

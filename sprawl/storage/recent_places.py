@@ -10,6 +10,7 @@ another. `LogWriter` notes places, and `LogReader` asks for parts.
 from __future__ import annotations
 
 from bisect import bisect_right
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from sprawl.storage.segment import Segment
@@ -18,6 +19,7 @@ _STEP: Final = 256 * 1024
 _MOST: Final = 1024
 """Places that one log remembers: 256 MB or more."""
 _TRUSTED_MS: Final = 5 * 60 * 1000
+_OFFSET: Final = attrgetter("offset")
 _FEW: Final = 4
 
 
@@ -59,13 +61,13 @@ class RecentPlaces:
 
         A reader near the end of the log would need more requests if it stopped there.
         """
-        at = bisect_right(self._places, offset, key=_offset)
+        at = bisect_right(self._places, offset, key=_OFFSET)
         return self._places[at].offset if 0 < at < len(self._places) - _FEW else None
 
     def part(self, offset: int, max_bytes: int, until: int, now_ms: int) -> SegmentPart | None:
         """Returns batches from `offset` on, below `until`; None if no place with this offset was noted lately."""
         places = self._places
-        at = bisect_right(places, offset, key=_offset) - 1
+        at = bisect_right(places, offset, key=_OFFSET) - 1
         if at < 0 or places[at].offset != offset or not 0 <= now_ms - places[at].noted_ms <= _TRUSTED_MS:
             return None
         first = places[at]
@@ -84,7 +86,3 @@ class RecentPlaces:
 def _part(first: _Place, end: int, next_offset: int) -> SegmentPart | None:
     size = end - first.position
     return SegmentPart(first.segment, first.position, size, next_offset) if size else None
-
-
-def _offset(place: _Place) -> int:
-    return place.offset

@@ -35,7 +35,16 @@ from sprawl.storage.epochs import LeaderEpochs
 from sprawl.storage.index import Change, Checkpoint, LogIndex, SegmentFacts
 from sprawl.storage.log_start_file import finish_reset
 from sprawl.storage.producers import ProducerStates
-from sprawl.storage.segment import CLEANED, DELETED, DamagedError, Segment, TornError, base_offset_of, checked, size_at
+from sprawl.storage.segment import (
+    CLEANED,
+    DELETED,
+    DamagedError,
+    Segment,
+    TornError,
+    base_offset_of,
+    checked,
+    size_at,
+)
 from sprawl.storage.transactions import AbortedTransactions
 from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.dataclass import dataclass
@@ -230,7 +239,10 @@ class _Recovery:
             kept.append(segment)
             following = segments[at + 1].base_offset if at + 1 < len(segments) else None
             try:
-                await self._take_in(segment, following)
+                if segment.base_offset < self._start.segment:
+                    self._trust(segment)
+                else:
+                    await self._read_segment(segment, following)
             except DamagedError as error:
                 damaged, cut = await self._end_within(segment, error, segments[at + 1 :])
                 break
@@ -241,13 +253,6 @@ class _Recovery:
         if not self._clean:
             self._index.write(self._changes)
         return Recovered(kept, self._epochs, self._producers, self._aborted, damaged, cut, self._read)
-
-    async def _take_in(self, segment: Segment, following: int | None) -> None:
-        """`following`: where the next segment begins. Raises `DamagedError`."""
-        if segment.base_offset < self._start.segment:
-            self._trust(segment)
-        else:
-            await self._read_segment(segment, following)
 
     def _end_before(self, segments: list[Segment], due: int) -> tuple[str | None, int]:
         """The log ends at `due`, and these lie behind a gap. Returns a description of the damage, or None, and the

@@ -8,6 +8,7 @@ that nothing else uses the space, until there is enough for both (`LogManager`).
 from __future__ import annotations
 
 import hashlib
+from contextlib import closing
 from typing import Final
 
 from sprawl.runtime import FileSystem
@@ -25,7 +26,7 @@ class DiskReserve:
 
     @property
     def given_up(self) -> bool:
-        """True if there has been too little space to hold the reserve again since its release. Survives restarts."""
+        """True if the reserve was released, and the disk has had no room for it since. Survives restarts."""
         return self._size() == 0
 
     def hold(self, least_free: int) -> bool:
@@ -41,19 +42,16 @@ class DiskReserve:
         """Frees the space of the reserve. Returns False if there is no reserve. Raises `OSError`."""
         if not self._size():
             return False
-        file = self._files.open(self._path)
-        file.truncate(0)
-        file.close()
+        with closing(self._files.open(self._path)) as file:
+            file.truncate(0)
         return True
 
     def _size(self) -> int | None:
-        """None: it was never held."""
+        """Returns None if the reserve was never held."""
         if not self._files.exists(self._path):
             return None
-        file = self._files.open(self._path)
-        size = file.size
-        file.close()
-        return size
+        with closing(self._files.open(self._path)) as file:
+            return file.size
 
 
 def _incompressible() -> bytes:

@@ -1,8 +1,8 @@
-"""Finds damaged records on the disk while other replicas still have them.
+"""Finds damaged records on the disk while other replicas still have sound copies.
 
-The scrubber slowly reads and checks every closed segment once per `sprawl.scrub.interval.ms`. Damage has the same
-consequences as if a client had read it: the replica leaves the ISR, and is repaired from its leader. The index of
-each log stores the time of the last complete check, so that a restart does not begin again.
+The scrubber slowly reads and checks every closed segment once per `sprawl.scrub.interval.ms`. A damaged replica leaves
+the ISR and is repaired from its leader, as when a client's read finds the damage. The index of each log stores the time
+of the last complete check, so that a node does not check all logs again after a restart.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _AT_ONCE: Final = 64
 @dataclass(frozen=True, slots=True)
 class ScrubSettings:
     interval_ms: int
-    """-1: nothing is ever looked at."""
+    """-1 turns the scrubber off."""
     bytes_per_second: float
 
 
@@ -55,7 +55,7 @@ class Scrubber:
                     await self.scrub(log)
 
     async def scrub(self, log: Log) -> None:
-        """Look at all closed segments of a log."""
+        """Checks all closed segments of a log."""
         if log.closed or log.failed is not None or log.damaged is not None:
             return
         try:

@@ -26,11 +26,10 @@ class DamagedError(Exception):
         super().__init__(f"{segment.file.path} at byte {position}: {reason}")
         self.segment = segment.base_offset
         self.position = position
-        self.reason = reason
 
 
 class TornError(DamagedError):
-    """The file ends within a batch: so ends a write that was under way when the process died."""
+    """The file ends within a batch, as it does if the process died during a write."""
 
     def __init__(self, segment: Segment, position: int) -> None:
         super().__init__(segment, position, "the file ends within a batch")

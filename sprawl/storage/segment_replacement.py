@@ -154,8 +154,6 @@ class SegmentReplacement:
                 self._index.write(self._index.swapped(base))
                 continue
             read = Replacement(Segment(base, segment.file, 0, base))
-            while read.segment.size < segment.size:
-                _, batches = await self._reading.batches_at(segment, read.segment.size, read.segment.next_offset)
-                for _, header in batches:
-                    read.pass_by(header, self._index, interval)
+            async for _, header, _ in self._reading.walk(segment, (0, base)):
+                read.pass_by(header, self._index, interval)
             self._index.write([*read.places, *self._index.closed(base, read.facts), *self._index.swapped(base)])

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from operator import attrgetter
+from typing import Final
 
 from sprawl.config.topics import TopicConfig
 from sprawl.runtime import FileSystem
 from sprawl.storage.segment import DELETED, Segment, base_offset_of, file_name
 
+_BASE_OFFSET: Final = attrgetter("base_offset")
 MAX_OFFSET_DELTA = 2**31 - 1
 """Kafka's offset index counts from the base offset in 32 bits; a segment it could not index is not made."""
 
@@ -17,36 +20,32 @@ class Segments:
     def __init__(self, files: FileSystem, directory: str, segments: list[Segment]) -> None:
         self._files = files
         self._directory = directory
-        self._segments = segments
+        self.all = segments
 
     def __iter__(self) -> Iterator[Segment]:
-        return iter(self._segments)
+        return iter(self.all)
 
     def __len__(self) -> int:
-        return len(self._segments)
+        return len(self.all)
 
     def __getitem__(self, at: int) -> Segment:
-        return self._segments[at]
+        return self.all[at]
 
     @property
     def active(self) -> Segment:
-        return self._segments[-1]
-
-    @property
-    def all(self) -> list[Segment]:
-        return self._segments
+        return self.all[-1]
 
     @property
     def size_bytes(self) -> int:
-        return sum(segment.size for segment in self._segments)
+        return sum(segment.size for segment in self.all)
 
     def holding(self, offset: int) -> int:
         """The number of the segment that holds `offset`, or would."""
-        return max(bisect_right(self._segments, offset, key=_base) - 1, 0)
+        return max(bisect_right(self.all, offset, key=_BASE_OFFSET) - 1, 0)
 
     def after(self, segment: Segment) -> Segment | None:
         at = self.holding(segment.base_offset) + 1
-        return self._segments[at] if at < len(self._segments) else None
+        return self.all[at] if at < len(self.all) else None
 
     def add(self, base_offset: int, now_ms: int) -> Segment:
         """Begin a new active segment. Raises `OSError`."""
@@ -54,7 +53,7 @@ class Segments:
         segment = Segment(base_offset, file, file.size, base_offset, created_ms=now_ms, modified_ms=now_ms)
         assert file.size == 0, "a new segment's file is new"
         self._files.sync_dir(self._directory)
-        self._segments.append(segment)
+        self.all.append(segment)
         return segment
 
     def is_full(self, config: TopicConfig, jitter_ms: int, size: int, last_offset: int, timestamp: int) -> bool:
@@ -63,7 +62,7 @@ class Segments:
         segment.ms counts from record to record, as in Kafka. So old records that are produced today use their own
         time.
         """
-        active = self._segments[-1]
+        active = self.all[-1]
         if not active.size:
             return False
         return (
@@ -74,12 +73,12 @@ class Segments:
 
     def is_old(self, config: TopicConfig, jitter_ms: int, now_ms: int) -> bool:
         """Returns True if the active segment is so old that it must be closed without a further record."""
-        active = self._segments[-1]
+        active = self.all[-1]
         return now_ms - active.created_ms > config.closing_ms - jitter_ms and not active.is_empty
 
     def take_first(self, count: int) -> list[Segment]:
         """Take the oldest segments out; their files are marked deleted, and are the caller's to remove."""
-        taken, self._segments[:count] = self._segments[:count], []
+        taken, self.all[:count] = self.all[:count], []
         for segment in taken:
             self._files.rename(segment.file.path, segment.file.path + DELETED)
         return taken
@@ -87,7 +86,7 @@ class Segments:
     def replace(self, run: Sequence[Segment], new: Segment) -> None:
         """One segment over the offsets of several, whose files are closed."""
         at = self.holding(run[0].base_offset)
-        self._segments[at : at + len(run)] = [new]
+        self.all[at : at + len(run)] = [new]
         for segment in run:
             segment.file.close()
 
@@ -100,7 +99,7 @@ class Segments:
         behind = [base for base in bases if base > segment.base_offset]
         for base in reversed(behind):
             if self.active.base_offset == base:
-                self._segments.pop().file.close()
+                self.all.pop().file.close()
             self._files.remove(f"{self._directory}/{file_name(base)}")
         if behind:
             self._files.sync_dir(self._directory)
@@ -109,12 +108,8 @@ class Segments:
         """There is one empty segment now, which begins at `base_offset`. Raises `OSError`."""
         file = self._files.open(f"{self._directory}/{file_name(base_offset)}")
         self.close()
-        self._segments[:] = [Segment(base_offset, file, file.size, base_offset, created_ms=now_ms, modified_ms=now_ms)]
+        self.all[:] = [Segment(base_offset, file, file.size, base_offset, created_ms=now_ms, modified_ms=now_ms)]
 
     def close(self) -> None:
-        for segment in self._segments:
+        for segment in self.all:
             segment.file.close()
-
-
-def _base(segment: Segment) -> int:
-    return segment.base_offset

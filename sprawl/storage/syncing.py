@@ -23,7 +23,6 @@ from sprawl.storage.segments import Segments
 class LogSync:
     def __init__(
         self,
-        name: str,
         segments: Segments,
         clock: Clock,
         checkpoint_if_due: Callable[[], Callable[[], Awaitable[None]] | None],
@@ -35,7 +34,6 @@ class LogSync:
         `checkpoint_if_due` returns the work that stores a checkpoint of the present end, once everything before it is
         synced. It returns None if none is due.
         """
-        self._name = name
         self._segments = segments
         self._clock = clock
         self._checkpoint_if_due = checkpoint_if_due

@@ -12,12 +12,14 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import deque
+from operator import attrgetter
 from typing import Final
 
 from sprawl.runtime import Buffer
 from sprawl.storage.reading import LogRead
 from sprawl_protocol.framing import ReusedMemory
 
+_BASE_OFFSET: Final = attrgetter("base_offset")
 _OVERHEAD: Final = 600
 """About what a piece costs beside its bytes: the objects around it."""
 _PIECE: Final = 64 * 1024
@@ -149,7 +151,7 @@ class Tail:
         pieces = self._pieces
         at = len(pieces) - 1
         if pieces[at].base_offset > offset:  # followers nearly always ask for the last one
-            at = bisect_right(pieces, offset, hi=at, key=_base_offset) - 1
+            at = bisect_right(pieces, offset, hi=at, key=_BASE_OFFSET) - 1
         buffers: list[Buffer] = []
         size, next_offset = 0, offset
         while at < len(pieces) and (piece := pieces[at]).base_offset < until:
@@ -205,7 +207,3 @@ _NOTHING: Final = memoryview(b"")
 def _kept_by(view: memoryview) -> int:
     """Returns the size of the whole buffer that the view lies in."""
     return len(view.obj) if isinstance(view.obj, (bytes, bytearray)) else view.nbytes
-
-
-def _base_offset(piece: _Piece) -> int:
-    return piece.base_offset

@@ -11,12 +11,15 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from operator import attrgetter
 from typing import Final
 
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.records import BatchHeader
 
 _MOST_ENDED: Final = 1000
+_FIRST_OFFSET: Final = attrgetter("first_offset")
+_NUMBERS_OF: Final = attrgetter("producer_id", "first_offset", "last_offset", "last_stable_offset")
 _FIELDS: Final = 4
 
 
@@ -124,14 +127,7 @@ class AbortedTransactions:
 
     def add(self, transaction: TransactionIndexEntry) -> None:
         assert not self or self._last_offset(len(self) - 1) < transaction.last_offset, "markers come in log order"
-        self._numbers.extend(
-            (
-                transaction.producer_id,
-                transaction.first_offset,
-                transaction.last_offset,
-                transaction.last_stable_offset,
-            )
-        )
+        self._numbers.extend(_NUMBERS_OF(transaction))
 
     def overlapping(self, start: int, end: int) -> list[TransactionIndexEntry]:
         """Returns those that have offsets from `start` up to `end`, exclusive. Their markers may lie far behind."""
@@ -200,19 +196,12 @@ class AbortedBatches:
     """
 
     def __init__(self, transactions: Iterable[TransactionIndexEntry] = ()) -> None:
+        """A transaction may come more than once."""
         self._of_producer: dict[int, list[TransactionIndexEntry]] = {}
         """Transactions of each producer in the order of their offsets. They do not overlap, because a producer has
         one transaction at a time."""
-        self.add(transactions)
-
-    def add(self, transactions: Iterable[TransactionIndexEntry]) -> None:
-        """A transaction may come more than once."""
-        found: dict[int, set[TransactionIndexEntry]] = {}
-        for each in transactions:
-            found.setdefault(each.producer_id, set()).add(each)
-        for producer_id, theirs in found.items():
-            theirs.update(self._of_producer.get(producer_id, ()))
-            self._of_producer[producer_id] = sorted(theirs, key=_first_offset)
+        for each in sorted(dict.fromkeys(transactions), key=_FIRST_OFFSET):
+            self._of_producer.setdefault(each.producer_id, []).append(each)
 
     def transaction_of(self, header: BatchHeader) -> TransactionIndexEntry | None:
         """None if the batch was committed, or written without a transaction."""
@@ -221,9 +210,5 @@ class AbortedBatches:
         transactions = self._of_producer.get(header.producer_id)
         if transactions is None:
             return None
-        at = bisect_right(transactions, header.base_offset, key=_first_offset) - 1
+        at = bisect_right(transactions, header.base_offset, key=_FIRST_OFFSET) - 1
         return transactions[at] if at >= 0 and header.base_offset <= transactions[at].last_offset else None
-
-
-def _first_offset(transaction: TransactionIndexEntry) -> int:
-    return transaction.first_offset

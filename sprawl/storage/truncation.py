@@ -5,7 +5,21 @@
     begin_behind_tier    all earlier records are in the cloud tier
 
 One truncation runs at a time. Meanwhile the log takes and writes no records, and its segments stay as they are for
-other tasks. `TruncatedFiles` says in which order files and index change.
+other tasks.
+
+After a crash at any point the log is a prefix of the old one that ends at or behind the target, and it has no gap.
+For that the steps have an order, and each is durable before the next:
+
+    `truncate_to`                                          `reset_to`
+    1. everything written is on stable storage             1. the index knows nothing of the log
+    2. the index knows the log up to the target only, and  2. `reset-to` is there (`log_start_file.py`): from now
+       has a checkpoint right there                           on, the next start completes it
+    3. later segments go, the newest first                 3. segments go, one new segment comes
+    4. the segment with the target is truncated, and       4. `reset-to` goes
+       synced
+
+So the index never claims what the files do not hold. No truncated byte can come back after a power failure once
+anything new was appended in its place.
 """
 
 from __future__ import annotations
@@ -21,7 +35,6 @@ from sprawl.storage.producers import ProducerStates
 from sprawl.storage.reading import LogFiles
 from sprawl.storage.segment import DamagedError, Segment
 from sprawl.storage.syncing import LogSync
-from sprawl.storage.transactions import TransactionIndexEntry
 from sprawl.storage.writing import LogWriter
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -32,13 +45,15 @@ if TYPE_CHECKING:
 
 
 class Truncation:
-    __slots__ = ("_files", "_log", "_state", "_sync", "_writer", "running")
+    __slots__ = ("_index", "_log", "_reading", "_segments", "_state", "_sync", "_writer", "running")
 
     def __init__(self, log: Log, state: LogState, reading: LogFiles, sync: LogSync, writer: LogWriter) -> None:
         self.running: asyncio.Task[None] | None = None
         self._log = log
         self._state = state
-        self._files = TruncatedFiles(state, reading)
+        self._segments = state.segments
+        self._index = state.index
+        self._reading = reading
         self._sync = sync
         self._writer = writer
 
@@ -54,7 +69,7 @@ class Truncation:
         target = max(offset, log.log_start_offset)
         log.drop_unwritten(target)
         mends = log.damaged is not None and target <= log.damaged_from
-        if target < self._state.segments[0].base_offset:
+        if target < self._segments[0].base_offset:
             await self._run(self._reset(target, log.log_start_offset))  # earlier records are in the cloud tier
         elif target < log.written_offset or mends:
             await self._run(self._truncate(target))
@@ -80,7 +95,7 @@ class Truncation:
         """
         await self._others_done()
         self._log.drop_unwritten(-1)
-        self._files.note_tier_start(start)
+        note_tier_start(self._state.files, self._state.directory, start)
         await self._run(self._reset(offset, start))
         self._log.truncated()
         self._state.epochs.precede(entry for entry in epochs if entry[1] < offset)
@@ -114,16 +129,17 @@ class Truncation:
             await asyncio.shield(self._sync.soon())
             log.refuse_if_beyond_use()
         try:
-            place = await self._files.find(target, None if log.damaged is None else log.damaged_from)
+            place = await self._find(target, None if log.damaged is None else log.damaged_from)
         except DamagedError as error:
             raise log.note_damage(error) from None
         if target == log.log_start_offset or place.offset < log.log_start_offset:
             await self._reset(log.log_start_offset)
             return
         self._writer.write_index()
-        self._refuse_if_index_is_broken(lowered=await self._files.lower_index(place, self._state.aborted))
+        self._lower_index(place)
+        await self._flush_index()
         try:
-            self._files.truncate(place)
+            self._cut_files(place)
         except OSError as error:
             raise self._half_done(error) from None
         log.end_at(place.offset, place.producers)
@@ -133,92 +149,12 @@ class Truncation:
             log.refuse_if_beyond_use()
             raise self._half_done(error) from None
 
-    async def _reset(self, offset: int, start: int | None = None) -> None:
-        """Lets the log begin and end at `offset`. With `start`, it begins there, in the cloud tier."""
-        await self._sync.idle()
-        self._writer.begin_anew()
-        self._refuse_if_index_is_broken(lowered=await self._files.forget_index())
-        try:
-            self._files.begin_anew(offset, keep_tier=start is not None)
-        except OSError as error:
-            raise self._half_done(error) from None
-        self._log.begin_at(offset, offset if start is None else start)
-
-    def _refuse_if_index_is_broken(self, *, lowered: bool) -> None:
-        if not lowered:
-            raise ApiError(
-                ErrorCode.KAFKA_STORAGE_ERROR, f"{self._log} cannot be truncated while the index cannot be written"
-            )
-        self._log.refuse_if_beyond_use()
-
-    def _half_done(self, error: Exception) -> ApiError:
-        """Stops the log, because only the next start can complete the truncation."""
-        reason = f"cannot be truncated: {error}"
-        self._log.fail(reason)
-        return ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self._log}: {reason}")
-
-
-@dataclass(slots=True)
-class LogPlace:
-    """A position between two batches, with the facts about everything before it."""
-
-    segment: Segment
-    position: int
-    offset: int
-    max_timestamp: int
-    max_timestamp_base: int
-    producers: ProducerStates
-
-    def enter(self, segment: Segment) -> None:
-        self.segment = segment
-        self.position = 0
-        self.offset = segment.base_offset
-        self.max_timestamp = self.max_timestamp_base = -1
-
-    def pass_by(self, header: BatchHeader, data: memoryview, pos: int, now_ms: int) -> None:
-        if header.max_timestamp > self.max_timestamp:
-            self.max_timestamp = header.max_timestamp
-            self.max_timestamp_base = header.base_offset
-        self.position += header.size
-        self.offset = header.next_offset
-        self.producers.note(header, data, pos, now_ms)
-
-
-class TruncatedFiles:
-    """Truncates the files of a log and its index, or begins them anew.
-
-    After a crash at any point the log is a prefix of the old one that ends at or behind the target, and it has no gap.
-    For that the steps have an order, and each is durable before the next:
-
-        `truncate_to`                                          `reset_to`
-        1. everything written is on stable storage             1. the index knows nothing of the log
-        2. the index knows the log up to the target only, and  2. `reset-to` is there (`log_start_file.py`): from now
-           has a checkpoint right there                           on, the next start completes it
-        3. later segments go, the newest first                 3. segments go, one new segment comes
-        4. the segment with the target is truncated, and       4. `reset-to` goes
-           synced
-
-    So the index never claims what the files do not hold. No truncated byte can come back after a power failure once
-    anything new was appended in its place.
-    """
-
-    def __init__(self, state: LogState, reading: LogFiles) -> None:
-        self._files = state.files
-        self._directory = state.directory
-        self._clock = state.clock
-        self._segments = state.segments
-        self._index = state.index
-        self._epochs = state.epochs
-        self._reading = reading
-
-    # -- truncating -----------------------------------------------------------------------------------------
-
-    async def find(self, target: int, damaged_from: int | None) -> LogPlace:
+    async def _find(self, target: int, damaged_from: int | None) -> LogPlace:
         """Returns the last place between two batches that is not behind `target`. Raises `DamagedError`, `OSError`.
 
         The log is known to be damaged from `damaged_from` on. Damage behind `target` raises nothing.
         """
-        last, now_ms = self._segments.holding(target), self._clock.expiry_ms()
+        last, now_ms = self._segments.holding(target), self._state.clock.expiry_ms()
         place, first = self._known_before(last, target)
         for at in range(first, last + 1):
             segment = self._segments[at]
@@ -258,11 +194,8 @@ class TruncatedFiles:
         oldest = self._segments[0]
         return LogPlace(oldest, 0, oldest.base_offset, -1, -1, ProducerStates()), 0
 
-    async def lower_index(self, place: LogPlace, aborted: Iterable[TransactionIndexEntry]) -> bool:
-        """Lets the index end at `place`, durably. Returns False if it takes nothing.
-
-        `aborted` are the aborted transactions of the whole log.
-        """
+    def _lower_index(self, place: LogPlace) -> None:
+        """Lets the index end at `place`."""
         segment = place.segment.base_offset
         checkpoint = Checkpoint(
             place.offset,
@@ -270,19 +203,16 @@ class TruncatedFiles:
             place.position,
             place.max_timestamp,
             place.max_timestamp_base,
-            self._epochs.before(place.offset),
+            self._state.epochs.before(place.offset),
         )
+        aborted = [each for each in self._state.aborted if each.last_offset < place.offset]
         # First, because the node may be killed between two changes. The next start forgets everything behind it.
-        self._index.checkpoint(
-            checkpoint, place.producers.dump(), [each for each in aborted if each.last_offset < place.offset]
-        )
+        self._index.checkpoint(checkpoint, place.producers.dump(), aborted)
         self._index.forget_behind(segment, place.offset)
         if not self._index.broken:
             self._index.confirm(checkpoint)
-        await self._index.flush()
-        return not self._index.broken
 
-    def truncate(self, place: LogPlace) -> None:
+    def _cut_files(self, place: LogPlace) -> None:
         """Lets the files end at `place`. The caller syncs the segment that ends there. Raises `OSError`."""
         segment = place.segment
         self._segments.remove_behind(segment)
@@ -298,26 +228,61 @@ class TruncatedFiles:
             segment.first_timestamp = -1
         self._reading.cut()
 
-    # -- beginning anew -------------------------------------------------------------------------------------
-
-    async def forget_index(self) -> bool:
-        """Returns False if the index takes nothing."""
+    async def _reset(self, offset: int, start: int | None = None) -> None:
+        """Lets the log begin and end at `offset`. With `start`, it begins there, in the cloud tier."""
+        await self._sync.idle()
+        self._writer.begin_anew()
         self._index.forget()
+        await self._flush_index()
+        files, directory = self._state.files, self._state.directory
+        try:
+            begin_reset(files, directory, offset)
+            finish_reset(files, directory)
+            self._segments.begin_anew(offset, self._state.clock.wall_ms())
+            if start is None:
+                forget_tier_start(files, directory)
+            self._reading.cut()
+        except OSError as error:
+            raise self._half_done(error) from None
+        self._log.begin_at(offset, offset if start is None else start)
+
+    async def _flush_index(self) -> None:
+        """Raises `ApiError` if the changes of the index are not durable."""
         await self._index.flush()
-        return not self._index.broken
+        if self._index.broken:
+            raise ApiError(
+                ErrorCode.KAFKA_STORAGE_ERROR, f"{self._log} cannot be truncated while the index cannot be written"
+            )
+        self._log.refuse_if_beyond_use()
 
-    def begin_anew(self, offset: int, *, keep_tier: bool) -> None:
-        """Leaves one empty segment, which begins at `offset`. Raises `OSError`.
+    def _half_done(self, error: Exception) -> ApiError:
+        """Stops the log, because only the next start can complete the truncation."""
+        reason = f"cannot be truncated: {error}"
+        self._log.fail(reason)
+        return ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self._log}: {reason}")
 
-        With `keep_tier`, the log still begins with its part in the cloud tier.
-        """
-        begin_reset(self._files, self._directory, offset)
-        finish_reset(self._files, self._directory)
-        self._segments.begin_anew(offset, self._clock.wall_ms())
-        if not keep_tier:
-            forget_tier_start(self._files, self._directory)
-        self._reading.cut()
 
-    def note_tier_start(self, offset: int) -> None:
-        """Notes that the log begins in the cloud tier, at `offset`. Raises `OSError`."""
-        note_tier_start(self._files, self._directory, offset)
+@dataclass(slots=True)
+class LogPlace:
+    """A position between two batches, with the facts about everything before it."""
+
+    segment: Segment
+    position: int
+    offset: int
+    max_timestamp: int
+    max_timestamp_base: int
+    producers: ProducerStates
+
+    def enter(self, segment: Segment) -> None:
+        self.segment = segment
+        self.position = 0
+        self.offset = segment.base_offset
+        self.max_timestamp = self.max_timestamp_base = -1
+
+    def pass_by(self, header: BatchHeader, data: memoryview, pos: int, now_ms: int) -> None:
+        if header.max_timestamp > self.max_timestamp:
+            self.max_timestamp = header.max_timestamp
+            self.max_timestamp_base = header.base_offset
+        self.position += header.size
+        self.offset = header.next_offset
+        self.producers.note(header, data, pos, now_ms)

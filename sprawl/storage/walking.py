@@ -37,8 +37,8 @@ class Pace:
             await asyncio.sleep(pause)
 
 
-async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple[memoryview, int, BatchHeader]]:
-    """Bytes, where in them a batch begins, its header.
+async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple[memoryview, BatchHeader]]:
+    """Yields each batch, and its header.
 
     Raises `ApiError` where the segment is damaged, which the log knows of then; `OSError`, `CutError`, and `ValueError`
     once the segment is gone.
@@ -47,7 +47,7 @@ async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple
     while position < segment.size:
         data, found = await log.reader.batches_at(segment, position, due)
         for pos, header in found:
-            yield data, pos, header
+            yield data[pos : pos + header.size], header
             position, due, step = position + header.size, header.next_offset, step + cost_of(header)
             if step >= _STEP:
                 step = 0

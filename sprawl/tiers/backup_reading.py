@@ -48,8 +48,6 @@ class Backup:
     """For each log, as its last leader knew it."""
     groups: Mapping[int, GroupsBody]
     """By partition of `__consumer_offsets`."""
-    sections: tuple[str, ...]
-    """The objects it was read from."""
     topics_ms: int = 0
     """Time at which the store got the list of topics, by the store's clock."""
 
@@ -86,8 +84,7 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
             groups[int(name.removeprefix(GROUPS))] = body_of(section, GroupsBody.from_json)
     cluster = body_of(sections[CLUSTER], ClusterBody.from_json)
     time_ms = max(each.time_ms for each in sections.values())
-    keys = tuple(section_key(cluster_id, name) for name in sections)
-    return Backup(cluster_id, time_ms, cluster, tier, extents, groups, keys, names[CLUSTER])
+    return Backup(cluster_id, time_ms, cluster, tier, extents, groups, names[CLUSTER])
 
 
 async def _names(store: ObjectStore, cluster_id: str) -> dict[str, int]:

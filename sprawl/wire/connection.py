@@ -4,8 +4,8 @@ A connection owns the requests it has received until they are answered. Answers 
 
 - Produce requests overlap. The broker appends their records in order of arrival, and waits for the disk and the
   replicas of several requests at once.
-- Every other request runs alone, as in Kafka. So a client that sends a commit behind a fetch sees the effects in that
-  order.
+- Every other request runs alone, as in Kafka. So requests take effect in the order in which the client sent them,
+  for example a fetch and then a commit.
 
 The connection stops reading while too many of its requests are unanswered, while the node's memory for requests is
 full, or while the client does not read its answers. TCP then slows the client down. A request may arrive slowly,

@@ -16,6 +16,7 @@ from sprawl.intelligence.load.meter import Carried, Span, TrafficMeter
 from sprawl.intelligence.load.present import Present
 from sprawl.intelligence.load.report import LoadReporter, pack, parse
 from sprawl.quorum.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
+from sprawl.runtime.turns import finish
 
 ORDERS, USERS = UUID(int=7), UUID(int=8)
 MINUTE = 29_000_000
@@ -34,36 +35,36 @@ class Partition:
 
 def test_traffic_before_first_measurement_is_not_reported() -> None:
     meter, partition = TrafficMeter(), Partition(appends=5, bytes_in=5000)
-    meter.look(100, [partition], 1.0)
+    finish(meter.looking(100, [partition], 1.0, {}))
     assert not meter.spans
     partition.appends, partition.bytes_in, partition.bytes_out = 7, 6000, 300
-    meter.look(110, [partition], 3.5)
+    finish(meter.looking(110, [partition], 3.5, {}))
     assert list(meter.spans) == [Span(10, 2.5, {(ORDERS, 0): Carried(1000, 300, 2, 0)})]
 
 
 def test_a_partition_without_traffic_costs_nothing() -> None:
     meter, idle = TrafficMeter(), Partition()
     for now in range(0, 60, 10):
-        meter.look(now, [idle], None)
+        finish(meter.looking(now, [idle], None, {}))
     assert [dict(span.partitions) for span in meter.spans] == [{}] * 5
     assert meter.close_minute() == Span(50, None, {(ORDERS, 0): Carried()}), "that it is led is told once"
 
 
 def test_a_partition_that_is_led_elsewhere_by_now_is_told_to_the_end() -> None:
     meter, partition = TrafficMeter(), Partition()
-    meter.look(0, [partition], None)
+    finish(meter.looking(0, [partition], None, {}))
     partition.bytes_in, partition.appends, partition.leading = 400, 1, False
-    meter.look(10, [partition], None)
+    finish(meter.looking(10, [partition], None, {}))
     assert meter.close_minute().partitions == {(ORDERS, 0): Carried(400, 0, 1, 0, leads=False)}
     partition.reads, partition.bytes_out = 3, 900
-    meter.look(20, [partition], None)
+    finish(meter.looking(20, [partition], None, {}))
     assert not meter.close_minute().partitions, "what followers give is not what leading costs"
 
 
 def test_a_partition_that_is_gone_is_led_no_more() -> None:
     meter = TrafficMeter()
-    meter.look(0, [Partition()], None)
-    meter.look(10, [], None)
+    finish(meter.looking(0, [Partition()], None, {}))
+    finish(meter.looking(10, [], None, {}))
     assert meter.close_minute().partitions == {(ORDERS, 0): Carried(leads=False)}
 
 
@@ -122,7 +123,7 @@ def test_an_idle_node_says_so_once_and_then_once_an_hour() -> None:
     for second in range(0, 4 * 3600, 10):
         if second == 600:
             partition.bytes_in, partition.appends = 60_000, 60
-        report = telling.look(second, second * 1000, [partition], None)
+        report = finish(telling.looking(second, second * 1000, [partition], None, {}))
         if report is not None:
             told.append(parse(report))
     assert [each.minute for each in told] == [0, 1, 9, 10, 61, 121, 181]
@@ -133,7 +134,7 @@ def test_lags_are_told_when_they_change_and_once_an_hour() -> None:
     telling, told = LoadReporter(node_id=1), []
     for second in range(0, 3 * 3600, 10):
         lags = {(ORDERS, 0): 7 if second < 600 else 3} | ({(USERS, 1): 0} if second < 1200 else {})
-        report = telling.look(second, second * 1000, [], None, lags)
+        report = finish(telling.looking(second, second * 1000, [], None, lags))
         if report is not None:
             found = parse(report)
             told.append((found.minute, dict(zip(found.lag_partition.tolist(), found.lag.tolist(), strict=True))))

@@ -27,7 +27,7 @@ def backup(chain: list[TierSegment], extent: LogExtent | None, *, end: int | Non
     topics = (BackedTopic("orders", TOPIC, (3,), 1, {}), BackedTopic("__sprawl_events", UUID(int=9), (1,), 1, {}))
     tier = {KEY: BackedPartition(KEY, 4, tuple(backed))} if chain else {}
     extents = {} if extent is None else {KEY: extent}
-    return Backup("c", 0, ClusterBody(topics, {}, 0), tier, extents, {}, ())
+    return Backup("c", 0, ClusterBody(topics, {}, 0), tier, extents, {})
 
 
 def sizes(*segments: TierSegment) -> dict[str, int]:

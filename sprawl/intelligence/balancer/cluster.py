@@ -150,7 +150,8 @@ def rack_move(cluster: ClusterArrays, disk_limit: float, resting: Mask) -> Plann
                 targets = found.targets[found.partitions == partition]
                 if len(targets):
                     target = int(targets[cluster.stored()[targets].argmin()])
-                    return _copied(cluster, Goal.RACK, int(partition), int(node), target, 0, 0, 0)
+                    size = float(cluster.disk[partition])
+                    return PlannedMove(MoveKind.REPLICA, int(partition), int(node), target, Goal.RACK, copied=size)
     return None
 
 
@@ -175,10 +176,9 @@ def disk_move(cluster: ClusterArrays, disk_limit: float, resting: Mask) -> Plann
     room = cluster.disk_capacity[found.targets]
     first = int((size / size.max() - full[found.targets]).argmax())
     partition, target = int(found.partitions[first]), int(found.targets[first])
-    after = full[source] - size[first] / cluster.disk_capacity[source]
-    return _copied(
-        cluster, Goal.DISK, partition, source, target, full[source], after, full[target] + size[first] / room[first]
-    )
+    before, copied = float(full[source]), float(size[first])
+    after, there = before - copied / float(cluster.disk_capacity[source]), float(full[target] + copied / room[first])
+    return PlannedMove(MoveKind.REPLICA, partition, source, target, Goal.DISK, 0, before, after, there, copied)
 
 
 def leader_count_candidates(cluster: ClusterArrays) -> tuple[int, Candidates] | None:
@@ -199,19 +199,3 @@ def _fewest(counts: Integers, cluster: ClusterArrays, found: Candidates) -> tupl
         return None
     fewer = found.where(alive * counts[found.targets] < total)
     return (int(counts.argmax()), fewer) if len(fewer.partitions) else None
-
-
-def _copied(
-    cluster: ClusterArrays,
-    goal: Goal,
-    partition: int,
-    source: int,
-    target: int,
-    before: float,
-    after: float,
-    there: float,
-) -> PlannedMove:
-    size = float(cluster.disk[partition])
-    return PlannedMove(
-        MoveKind.REPLICA, partition, source, target, goal, 0, float(before), float(after), float(there), size
-    )

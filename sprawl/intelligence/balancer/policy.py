@@ -3,7 +3,7 @@
 The expected load of the partitions is summed up for each node (`Projection`), and widened by a margin (`Margin`) that
 reflects the uncertainty of nodes. If a node may exceed the limit at any horizon, the policy moves the leader with the
 greatest relief to the best in-sync replica. It repeats this until nothing is gained or the budget is spent. Replicas
-are copied only if leader moves are not enough, if the gain is worth the bytes, and only a few at a time.
+are copied only if leader moves are not enough, if the gain is large, and only a few at a time.
 
 Hysteresis: a move must have a minimum gain. A partition rests after a move, and does not return to the node that it
 left for an hour and a half. Nothing moves while a replica is missing or out of sync, because its copy has priority, and
@@ -40,15 +40,9 @@ _SOURCES: Final = 3
 _NOTHING: Final = 1e-9
 
 
-@dataclass(frozen=True, slots=True)
-class Price:
-    least_gain: float
-    """Minimum gain in pressure (`projection`). A node at a tenth of its capacity above the limit, at one horizon,
-    counts 0.1."""
-    each_byte: float = 0.0
-
-
-_CHEAP: Final = Price(0.003)
+_LEADER_GAIN: Final = 0.003
+"""Least gain in pressure (`projection`) for which a leader moves. A node at a tenth of its capacity above the limit, at
+one horizon, counts 0.1."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,8 +52,8 @@ class PolicySettings:
     disk_limit: float = 0.85
     weights: tuple[float, ...] = (1.0, 1.0, 0.5)
     """Weight of each horizon."""
-    dear: Price = Price(0.05, 0.0)
-    """Price of a replica copy."""
+    replica_gain: float = 0.05
+    """Least gain in pressure for which a replica is copied."""
     rest_seconds: float = 900.0
     return_seconds: float = 5400.0
     leader_moves: int = 2
@@ -134,9 +128,13 @@ class BalancingPolicy:
         while copies > len(draft.copies) and self._put_right(draft):
             pass
         for goal in draft.projections:
-            while len(draft.leads) < self._settings.leader_moves and self._ease(draft, goal, leader_moves, _CHEAP):
+            while len(draft.leads) < self._settings.leader_moves and self._ease(
+                draft, goal, leader_moves, _LEADER_GAIN
+            ):
                 pass
-            while len(draft.copies) < copies and self._ease(draft, goal, self._replica_moves, self._settings.dear):
+            while len(draft.copies) < copies and self._ease(
+                draft, goal, self._replica_moves, self._settings.replica_gain
+            ):
                 pass
         if self._settings.even and not draft.moves and not draft.pressed:
             self._even_out(draft, copies)
@@ -158,24 +156,22 @@ class BalancingPolicy:
                 return True
         return False
 
-    def _ease(self, draft: _PlanDraft, goal: Goal, find: Finder, price: Price) -> bool:
-        """Makes the move with the greatest relief. Returns False if no move is worth its price without worsening
+    def _ease(self, draft: _PlanDraft, goal: Goal, find: Finder, least_gain: float) -> bool:
+        """Makes the move with the greatest relief. Returns False if no move gains enough without worsening
         earlier goals."""
         projection = draft.projections[goal]
         pressure = projection.pressure()
         best: tuple[float, Candidates, int, int] | None = None
         for source in np.argsort(-pressure)[:_SOURCES]:
-            if pressure[source] <= price.least_gain:
+            if pressure[source] <= least_gain:
                 break
-            found = find(draft.cluster, int(source))
-            found = self._allowed(draft, found)
+            found = self._allowed(draft, find(draft.cluster, int(source)))
             if not len(found.partitions):
                 continue
             gains = self._gains(draft, goal, int(source), found)
-            worth = gains - price.each_byte * draft.cluster.disk[found.partitions]
-            first = int(worth.argmax())
-            if worth[first] > (best[0] if best else price.least_gain):
-                best = worth[first], found, int(source), first
+            first = int(gains.argmax())
+            if gains[first] > (best[0] if best else least_gain):
+                best = gains[first], found, int(source), first
         if best is None:
             return False
         _, found, source, first = best
@@ -213,7 +209,7 @@ class BalancingPolicy:
             for projection in draft.projections.values():
                 pressure = projection.pressure()
                 after = pressure[source] + pressure[found.targets] - projection.gains(source, found)
-                calm &= after <= _CHEAP.least_gain
+                calm &= after <= _LEADER_GAIN
             if calm.any():
                 one = found.only(int(calm.argmax()))
                 partition, target = int(one.partitions[0]), int(one.targets[0])
@@ -249,7 +245,7 @@ class _PlanDraft:
     def pressed(self) -> bool:
         """True if a node is under so much pressure that a move could relieve it. A doubtful forecast always leaves a
         little."""
-        return any((each.pressure() > _CHEAP.least_gain).any() for each in self.projections.values())
+        return any((each.pressure() > _LEADER_GAIN).any() for each in self.projections.values())
 
     @property
     def leads(self) -> list[PlannedMove]:

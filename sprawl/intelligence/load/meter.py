@@ -11,12 +11,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import field
-from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.runtime.turns import TURN, finish
+from sprawl.runtime.turns import TURN
 from sprawl_protocol.dataclass import dataclass
 
 Lags = Mapping[TopicIdPartition, int]
@@ -91,16 +90,13 @@ class TrafficMeter:
         self.lags: Lags = {}
         """Lags of the last measurement."""
 
-    def look(
-        self, now: float, partitions: Iterable[Counting], cpu_seconds: float | None, lags: Lags = MappingProxyType({})
-    ) -> None:
-        """Takes a measurement at `now`, in seconds. The first one only sets the starting counts."""
-        finish(self.looking(now, partitions, cpu_seconds, lags))
-
     def looking(
         self, now: float, partitions: Iterable[Counting], cpu_seconds: float | None, lags: Lags
     ) -> Generator[None, None, None]:
-        """Like `look`, but yields after every few hundred partitions, so that the caller can pause."""
+        """Takes a measurement at `now`, in seconds. The first one only sets the starting counts.
+
+        Yields after every few hundred partitions, so that the caller can pause.
+        """
         seconds = None if self._at is None else now - self._at
         before, self._seen = self._seen, {}
         carried: dict[TopicIdPartition, Carried] = {}

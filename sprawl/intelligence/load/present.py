@@ -112,7 +112,7 @@ class Present:
     def _forget(self, image: MetadataImage) -> None:
         """Drops partitions that were deleted or never existed, and nodes that are gone for good."""
         self._lags.forget(image)
-        for key in [key for key in {**self._leads, **self._given} if not _is_in(image, key)]:
+        for key in [key for key in {**self._leads, **self._given} if image.partition(*key) is None]:
             self._leads.pop(key, None)
             self._given.pop(key, None)
         gone = {node for node in self._latest if node not in image.brokers}
@@ -120,11 +120,6 @@ class Present:
             del self._leads[key]
         for node in gone:
             del self._latest[node]
-
-
-def _is_in(image: MetadataImage, key: TopicIdPartition) -> bool:
-    topic = image.topics_by_id.get(key[0])
-    return topic is not None and key[1] < len(topic.partitions)
 
 
 def unchanged(load: Array) -> Expected:
@@ -187,10 +182,6 @@ def looking_ahead(now: Outlook, expected: Expectation) -> Outlook:
     price = np.where(network > 0, cpu / np.maximum(network, 1e-9), np.where(np.isnan(cpu), np.nan, usual))
     return replace(
         now,
-        expected={Goal.NETWORK: ahead, Goal.CPU: Expected(_times(ahead.median, price), _times(ahead.upper, price))},
+        expected={Goal.NETWORK: ahead, Goal.CPU: Expected(ahead.median * price, ahead.upper * price)},
         foreseen_by=expected.by if (found >= 0).any() else now.foreseen_by,
     )
-
-
-def _times(traffic: Array, price: Array) -> Array:
-    return np.asarray(traffic * price)

@@ -14,13 +14,11 @@ import struct
 from collections.abc import Generator, Iterable, Mapping
 from dataclasses import replace
 from heapq import nlargest
-from types import MappingProxyType
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 from sprawl.intelligence.load.meter import Carried, Counting, Lags, Span, TrafficMeter
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.runtime.turns import finish
 from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
@@ -160,17 +158,6 @@ class LoadReporter:
         self.idle = False
         """True if the node was idle in the last reported minute."""
 
-    def look(
-        self,
-        now: float,
-        now_ms: int,
-        partitions: Iterable[Counting],
-        cpu_seconds: float | None,
-        lags: Lags = MappingProxyType({}),
-    ) -> bytes | None:
-        """Takes a measurement. Returns a report if a minute has ended and there is something to report."""
-        return finish(self.looking(now, now_ms, partitions, cpu_seconds, lags))
-
     def looking(
         self,
         now: float,
@@ -179,7 +166,7 @@ class LoadReporter:
         cpu_seconds: float | None,
         lags: Lags,
     ) -> Generator[None, None, bytes | None]:
-        """Like `look`, but yields where the caller can pause."""
+        """Takes a measurement, in turns. Returns a report if a minute has ended and there is something to report."""
         yield from self.meter.looking(now, partitions, cpu_seconds, lags)
         before, self._minute = self._minute, now_ms // MINUTE_MS
         if before in (-1, self._minute):

@@ -88,7 +88,8 @@ class Sizing:
             return None
 
         def enough(use: float, full: float = FULL) -> int:
-            return _enough(demand, rules, use, full)
+            away = 1 if demand.replicas > 1 else 0
+            return min(max(math.ceil(use / full - 1e-9) + away, demand.replicas, rules.least), rules.most)
 
         ahead = {hour: _in_hours(hour, demand, past) for hour in HOURS}
         hours = {hour: max(map(enough, uses)) for hour, uses in ahead.items() if uses}
@@ -131,11 +132,6 @@ def _in_hours(hours: int, demand: Demand, past: Past) -> list[float]:
 def _around(course: Sequence[tuple[float, float]], ago: float) -> list[float]:
     """Returns the usage within half an hour of a past time."""
     return [used for when, used in course if abs(when - ago) <= 1800]
-
-
-def _enough(demand: Demand, rules: ScalingRules, use: float, full: float) -> int:
-    away = 1 if demand.replicas > 1 else 0
-    return min(max(math.ceil(use / full - 1e-9) + away, demand.replicas, rules.least), rules.most)
 
 
 def _counted(nodes: int) -> str:

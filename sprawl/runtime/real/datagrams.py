@@ -35,6 +35,7 @@ class RealDatagram:
             log.debug("datagram to %s:%d not sent: %s", host, port, error)
 
     async def receive(self) -> tuple[bytes, tuple[str, int]]:
+        address: Any
         while True:
             try:
                 payload, address = await self._server.recv()

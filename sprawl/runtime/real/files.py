@@ -13,7 +13,6 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
-from functools import partial
 from itertools import islice
 from typing import Any, Final, TypeVar
 
@@ -129,7 +128,10 @@ class RealFile:
 
     def sync(self) -> Awaitable[None]:
         self._check_open()
-        return self._kernel.start(self._fd) or self._in_thread(self._syncers, partial(sync_data, self._fd))
+        return self._kernel.start(self._fd) or self._in_thread(self._syncers, self._sync_data)
+
+    def _sync_data(self) -> None:
+        sync_data(self._fd)
 
     async def rewrite(self, offset: int) -> None:
         self._check_open()
