@@ -18,4 +18,4 @@ def test_a_short_world_is_well() -> None:
 
 def test_a_planted_bug_is_found() -> None:
     with planted(next(each for each in MUTANTS if each.name == "start-not-followed")):
-        assert "the source has offsets" in run_linked(LinkedPlan(1, seconds=20, moves=False, unclean=False))
+        assert "the source has offsets" in run_linked(LinkedPlan(2, seconds=10, moves=False, unclean=False))
