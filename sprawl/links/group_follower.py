@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -124,12 +124,7 @@ class GroupFollower:
                 told |= await self._offsets(mine[start : start + _AT_ONCE], broker)
         self._active, self._written = active, None
         if self._source.settings.writes == FORWARD:
-            listings, _ = self._services.coordinator.each_group()
-            told |= {
-                each.group_id: {}
-                async for each in in_turns(listings)
-                if self._follows(each) and each.group_id not in active
-            }
+            told |= await self._unlisted(active)
         problem: ApiError | None = None
         async for group in in_turns(told):
             try:
@@ -141,6 +136,18 @@ class GroupFollower:
         self._here = {group: each for group, each in self._here.items() if group in told}
         if problem is not None:
             raise problem
+
+    async def _unlisted(self, listed: Collection[str]) -> dict[str, SourceOffsets]:
+        """Returns the source's offsets of groups that read its topics here, although it does not list them: its
+        coordinator may have been changing. Raises `ApiError`, `ClientError`."""
+        coordinator, image, found = self._services.coordinator, self._services.image(), dict[str, SourceOffsets]()
+        async for each in in_turns(coordinator.each_group()[0]):
+            if each.group_id not in listed and self._follows(each):
+                with suppress(ApiError):  # a coordinator changes, here or there; the next look asks again
+                    offsets = await coordinator.offsets(each.group_id, stable=False)
+                    if any(self._has(image, topic) for topic in offsets.topics()):
+                        found |= await self._offsets([each.group_id], await self._coordinator_of(each.group_id))
+        return found
 
     def _follows(self, group: ListedGroup | GroupListing) -> bool:
         return group.group_type.lower() != _SHARE and self._source.settings.follows_group(group.group_id)
@@ -195,7 +202,7 @@ class GroupFollower:
         self._told[group] = told if here.members else offsets_seen(told, before, ends)
         if sends and (back := offsets_to_send(told, before, own | copied, self._here.get(group, {}), ends)):
             await self._send(group, back)
-        self._here[group] = own | copied
+        self._here[group] = copied if before is None else own | copied
 
     async def _send(self, group: str, offsets: SourceOffsets) -> None:
         """Commits offsets at the source, unless the group has members there. Raises `ApiError`, `ClientError`."""

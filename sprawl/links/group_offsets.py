@@ -64,7 +64,7 @@ def offsets_to_send(
 ) -> dict[TopicNamePartition, CommittedOffset]:
     """Returns the offsets that go back to the source. `here_before`: those here at the last look.
 
-    None overwrites an offset that has just changed there. A lower one goes back only if it has just changed here."""
+    An offset that has just changed there stays. A lower offset goes back only if it has just changed here."""
     found = {}
     for at, own in here.items():
         end, there = _end_at(ends, at), told.get(at)
@@ -72,7 +72,10 @@ def offsets_to_send(
             continue
         offset = min(own.offset, end)
         moved_back = at in here_before and own.offset < here_before[at].offset
-        if there is None or offset > there.offset or (moved_back and offset < there.offset):
+        if there is None:
+            if at not in here_before or own.offset != here_before[at].offset:  # otherwise it was deleted there
+                found[at] = replace(own, offset=offset)
+        elif offset > there.offset or (moved_back and offset < there.offset):
             found[at] = replace(own, offset=offset)
     return found
 

@@ -19,7 +19,13 @@ from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Operation
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.messages import DescribeLogDirsRequest, DescribeLogDirsResponse, MetadataResponseTopic
+from sprawl_protocol.messages import (
+    DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
+    MetadataRequest,
+    MetadataResponse,
+    MetadataResponseTopic,
+)
 
 log = logging.getLogger(__name__)
 
@@ -36,7 +42,11 @@ async def survey(ground: Ground, nodes: BrokerRequests, link: str, source: Sourc
 
     Raises `ApiError`, `ClientError`."""
     image, settings = ground.image, source.settings
-    answer = await source.metadata(None, with_rights=True)
+    request = MetadataRequest(topics=None, allow_auto_topic_creation=False, include_topic_authorized_operations=True)
+    source.forget_answers()
+    answer: MetadataResponse | None = await source.news("survey", request, lambda told: told)  # a thread parses it
+    assert answer is not None, "the first answer is news"
+    source.note_brokers(answer)
     check_source(answer, image.cluster_id)
     sizes = await _sizes(source, [each.node_id for each in answer.brokers])
     topics: list[dict[str, Any]] = []

@@ -92,3 +92,5 @@ def test_no_offset_goes_back_that_may_be_older_than_that_of_the_source() -> None
     assert sent(70, 60, 55, 50) is None, "a consumer without a membership commits there"
     assert sent(70, 60, 50, None) is None
     assert sent(30, 30, 50, 50) is None
+    own = {AT: committed(50)}
+    assert not offsets_to_send({}, own, own, own, {("orders", 0): 100}), "the group was deleted there"
