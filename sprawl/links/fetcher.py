@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from dataclasses import field
 from typing import Final
@@ -37,6 +36,7 @@ from sprawl.links.source import SourceCluster
 from sprawl.links.staleness import why_stale
 from sprawl.partitions.fetch_requests import FetchPlace, FetchRequests
 from sprawl.partitions.fetcher import append_fetched, begin_with_batch, fill_gap
+from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.routing.topic_client import EARLIEST, LATEST, Leader, check, offsets_of
@@ -44,7 +44,7 @@ from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.batches import end_of_whole, headers, stamp
 from sprawl_protocol.dataclass import dataclass
-from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.messages import (
     FetchRequest,
     FetchResponse,
@@ -61,13 +61,6 @@ _BACKOFF: Final = 0.5
 """Seconds until a partition is fetched again after an error."""
 _MAX_BYTES: Final = 16 * 1024 * 1024
 _PARTITION_MAX_BYTES: Final = 2 * 1024 * 1024
-_SESSION_LOST: Final = frozenset(
-    {
-        ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
-        ErrorCode.INVALID_FETCH_SESSION_EPOCH,
-        ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
-    }
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,42 +142,27 @@ class MirrorFetcher:
             max_bytes=rate.most_bytes(_MAX_BYTES),
             partition_max_bytes=rate.most_bytes(_PARTITION_MAX_BYTES),
         )
-        self._followed: dict[TopicIdPartition, MirrorPartition] = {}
+        self._followed = FollowedPartitions[MirrorPartition](self._requests, clock, _BACKOFF)
         self._names: dict[UUID, str] = {}
         self._ids: dict[str, UUID] = {}
-        self._changes: set[TopicIdPartition] = set()
-        """Partitions to look at before the next fetch."""
         self._starts: dict[TopicIdPartition, int] = {}
         """Beginnings of logs at the source that are not taken over yet."""
-        self._paused: OrderedDict[TopicIdPartition, float] = OrderedDict()
-        """Partitions that must not be fetched before the given time; the earliest first."""
-        self._changed = asyncio.Event()
-
-    def __len__(self) -> int:
-        return len(self._followed)
 
     def follow(self, key: TopicIdPartition, mirror: MirrorPartition) -> None:
-        self._followed[key] = mirror
+        self._followed.add(key, mirror)
         self._names[key[0]] = mirror.partition.topic
         self._ids[mirror.partition.topic] = key[0]
-        self._paused.pop(key, None)
-        self._changes.add(key)
-        self._changed.set()
 
     def leave(self, key: TopicIdPartition) -> None:
-        self._followed.pop(key, None)
-        self._paused.pop(key, None)
-        self._changes.discard(key)
-        self._requests.leave_out(key)
+        self._followed.remove(key)
 
     async def run(self) -> None:
         """Fetches until it is cancelled."""
         requests = self._requests
         while True:
-            self._changed.clear()
             self._look_at_changes()
             if not requests.places:
-                await self._until_changed(_BACKOFF if self._paused else None)
+                await self._followed.back_off()
                 continue
             request = self._with_names(requests.request(-1))
             try:
@@ -192,14 +170,14 @@ class MirrorFetcher:
             except ClientError as problem:
                 log.debug("broker %d of the source does not answer, retrying: %s", self._broker, problem)
                 requests.forget()
-                for key, mirror in list(self._followed.items()):
+                for key, mirror in list(self._followed.all.items()):
                     mirror.problem = str(problem)
                     self._events.moved(key)
                 await asyncio.sleep(_BACKOFF)
                 continue
             if answer.error_code:  # the session is lost
                 requests.forget()
-                await asyncio.sleep(0 if answer.error_code in _SESSION_LOST else _BACKOFF)
+                await asyncio.sleep(0 if answer.error_code in SESSION_LOST else _BACKOFF)
                 continue
             await self._take(answer)
             self._follow_starts()
@@ -218,55 +196,40 @@ class MirrorFetcher:
         return request
 
     def _look_at_changes(self) -> None:
-        now = self._clock.monotonic()
-        while self._paused and next(iter(self._paused.values())) <= now:
-            self._changes.add(self._paused.popitem(last=False)[0])
-        changes, self._changes = self._changes, set()
-        for key in changes:
-            mirror = self._followed.get(key)
-            if mirror is None or key in self._paused or not mirror.partition.leading:
+        for key, mirror in self._followed.take_changes().items():
+            if key in self._followed.paused or not mirror.partition.leading:
                 self._requests.leave_out(key)
                 continue
             place = FetchPlace(mirror.next_offset, mirror.source_epoch, mirror.last_fetched_epoch, -1)
             self._requests.fetch_from(key, place)
 
-    async def _until_changed(self, seconds: float | None) -> None:
-        try:
-            async with asyncio.timeout(seconds):
-                await self._changed.wait()
-        except TimeoutError:
-            return
-
     # -- taking answers ---------------------------------------------------------------------------------------------
 
     async def _take(self, answer: FetchResponse) -> None:
         for topic in answer.responses:
-            for data in topic.partitions:
-                key = (self._ids[topic.topic] if topic.topic else topic.topic_id, data.partition_index)
-                mirror, place = self._followed.get(key), self._requests.asked(key)
-                if mirror is None or place is None:
-                    continue
-                self._changes.add(key)
-                partition = mirror.partition
-                try:
-                    step, bounds = next_step(_end_of(mirror), data), None
-                    if isinstance(step, AskBounds):  # without the lock, for which all changes of the metadata here wait
-                        bounds = await self._bounds(partition, mirror.source_epoch)
-                    async with partition.replica.lock:
-                        follows = partition.leading and partition.config.sprawl_link  # it may have been promoted
-                        if follows and mirror.next_offset == place.offset:
-                            end = _end_of(mirror)
-                            step = next_step(end, data) if bounds is None else within_bounds(end, *bounds)
-                            if bounds is not None and isinstance(step, Append):
-                                self._pause(key)  # the source's log has changed meanwhile
-                            else:
-                                await self._carry_out(key, mirror, step, data)
-                except (ApiError, ClientError, ProtocolError, OSError, ValueError) as problem:
-                    told = problem.message if isinstance(problem, ApiError) else str(problem)
-                    if mirror.problem != told:
-                        log.warning("%s: not taken from the source, retrying: %s", partition, told)
-                    mirror.problem = told
-                    self._pause(key)
+            if topic.topic:  # Kafka before 3.1 answers with names
+                topic.topic_id = self._ids[topic.topic]
+        for key, mirror, place, data in self._followed.answered(answer):
+            partition = mirror.partition
+            try:
+                step, bounds = next_step(_end_of(mirror), data), None
+                if isinstance(step, AskBounds):  # without the lock, for which all changes of the metadata here wait
+                    bounds = await self._bounds(partition, mirror.source_epoch)
+                async with partition.replica.lock:
+                    follows = partition.leading and partition.config.sprawl_link  # it may have been promoted
+                    if follows and mirror.next_offset == place.offset:
+                        end = _end_of(mirror)
+                        step = next_step(end, data) if bounds is None else within_bounds(end, *bounds)
+                        if bounds is not None and isinstance(step, Append):
+                            self._followed.pause(key)  # the source's log has changed meanwhile
+                        else:
+                            await self._carry_out(key, mirror, step, data)
+            except (ApiError, ClientError, ProtocolError, OSError, ValueError) as problem:
+                told = problem.message if isinstance(problem, ApiError) else str(problem)
+                if mirror.problem != told:
+                    log.warning("%s: not taken from the source, retrying: %s", partition, told)
+                mirror.problem = told
+                self._followed.pause(key)
 
     async def _carry_out(self, key: TopicIdPartition, mirror: MirrorPartition, step: Step, data: PartitionData) -> None:
         """Raises `ApiError`, `ClientError`, `ProtocolError`, `OSError`, `ValueError`."""
@@ -303,19 +266,19 @@ class MirrorFetcher:
             case FillGap(offset):
                 self._fill_gap(partition, offset)
             case LocateAgain(error):
-                self._pause(key)
+                self._followed.pause(key)
                 self._events.moved(key)
                 mirror.problem = f"the source answers {error.name}"
             case TryLater(error):
                 raise ApiError(error, f"the source answers {error.name}")
             case GiveUp(reason):
-                self._pause(key)
+                self._followed.pause(key)
                 await self._events.stop(partition, reason)
 
     def _follow_starts(self) -> None:
         """Deletes what the source has deleted, once the high watermark has passed it."""
         for key, start in list(self._starts.items()):
-            mirror = self._followed.get(key)
+            mirror = self._followed.all.get(key)
             if mirror is not None and mirror.partition.leading:
                 partition = mirror.partition
                 reached = min(start, partition.high_watermark)
@@ -363,10 +326,6 @@ class MirrorFetcher:
         for told in (start, end):
             check(told.error_code, "the source does not tell its offsets")
         return start.offset, end.offset
-
-    def _pause(self, key: TopicIdPartition) -> None:
-        self._paused[key] = self._clock.monotonic() + _BACKOFF
-        self._paused.move_to_end(key)
 
 
 def whole_batches(records: memoryview) -> memoryview:

@@ -12,17 +12,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Final
 
 from sprawl.partitions.fetch_requests import FetchPlace, FetchRequests
+from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.partitions.insync import NO_ROOM
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.throttle import ReplicationThrottle
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
-from sprawl.runtime.pauses import set_within
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import PeerLinks
 from sprawl_protocol.batches import empty_batch
@@ -37,19 +36,10 @@ log = logging.getLogger(__name__)
 LANE: Final = "replicas"
 _TIMEOUT_MARGIN: Final = 2.0
 """Seconds beyond what a fetch may wait until a leader counts as not answering."""
-_PAUSE_EACH: Final = 0.001
-"""Seconds that a pause grows by with each other partition that pauses. One more attempt takes a tenth of it."""
 _LONGEST_GAP: Final = 2**31 - 1
 """Offsets that one empty batch can take."""
 _AT_ONCE: Final = 500
 """Batches that are appended in one turn of the event loop: about 3 ms, however small they are."""
-_SESSION_LOST: Final = frozenset(
-    {
-        ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
-        ErrorCode.INVALID_FETCH_SESSION_EPOCH,
-        ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
-    }
-)
 _METADATA_DIFFERS: Final = frozenset(
     {
         ErrorCode.UNKNOWN_TOPIC_ID,
@@ -88,7 +78,6 @@ class ReplicaFetcher:
         self._leader = leader
         self._throttle = throttle
         self._peers = peers
-        self._clock = clock
         self._broker_epoch = broker_epoch
         self._pace = pace
         self._requests = FetchRequests(
@@ -98,49 +87,37 @@ class ReplicaFetcher:
             max_bytes=pace.max_bytes,
             partition_max_bytes=pace.partition_max_bytes,
         )
-        self._followed: dict[TopicIdPartition, Partition] = {}
-        self._changes: dict[TopicIdPartition, Partition] = {}
-        """Partitions to look at before the next fetch."""
+        self._followed = FollowedPartitions[Partition](self._requests, clock, pace.backoff)
         self._copying: dict[TopicIdPartition, Partition] = {}
         """Partitions that are not in sync yet. The throttle may hold them up."""
         self._throttle_state = throttle.state
         """The state at the last look. All of these are looked at again if it changes."""
         self._full: set[TopicIdPartition] = set()
         """Partitions for whose records the disk had no space."""
-        self._paused: OrderedDict[TopicIdPartition, float] = OrderedDict()
-        """Partitions that must not be fetched before the given time; the earliest first."""
-        self._changed = asyncio.Event()
 
     def __len__(self) -> int:
-        return len(self._followed)
+        return len(self._followed.all)
 
     def add(self, partition: Partition) -> None:
         """Follows a partition, or goes on with it in another role."""
-        key = (partition.topic_id, partition.index)
-        self._followed[key] = self._changes[key] = partition
-        self._paused.pop(key, None)
-        self._changed.set()
+        self._followed.add((partition.topic_id, partition.index), partition)
 
     def remove(self, partition: Partition) -> None:
         key = (partition.topic_id, partition.index)
-        for known in (self._followed, self._changes, self._copying, self._paused):
-            known.pop(key, None)
+        self._followed.remove(key)
+        self._copying.pop(key, None)
         self._full.discard(key)
-        self._requests.leave_out(key)
 
     def log_changed(self, key: TopicIdPartition) -> None:
         """Looks at a partition again before the next fetch, because its log has changed by itself."""
-        partition = self._followed.get(key)
-        if partition is not None:
-            self._changes[key] = partition
+        self._followed.changed(key)
 
     async def run(self) -> None:
         requests = self._requests
         while True:
-            self._changed.clear()
             undurable = self._look_at_changes()
             if not requests.places:
-                await set_within(self._changed, self._pace.backoff if self._followed else None)
+                await self._followed.back_off()
                 continue
             request = requests.request(NO_ROOM if self._full else self._broker_epoch())
             try:
@@ -159,17 +136,17 @@ class ReplicaFetcher:
             except ClientError as problem:
                 log.debug("leader %d of %d partitions does not answer, retrying: %s", self._leader, len(self), problem)
                 requests.forget()
-                await set_within(self._changed, self._pace.backoff)
+                await self._followed.back_off()
                 continue
             if answer.error_code:
                 requests.forget()
-                if ErrorCode(answer.error_code) not in _SESSION_LOST:
+                if ErrorCode(answer.error_code) not in SESSION_LOST:
                     log.warning(
                         "leader %d refuses fetches, retrying: %s",
                         self._leader,
                         ErrorCode(answer.error_code).name,
                     )
-                    await set_within(self._changed, self._pace.backoff)
+                    await self._followed.back_off()
                 continue
             await self._take(answer)
             requests.answered(answer.session_id)
@@ -180,10 +157,8 @@ class ReplicaFetcher:
         Returns partitions whose records below the given offset are not durable yet: fetched ones, or those of a recent
         leadership. A fetch from this offset acknowledges them.
         """
-        if self._paused:
-            self._end_pauses()
         undurable: list[tuple[Partition, int]] = []
-        changes, self._changes = self._changes, {}
+        changes, paused = self._followed.take_changes(), self._followed.paused
         if self._copying:
             before, self._throttle_state = self._throttle_state, self._throttle.state
             if self._throttle_state != before:
@@ -202,7 +177,7 @@ class ReplicaFetcher:
                 self._copying.pop(key, None)
             if (
                 replica.leader != self._leader
-                or (self._paused and key in self._paused)
+                or (paused and key in paused)
                 or log_.damaged is not None  # `Repair` comes first
                 or self._throttle.holds(partition)
             ):
@@ -216,15 +191,6 @@ class ReplicaFetcher:
                 undurable.append((partition, end))
         return undurable
 
-    def _end_pauses(self) -> None:
-        now = self._clock.monotonic()
-        while self._paused:
-            key, until = next(iter(self._paused.items()))
-            if until > now:
-                return
-            del self._paused[key]
-            self.log_changed(key)
-
     async def _are_durable(self, fetched: Sequence[tuple[Partition, int]]) -> bool:
         """Waits for syncs. Returns False if a log does not have all records below its offset afterwards."""
         durable = True
@@ -234,7 +200,7 @@ class ReplicaFetcher:
                 await partition.replica.until_durable()
             except ApiError as problem:
                 log.warning("%s: %s", partition, problem)
-                self._pause(key)
+                self._followed.pause(key)
             else:
                 if partition.log.durable_offset >= end:
                     continue
@@ -246,20 +212,14 @@ class ReplicaFetcher:
 
     async def _take(self, answer: FetchResponse) -> None:
         failed: dict[object, list[tuple[Partition, Exception]]] = {}
-        for topic in answer.responses:
-            for data in topic.partitions:
-                key = (topic.topic_id, data.partition_index)
-                partition, place = self._followed.get(key), self._requests.asked(key)
-                if partition is None or place is None:
-                    continue
-                self._changes[key] = partition
-                try:
-                    async with partition.replica.lock:
-                        await self._take_one(partition, place, data)
-                except (ApiError, ProtocolError, OSError, ValueError) as problem:
-                    kind = problem.code if isinstance(problem, ApiError) else type(problem)
-                    failed.setdefault(kind, []).append((partition, problem))
-                    self._pause(key)
+        for key, partition, place, data in self._followed.answered(answer):
+            try:
+                async with partition.replica.lock:
+                    await self._take_one(partition, place, data)
+            except (ApiError, ProtocolError, OSError, ValueError) as problem:
+                kind = problem.code if isinstance(problem, ApiError) else type(problem)
+                failed.setdefault(kind, []).append((partition, problem))
+                self._followed.pause(key)
         for what, alike in failed.items():  # thousands of lines would hold up the node
             first, reason = alike[0]
             others = f" and {len(alike) - 1} others" if len(alike) > 1 else ""
@@ -283,7 +243,7 @@ class ReplicaFetcher:
             self._throttle.took(partition, len(data.records))
             if partition.log.full:
                 # The leader's log start still counts: deleting records makes room.
-                self._pause((partition.topic_id, partition.index))
+                self._followed.pause((partition.topic_id, partition.index))
             else:
                 await begin_with_batch(partition, data.records)
                 await append_fetched(partition, data.records)
@@ -347,11 +307,6 @@ class ReplicaFetcher:
             "%s: starting at offset %d, because earlier records are in the cloud tier", partition, beginning.offset
         )
         await partition.replica.begin_behind_tier(beginning, max(data.log_start_offset, 0))
-
-    def _pause(self, key: TopicIdPartition) -> None:
-        """Tries a partition again later. Thousands take turns, because a leader that starts refuses all of them."""
-        self._paused[key] = self._clock.monotonic() + self._pace.backoff + len(self._paused) * _PAUSE_EACH
-        self._paused.move_to_end(key)
 
 
 async def begin_with_batch(partition: Partition, records: Buffer) -> None:
