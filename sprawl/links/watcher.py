@@ -149,8 +149,7 @@ class LinkWatcher:
                 if refusal.code is ErrorCode.NOT_CONTROLLER:
                     raise
                 refused[topic.name] = refusal.message
-        for each_change in under_way:
-            await each_change
+        await asyncio.gather(*under_way)  # takes the errors of all, which asyncio would log otherwise
         return refused
 
     def _decide(self, ground: Ground, topic: SourceTopic) -> list[MetadataRecord]:

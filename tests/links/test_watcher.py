@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
 
@@ -13,6 +15,7 @@ from sprawl.links.source import SourceCluster
 from sprawl.links.watcher import LinkWatcher
 from sprawl.quorum.mirrors import LINK
 from sprawl.runtime.real import RealRuntime
+from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     DescribeConfigsResourceResult,
     DescribeConfigsResponse,
@@ -88,3 +91,18 @@ async def test_a_look_without_news_proposes_nothing(monkeypatch: pytest.MonkeyPa
         assert await looks() == 0
         assert cluster.settings()["cleanup.policy"] == "compact"
     running.cancel()
+
+
+async def test_a_controller_that_resigns_leaves_no_errors_for_the_log(caplog: pytest.LogCaptureFixture) -> None:
+    def commit(_: Any) -> asyncio.Future[None]:
+        done = asyncio.get_running_loop().create_future()
+        done.set_exception(ApiError(ErrorCode.NOT_CONTROLLER, "resigned"))
+        return done
+
+    controller: Any = SimpleNamespace(commit=commit)
+    source = SourceCluster("old", LinkSettings.of(SETTINGS), RealRuntime())
+    watcher = LinkWatcher("old", source, controller, lambda: Cluster().image, RealRuntime().clock)
+    with suppress(ApiError):
+        await watcher._follow([ORDERS, ORDERS])
+    gc.collect()
+    assert "never retrieved" not in caplog.text
