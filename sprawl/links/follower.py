@@ -23,6 +23,7 @@ from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.routing.topic_client import LATEST, Leader, check, offsets_of
 from sprawl.runtime import Clock
+from sprawl.runtime.pauses import set_within
 from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
@@ -69,6 +70,8 @@ class LinkFollower:
         self._lost: set[TopicIdPartition] = set()
         """Partitions whose leader at the source is unknown, or whose epoch here is too low."""
         self._due = asyncio.Event()
+        self._new_epochs = asyncio.Event()
+        """Ends the pause between two questions, because producers wait for the answer."""
         self._fetchers: dict[int, tuple[MirrorFetcher, asyncio.Task[None]]] = {}
 
     def follow(self, key: TopicIdPartition, partition: Partition, shift: EpochShift = _SAME_EPOCHS) -> None:
@@ -79,6 +82,7 @@ class LinkFollower:
             known = self.mirrors[key] = MirrorPartition(partition, shift)
         if known.epoch != partition.leader_epoch:
             known.epoch = partition.leader_epoch
+            self._new_epochs.set()
             self.locate_again(key)
 
     def leave(self, key: TopicIdPartition) -> None:
@@ -100,6 +104,7 @@ class LinkFollower:
             while True:
                 await self._due.wait()
                 self._due.clear()
+                self._new_epochs.clear()
                 try:
                     await self._locate()
                 except (ApiError, ClientError) as problem:
@@ -108,7 +113,7 @@ class LinkFollower:
                         self.mirrors[key].problem = str(problem)
                 if self._lost:
                     self._due.set()
-                await asyncio.sleep(_PAUSE)
+                await set_within(self._new_epochs, _PAUSE)
         finally:
             tasks = [task for _, task in self._fetchers.values()]
             self._fetchers.clear()

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -59,3 +60,23 @@ async def test_a_fetcher_that_breaks_is_replaced(tmp_path: Path, caplog: pytest.
                 await asyncio.sleep(0.01)
         running.cancel()
     assert [each.levelno for each in caplog.records if each.name == "sprawl.links.follower"] == [logging.CRITICAL]
+
+
+async def test_a_returned_partition_is_located_without_a_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its producers wait until the leader at the source is known."""
+    asked: asyncio.Queue[None] = asyncio.Queue()
+
+    async def metadata(topics: Any) -> MetadataResponse:
+        asked.put_nowait(None)
+        return MetadataResponse()
+
+    monkeypatch.setattr("sprawl.links.follower._PAUSE", 3600)
+    source: Any = SimpleNamespace(settings=LinkSettings(), metadata=metadata)
+    services: Any = Mock(clock=RealRuntime().clock)
+    async with partition(tmp_path) as found, asyncio.timeout(30):
+        follower = LinkFollower(source, services)
+        running = asyncio.create_task(follower.run())
+        for index in (0, 1):
+            follower.follow((TOPIC_ID, index), found)
+            await asked.get()
+        running.cancel()
