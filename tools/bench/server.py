@@ -6,14 +6,17 @@ hold either. A context manager: entering starts it, leaving stops it.
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import time
+import urllib.error
+import urllib.request
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import ClassVar, Self
+from typing import Any, ClassVar, Self
 
 import psutil
 
@@ -121,6 +124,19 @@ class Server(ABC):
 
     def _tail(self) -> str:
         return "\n".join(self.log_path.read_text(errors="replace").splitlines()[-30:]) if self.log_path.exists() else ""
+
+
+def call(port: int, method: str, path: str, body: object = None) -> Any:
+    """Calls an HTTP API with JSON on the loopback. Raises `OSError`, with the reason of a refusal."""
+    data = None if body is None else json.dumps(body).encode()
+    url, headers = f"http://127.0.0.1:{port}{path}", {"Content-Type": "application/json"}
+    try:
+        with urllib.request.urlopen(urllib.request.Request(url, data, headers, method=method), timeout=60) as answer:
+            return json.loads(answer.read() or "null")
+    except urllib.error.HTTPError as refusal:
+        with refusal:
+            reason = json.load(refusal)
+        raise OSError(reason.get("detail", reason)) from None
 
 
 def family(*pids: int) -> list[psutil.Process]:
