@@ -143,6 +143,10 @@ def test_consumers_at_the_former_source_go_on(kafka: KafkaServer, start_broker: 
     for part in range(3):
         until(lambda part=part: read(kafka.bootstrap, "both", part) == read(bootstrap, "both", part))
 
+    described = CliRunner().invoke(cli.app, ["link", "describe", "source", "-b", bootstrap, "-o", "table"]).output
+    assert "promoted: both" in described
+    assert "next: " in described
+
     assert link("return", "source", "--topics", "both", "--yes") == 0
     produce(kafka.bootstrap, range(4000, 5000))
     produce(bootstrap, range(5000, 6000))

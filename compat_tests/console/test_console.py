@@ -24,6 +24,7 @@ from sprawl.operations.disks import Disk
 from sprawl.operations.doctor import Facts, diagnose
 from sprawl.operations.incidents import incidents_of
 from sprawl.operations.layout import Placed
+from sprawl.testing import Cluster
 from tools.bench.sprawl_server import SprawlServer
 from tools.console.pretended_cluster import PretendedCluster, served
 from tools.ports import free_port
@@ -645,3 +646,19 @@ def test_console_renders_only_visible_rows_of_ten_thousand_partitions(page: Brow
         page.press("/")
         page.fill("[data-search]", "stock.audit.8")
         page.shows("stock.audit.87", "9 topics")
+
+
+def test_the_buttons_of_a_link_lead_through_a_move(page: Browser, node: str, ask: Ask) -> None:
+    with Cluster() as source:
+        source.create_topic("moving")
+        settings = {"bootstrap.servers": source.bootstrap_servers, "topics.include": "moving"}
+        ask("POST", "/v1/links", {"name": "old", "settings": settings, "plan": False})
+        log_in(page, node, "admin", PASSWORD)
+        page.shows("User:admin on node 1")
+        page.go("#/links/old")
+        for words, verb in (("To move producers", "Pass writes on"), ("Promote the topics", "Promote")):
+            page.shows(words)
+            page.click(".panel button.primary", verb)
+            page.click("dialog button.primary:enabled", verb)
+        page.shows("Delete the link once", "Promoted, and written back")
+        ask("DELETE", "/v1/links/old")

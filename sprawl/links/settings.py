@@ -22,12 +22,15 @@ from sprawl.config.definitions import (
     one_of,
     setting,
 )
+from sprawl.config.delays import PROGRESS_GROUP
 from sprawl.wire.sasl import MECHANISMS, OAUTHBEARER
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,100}", re.ASCII)
 _LAST_PORT: Final = 65_535
+_OWN_GROUPS: Final = ("sprawl-table-", PROGRESS_GROUP)
+"""Groups that note the progress of one cluster's own work."""
 FORWARD: Final = "forward"
 
 
@@ -160,7 +163,7 @@ class LinkSettings(_DerivesPatterns):
         return self._topics.match(topic)
 
     def follows_group(self, group: str) -> bool:
-        return self._groups.match(group)
+        return self._groups.match(group) and not group.startswith(_OWN_GROUPS)
 
 
 @dataclass(frozen=True, slots=True)

@@ -92,12 +92,12 @@ def next_step(link: Mapping[str, Any]) -> dict[str, Any]:
     if ready := topics(lambda each: each["direct_per_second"] == 0 and each["lag_seconds"] < _CURRENT_SECONDS):
         return step("Promote the topics to which no producer writes at the source.", "promote", ready)
     if written := topics(lambda each: each["direct_per_second"]):
-        return step(f"Move the producers of {_some(written)} to this cluster, and wait a minute.")
+        return step(f"Move the producers of {some_names(written)} to this cluster, and wait a minute.")
     if following or not (link["promoted"] or link["topics"]):
         return step("Wait until the topics are here.")
     there = [each["group"] for each in link["groups"] if each["reads"] in ("source", "both")]
     if there and not link["problem"]:
-        return step(f"Move the consumers of {_some(there)} to this cluster.")
+        return step(f"Move the consumers of {some_names(there)} to this cluster.")
     if link["warnings"] and not link["problem"]:
         return step("See the warnings: consumers may still read at the source.")
     if link["topics"]:
@@ -105,7 +105,7 @@ def next_step(link: Mapping[str, Any]) -> dict[str, Any]:
     return step("Delete the link once you need no way back. Then turn the source off.", "delete")
 
 
-def _some(names: Sequence[str]) -> str:
+def some_names(names: Sequence[str]) -> str:
     return ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED} more" if len(names) > _NAMED else "")
 
 

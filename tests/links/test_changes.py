@@ -263,6 +263,11 @@ def test_no_question_of_a_client_creates_a_topic_that_a_link_follows(cluster: Cl
     assert not changes.is_expected({"old": {**SETTINGS, "topics.include": "orders.*"}}, "payments")
 
 
+def test_the_progress_of_tables_is_no_group_to_exchange() -> None:
+    assert LinkSettings.of(SETTINGS).follows_group("billing")
+    assert not LinkSettings.of(SETTINGS).follows_group("sprawl-table-orders")
+
+
 def test_users_add_partitions_at_the_source_only(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     check_may_grow("payments", cluster.settings("payments"))

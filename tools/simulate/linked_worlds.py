@@ -79,6 +79,8 @@ class LinkedPlan:
     """True if each election at the source needs a new leader epoch at the copy; None: the seed decides."""
     moves: bool | None = None
     """True if producers and the topic move to the copy (`moving.py`); None: the seed decides."""
+    ambush: str = ""
+    """The fault that aims at promotions; empty: the seed decides."""
 
 
 def run_linked(plan: LinkedPlan) -> str:
@@ -126,7 +128,7 @@ class _LinkedWorld:
         self.source.start()
         await create(self._at_source, partitions=self._partitions, replicas=_NODES, min_isr=2)
         self.copy.start()
-        move = SimulatedMove(self._runtime, self.source, self.copy, self._partitions, self._rng)
+        move = SimulatedMove(self._runtime, self.source, self.copy, self._partitions, self._rng, self._plan.ambush)
         await move.run(self._strike_both)
         await move.judge()
         await self._until_equal(move.difference)
@@ -263,7 +265,7 @@ _NO_MARGIN: Final = Mutant("", "sprawl.links.changes:_ahead_of", "+ EPOCHS_AHEAD
 _FORWARDER: Final = "sprawl.links.write_forwarder:WriteForwarder"
 _LOSES_RECORDS: Final = {"unclean": True, "low_epochs": False, "moves": False}
 _FOLLOWS: Final = {"moves": False}
-_MOVES: Final = {"moves": True}
+_MOVES: Final = {"moves": True, "seconds": 5}
 MUTANTS: Final = (
     Mutant(
         "epoch-not-raised",
@@ -298,21 +300,21 @@ MUTANTS: Final = (
         "sprawl.links.home_change:HomeChange.prepare",
         "last = await self._catch_up(key, mirror)",
         "last = partition.high_watermark",
-        world=_MOVES,
+        world={**_MOVES, "ambush": "distant_source"},
     ),
     Mutant(
         "home-changed-before-the-replicas-have-everything",
         "sprawl.links.home_change:HomeChange._catch_up",
         "while partition.high_watermark < end",
         "while partition.log.log_end_offset < end",
-        world=_MOVES,
+        world={**_MOVES, "ambush": "lagging_follower"},
     ),
     Mutant(
         "unanswered-request-forgotten",
         "sprawl.links.home_change:HomeChange.prepare",
         "await self._forwarder.answered(partition)",
         "pass",
-        world=_MOVES,
+        world={**_MOVES, "ambush": "slow_source"},
         also=Mutant(
             "",
             f"{_FORWARDER}._answer_unsure",
@@ -326,7 +328,7 @@ MUTANTS: Final = (
         f"{_FORWARDER}._answer_unsure",
         "elif replica.surely_leads",
         "elif True",
-        world=_MOVES,
+        world={**_MOVES, "ambush": "isolated_leader"},
         also=Mutant("", f"{_FORWARDER}._choose", "not replica.surely_leads", "False"),
     ),
     Mutant(

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
+from itertools import product
 from typing import Final
 
 from sprawl.wire.client import ClientError
@@ -20,6 +21,7 @@ from tools.simulate.link_incidents import MovingGroup, eventually
 from tools.simulate.links import log_bounds, order_until_done, replica_batches
 from tools.simulated_runtime import SimulatedRuntime
 
+AMBUSHES: Final = ("lagging_follower", "isolated_leader", "slow_source", "distant_source")
 _QUIET: Final = 3
 """Seconds for which no producer may have written to the source directly."""
 
@@ -35,9 +37,12 @@ class MovingProducer(SimulatedProducer):
         self._links = ClientLinks(self._runtime, [member.name for member in cluster.members.values()])
         self._leader, self._epoch = "", -1
 
-    def slow_down(self) -> None:
+    @contextmanager
+    def slowly(self) -> Iterator[None]:
         """Lets the link catch up, which writes batches back no faster than this producer sends them."""
-        self._wait = 0.3
+        before, self._wait = self._wait, 0.3
+        yield
+        self._wait = before
 
 
 class SimulatedMove:
@@ -50,7 +55,10 @@ class SimulatedMove:
         copy: SimulatedCluster,
         partitions: int,
         rng: random.Random,
+        ambush: str = "",
     ) -> None:
+        """`ambush`: one of `AMBUSHES`, for all promotions; empty: any."""
+        self._ambush = ambush
         self._source = source
         self._copy = copy
         self._rng = rng
@@ -67,8 +75,6 @@ class SimulatedMove:
             producing = [tasks.create_task(each.run()) for each in self._producers]
             changing = tasks.create_task(self._change())
             await strike()
-            for each in self._producers:
-                each.slow_down()
             await changing
             before = [len(each.seen.acknowledged) for each in self._producers]
             while any(
@@ -83,7 +89,10 @@ class SimulatedMove:
         for step in range(self._rng.randint(1, 4)):
             if step % 2:
                 await asyncio.sleep(self._rng.uniform(0, 3))
-                await order_until_done(self._copy, "return", topics=[TOPIC], plan=False)
+                with ExitStack() as slowly:
+                    for each in self._producers:
+                        slowly.enter_context(each.slowly())
+                    await order_until_done(self._copy, "return", topics=[TOPIC], plan=False)
                 continue
             for _ in range(self._rng.randint(0, 6)):
                 await asyncio.sleep(self._rng.uniform(0.5, 3))
@@ -91,8 +100,7 @@ class SimulatedMove:
             for each in self._producers:
                 each.move(self._copy)
             quiet = self._rng.choice((0, _QUIET))
-            ambush = self._rng.choice((self._lagging_follower, self._isolated_leader, self._slow_source, nullcontext))
-            async with ambush():
+            async with getattr(self, f"_{self._ambush or self._rng.choice(AMBUSHES)}")():
                 await order_until_done(self._copy, "promote", topics=[TOPIC], quiet=quiet, plan=False)
 
     # Faults that aim at a promotion. Random ones rarely meet its few milliseconds.
@@ -124,6 +132,18 @@ class SimulatedMove:
         self._cut(leader, [self._rng.choice(others)], 0.9)
         await asyncio.sleep(0.2)
         yield
+
+    @asynccontextmanager
+    async def _distant_source(self) -> AsyncIterator[None]:
+        """Answers of the source take long, and those of one connection overtake those of another."""
+        world, pairs = self._copy.world, product(self._source.members.values(), self._copy.members.values())
+        links = [world.links.between(one.name, other.name) for one, other in pairs]
+        for each in links:
+            each.jitter = 0.3
+        await asyncio.sleep(1)
+        yield
+        for each in links:
+            each.jitter = world.links.default.jitter
 
     async def _leader(
         self, cluster: SimulatedCluster, links: ClientLinks

@@ -14,6 +14,7 @@ from sprawl.admin.options import NodeTarget, OutputOption, Yes, for_people, repo
 from sprawl.admin.output import say, visible
 from sprawl.admin.times import utc
 from sprawl.operations.errors import PARTIAL, USAGE
+from sprawl.operations.links import some_names
 
 _SIDES: Final = {
     "source": "read at the source",
@@ -115,11 +116,14 @@ def link_describe(where: NodeTarget, name: Name, output: OutputOption = None) ->
         groups = {side: [each["group"] for each in found["groups"] if each["reads"] == side] for side in _SIDES}
         found["groups"] = "; ".join(f"{_SIDES[side]}: {', '.join(names)}" for side, names in groups.items() if names)
         written_back, step = found["written_back"], found.pop("next_step")
+        late = [each for each in written_back if each["problem"] or each["lag"] != 0]
         found["written_back"] = "; ".join(
-            f"{each['topic']}: " + (each["problem"] or f"{each['lag']} records to go") for each in written_back
+            [f"{len(written_back) - len(late)} up to date"] * bool(written_back)
+            + [f"{each['topic']}: " + (each["problem"] or f"{each['lag']} records to go") for each in late]
         )
         found["left_out"] = "; ".join(f"{each['topic']}: {each['reason']}" for each in found["left_out"])
-        found |= {key: ", ".join(found[key]) for key in ("promoted", "warnings", "without_login")}
+        found["promoted"] = some_names(found["promoted"])
+        found |= {key: ", ".join(found[key]) for key in ("warnings", "without_login")}
         found = {key: value for key, value in found.items() if value or key == "topics"}
         show(found, output, "topics", wide=("stale",))
         commands = [step["command"], *(command for each in written_back for command in each["next_steps"])]
