@@ -17,6 +17,7 @@ from sprawl.config.tables import TABLES_FILE
 from sprawl.objects.errors import StoreError
 from sprawl.quorum.image import MetadataImage
 from sprawl.runtime import Runtime
+from sprawl.runtime.tasks import cancel_all
 
 log = logging.getLogger(__name__)
 
@@ -66,9 +67,7 @@ class TableDeletions:
         await self._store({**tables, **gone}, image.offset)
 
     async def stop(self) -> None:
-        for task in self._running.values():
-            task.cancel()
-        await asyncio.gather(*self._running.values(), return_exceptions=True)
+        await cancel_all(self._running.values())
 
     async def _run(self, number: UUID, topic: str, pause: float) -> None:
         while True:

@@ -27,6 +27,7 @@ from sprawl.observability.alerts import NODE, Alert, AlertChange, Alerts, Audibl
 from sprawl.observability.conditions import built_in
 from sprawl.observability.metrics import Registry
 from sprawl.runtime import Runtime
+from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import finish_in_turns, sum_in_turns
 from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
@@ -157,10 +158,7 @@ class Watch:
                 self._tasks.append(asyncio.create_task(exporting, name="clients' metrics by OpenTelemetry"))
 
     async def stop(self) -> None:
-        tasks = [*self._tasks, *([] if self._starting is None else [self._starting])]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all([*self._tasks, self._starting])
 
     async def measure(self) -> None:
         """Takes all measurements once, evaluates the alerts and reports their changes."""

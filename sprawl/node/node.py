@@ -44,6 +44,7 @@ from sprawl.quorum.replica import SnapshotPolicy
 from sprawl.quorum.settings import ClusterSettings
 from sprawl.quorum.voters import Address, state_in
 from sprawl.runtime import Runtime, SmallState
+from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Principal
 from sprawl.security.logins import LoginDelays
@@ -169,8 +170,7 @@ class BrokerNode:
                 raise OSError(self._failure.result())
             starting.result()
         finally:
-            starting.cancel()
-            await asyncio.gather(starting, return_exceptions=True)
+            await cancel_all([starting])
 
     async def _start(self) -> None:
         config, runtime = self._config, self._runtime
@@ -257,8 +257,7 @@ class BrokerNode:
             self.start_step = "registering with the controller; the log has the reason if it refuses"
             await services.records.lifecycle.register()
         finally:
-            looking.cancel()
-            await asyncio.gather(looking, return_exceptions=True)
+            await cancel_all([looking])
 
         for feature in services.features:
             self.start_step = feature.start_step or self.start_step
@@ -503,8 +502,7 @@ class BrokerNode:
                 self._failure.set_result(reason(task))
 
         async def end() -> None:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
+            await cancel_all([task])
 
         task.add_done_callback(ended)
         self._undo.push_async_callback(end)

@@ -34,6 +34,7 @@ from sprawl.quorum.serving import QuorumDescription, QuorumService, describe
 from sprawl.quorum.snapshots import Snapshot
 from sprawl.quorum.voters import NOBODY, Address, ReplicaKey, Voters
 from sprawl.runtime import Clock, SmallState
+from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.peers import PeerLinks
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -222,9 +223,7 @@ class MetadataQuorum:
         self._proposals.close(_refused("this node is shutting down"))
         self._replica.stop()
         self.service.news()
-        for task in list(self._tasks):
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_all(self._tasks)
         await self._snapshots.settled()
         if self._failure is not None and not self._failure.done():
             await self._snapshots.write_at_stop()

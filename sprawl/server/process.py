@@ -32,6 +32,7 @@ from sprawl.runtime.interface import is_full
 from sprawl.runtime.real import RealRuntime
 from sprawl.runtime.real import run as run_on_loop
 from sprawl.runtime.real.network import notifier
+from sprawl.runtime.tasks import cancel_all
 from sprawl.server.data_directory import check_startable
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
@@ -288,9 +289,7 @@ async def _first_of(work: Coroutine[object, object, object], stop: asyncio.Event
             return True
         return False
     finally:
-        for task in (doing, waiting):
-            task.cancel()
-        await asyncio.gather(doing, waiting, return_exceptions=True)
+        await cancel_all((doing, waiting))
 
 
 async def _room(config: BrokerConfig, runtime: Runtime) -> None:

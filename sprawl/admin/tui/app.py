@@ -31,6 +31,7 @@ from sprawl.operations.errors import ClusterRefusedError, NoAnswerError
 from sprawl.operations.record_schemas import RecordSchemas
 from sprawl.operations.topic_registry import schemas_of
 from sprawl.runtime.real import RealRuntime
+from sprawl.runtime.tasks import cancel_all
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.settings import RegistrySettings
 
@@ -227,9 +228,7 @@ class TuiConnection:
 
     async def _end(self) -> None:
         others = [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
-        for task in others:
-            task.cancel()
-        await asyncio.gather(*others, return_exceptions=True)
+        await cancel_all(others)
         if self._session is not None:
             await self._session.close()
             self._session = None
