@@ -150,6 +150,8 @@ class TrialTeam:
             before.close()
         number = self._number * len(GROUPS) + GROUPS.index(group)
         library, protocol = LIBRARIES[number % len(LIBRARIES)], "consumer" if number % 8 < 2 else "classic"
+        if self.transactional and library == "kafkajs":
+            library = "franz"  # kafkajs returns some records of overlapping aborted transactions, also from Kafka
         name = f"{self.name}-{group}-{library}"
         command = "consumer", bootstrap, name, ",".join(self.topics), protocol
         self.consumers[group] = self._client(library, name, {"kind": "group consumer", "group": name}, *command)
