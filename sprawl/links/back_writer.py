@@ -191,9 +191,10 @@ class BackWriter:
             if each.broker >= 0 and not each.stopped and each not in self._waiting[each.broker]
         }
         leaders = {place: Leader(each.broker) for place, each in idle.items()}
+        ends = {place: each.end for place, each in idle.items()}
         for place, told in (await offsets_of(self._source, leaders, LATEST, unless=(ClientError,))).items():
             each, broker = idle[place], leaders[place].node
-            if each.broker != broker or each in self._waiting[broker]:
+            if each.broker != broker or each.end != ends[place] or each in self._waiting[broker]:
                 continue  # it has changed meanwhile
             if told.error_code:
                 each.lose("its leader there does not tell the end")
@@ -225,6 +226,7 @@ class BackWriter:
         """Continues at the end of the former source, if its last batch is the one that is here.
 
         Raises `ApiError`, `ClientError`, `ProtocolError`, `OSError`."""
+        before = each.broker, each.end
         if end and not await self._has_copy(each, end - 1):
             here = each.partition.log.log_end_offset
             if end > here and not each.partition.replica.surely_leads:
@@ -233,9 +235,10 @@ class BackWriter:
             each.left_behind = await self._left_behind(each, end)
             self._stop(each, str(each.left_behind))
             return
-        each.end, each.problem = end, ""
-        self._note_progress()
-        self.begin(each)
+        if before == (each.broker, each.end):  # no batch was written meanwhile
+            each.end, each.spare_sequence, each.problem = end, None, ""
+            self._note_progress()
+            self.begin(each)
 
     async def _has_copy(self, each: WrittenPartition, offset: int) -> bool:
         """Returns True if both clusters have the same batch at an offset, or if one has deleted it.
@@ -331,15 +334,19 @@ class BackWriter:
         if batch.header.producer_id >= 0 and each.refused_at != offset:
             return batch, as_produced(batch.header, batch.content, *batch.identity)
         if each.spare_sequence is None:
-            each.spare_sequence = await self._ask_spare_sequence(each)
+            each.spare_sequence = await self._ask_spare_sequence(each, offset)
         return batch, as_produced(batch.header, batch.content, self._spare, 0, each.spare_sequence)
 
-    async def _ask_spare_sequence(self, each: WrittenPartition) -> int:
-        """Returns the next sequence number of the spare producer. Raises `ApiError`, `ClientError`."""
+    async def _ask_spare_sequence(self, each: WrittenPartition, offset: int) -> int:
+        """Returns the spare producer's sequence number for the batch at `offset`. Raises `ApiError`, `ClientError`.
+
+        An earlier attempt may be there without a commit. The batch would be stored again with the next number."""
         asked = TopicPartitionIndexes(name=each.partition.topic, partition_indexes=[each.partition.index])
         request = DescribeProducersRequest(topics=[asked])
         told = (await self._source.ask(request, DescribeProducersResponse, each.broker)).topics[0].partitions[0]
         _refuse(told.error_code)
+        if not await self._source.ends_at(each.place, each.broker, offset):
+            raise ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "the former source has not committed its last records yet")
         last = next((one.last_sequence for one in told.active_producers if one.producer_id == self._spare), -1)
         return next_sequence(last)
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from sprawl.links.fetcher import MirrorPartition
 from sprawl.links.follower import LinkFollower, RaiseEpochs
+from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
 from sprawl.links.write_forwarder import WriteForwarder
 from sprawl.partitions.partition import Partition
@@ -80,6 +81,8 @@ class HomeChange:
                 async with asyncio.timeout(HOLD_SECONDS):
                     await self._forwarder.answered(partition)
                     last = await self._catch_up(key, mirror)
+                    if self._source.settings.writes == FORWARD and not conditions.force:
+                        await self._check_end(key, partition, last)
                 await self._check(mirror, conditions, end := last)
         except _NotReadyError as reason:
             return {"problem": str(reason), "transactions": list(partition.log.producers.unstable.open)}
@@ -133,6 +136,14 @@ class HomeChange:
         leaders = {place: Leader(-1 if broker is None else broker)}
         told = (await offsets_of(self._source, leaders, LATEST, unless=(ClientError,)))[place]
         return None if told.error_code else told.offset
+
+    async def _check_end(self, key: TopicIdPartition, partition: Partition, end: int) -> None:
+        """Raises `_NotReadyError` if the source may commit more later, which would end the way back."""
+        broker = self._follower.broker_of(key)
+        with suppress(ApiError, ClientError):
+            if broker is not None and await self._source.ends_at((partition.topic, partition.index), broker, end):
+                return
+        raise _NotReadyError(f"the source may have records from offset {end} on that are not committed: try again")
 
     async def _check(self, mirror: MirrorPartition, conditions: Conditions, end: int) -> None:
         """Raises `_NotReadyError`."""

@@ -16,10 +16,11 @@ from typing import Final, TypeVar, cast
 
 from sprawl.links.login import LinkLogin
 from sprawl.links.settings import LinkSettings
+from sprawl.routing.topic_client import Leader, Place, fetch_of
 from sprawl.runtime import Runtime
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError
 from sprawl.wire.sasl import SaslError
-from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
     DescribeConfigsRequest,
@@ -147,6 +148,13 @@ class SourceCluster:
         for request in settings_requests(topics, names):
             found += (await self.ask(request, DescribeConfigsResponse)).results
         return found
+
+    async def ends_at(self, place: Place, broker: int, offset: int) -> bool:
+        """Returns True if a partition surely has no record from `offset` on, not even one that is not committed yet.
+
+        ListOffsets tells only the high watermark. Raises `ApiError`, `ClientError`."""
+        answer = await fetch_of(self, {place: Leader(broker)}, {place: offset + 1}, committed=False, partition_bytes=1)
+        return answer[place].error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
     async def close(self) -> None:
         self._closed = True

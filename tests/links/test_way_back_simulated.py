@@ -8,12 +8,14 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import Any
 
+import pytest
+
 from sprawl.wire.client import ClientError
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
-from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.links import following_cluster, log_bounds, order, stored_batches, without_producer
 from tools.simulated_runtime import SimulatedRuntime, Simulation
 
@@ -55,15 +57,24 @@ class Moved:
         producing.cancel()
         await asyncio.gather(producing, return_exceptions=True)
 
-    async def send(self, links: ClientLinks, *values: bytes) -> int:
+    async def send(self, links: ClientLinks, *values: bytes, error: ErrorCode = ErrorCode.NONE) -> int:
         """Sends one batch, and returns its offset."""
         batch = build_batch([Record(0, self.runtime.clock.wall_ms(), None, value) for value in values])
         topic = TopicProduceData(name=TOPIC, partition_data=[PartitionProduceData(index=0, records=bytes(batch))])
         request = ProduceRequest(acks=-1, timeout_ms=5000, topic_data=[topic])
         answer = await (await links.to((await links.leaders(TOPIC))[0])).request(request, 12, expect=ProduceResponse)
         told = answer.responses[0].partition_responses[0]
-        assert not told.error_code
+        assert told.error_code == error
         return told.base_offset
+
+    async def stall_source(self) -> SimulatedMember:
+        """Pauses a follower, so that the source takes records and does not commit them."""
+        leader = (await self.at_source.leaders(TOPIC))[0]
+        follower = next(
+            each for each in self.source.up if each.name != leader and not each.node.services.quorum.in_charge
+        )
+        follower.machine.pause()
+        return follower
 
     async def until_equal(self) -> None:
         found, expected = [1], [2]
@@ -86,7 +97,7 @@ def tell(story: Callable[[Moved], Coroutine[Any, Any, None]], nodes: int = 1, se
             moved.source.stop()
             moved.copy.stop()
 
-        world.run(whole(), limit=600)
+        world.run(whole(), limit=120)
 
 
 def test_the_former_source_gets_each_record_at_its_offset_while_nodes_die() -> None:
@@ -103,9 +114,44 @@ def test_the_former_source_gets_each_record_at_its_offset_while_nodes_die() -> N
     tell(story, nodes=3)
 
 
+def test_a_batch_without_a_producer_id_goes_back_once_if_its_commit_is_late(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sprawl.links.back_writer._ACK_MS", 100)
+
+    async def story(moved: Moved) -> None:
+        await moved.send(moved.at_copy, b"first")
+        await moved.until_equal()
+        follower = await moved.stall_source()
+        await moved.send(moved.at_copy, b"late")
+        await asyncio.sleep(1.5)
+        follower.machine.resume()
+        await moved.send(moved.at_copy, b"last")
+        await moved.until_equal()
+
+    tell(story, nodes=3)
+
+
+def test_a_promotion_leaves_no_uncommitted_record_at_the_source(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sprawl.links.write_forwarder._ACK_MS", 100)
+
+    async def story(moved: Moved) -> None:
+        wanted = {"link_name": LINK, "topics": [TOPIC], "quiet": 0, "plan": False}
+        await order(moved.copy, "return", **wanted)
+        await moved.send(moved.at_copy, b"first")
+        follower = await moved.stall_source()
+        await moved.send(moved.at_copy, b"late", error=ErrorCode.REQUEST_TIMED_OUT)
+        assert "not committed" in (await order(moved.copy, "promote", **wanted))[0]["problem"]
+        follower.machine.resume()
+        await asyncio.sleep(1)
+        assert not (await order(moved.copy, "promote", **wanted))[0]["problem"]
+        await moved.send(moved.at_copy, b"last")
+        await moved.until_equal()
+
+    tell(story, nodes=3)
+
+
 def test_writing_back_ends_if_somebody_else_writes_there() -> None:
     async def story(moved: Moved) -> None:
-        await moved.produce(moved.copy, 20)
+        await moved.send(moved.at_copy, b"first")
         await moved.until_equal()
         first = await moved.send(moved.at_source, b"forgotten", b"too")
         await moved.send(moved.at_copy, b"later")
