@@ -56,7 +56,8 @@ def main() -> None:
 
 
 def _ask(server: SprawlServer, path: str, body: object = None) -> Any:
-    data = None if body is None else json.dumps(body).encode()
+    """Posts `body` if there is one."""
+    data = None if body is None else json.dumps(body).encode() if body else b""
     request = Request(f"http://127.0.0.1:{server.http_port}{path}", data, {"Content-Type": "application/json"})
     with build_opener(ProxyHandler({})).open(request, timeout=60) as answer:
         return json.load(answer)
