@@ -176,6 +176,22 @@ def test_a_topic_from_its_making_to_its_end(page: Browser, node: str, ask: Ask) 
     assert page.problems() == []
 
 
+def test_delayed_records_are_shown_and_delivered_at_once(page: Browser, node: str, ask: Ask) -> None:
+    ask("POST", "/v1/topics", {"name": "mails"})
+    configs = {"sprawl.deliver.to": "mails", "sprawl.deliver.after.ms": "86400000"}
+    ask("POST", "/v1/topics", {"name": "mails.later", "configs": configs})
+    ask("POST", "/v1/topics/mails.later/records", {"records": [{"value": "tomorrow"}]})
+    log_in(page, node, "admin", PASSWORD)
+    page.shows("User:admin on node 1")
+    page.go("#/topics/mails.later/due")
+    page.shows("delivers to mails", "1 record waits")
+    page.click("button", "Deliver now")
+    page.click("dialog button", "Deliver")
+    page.shows("No record waits")
+    page.go("#/topics/mails")
+    page.shows("tomorrow")
+
+
 def test_users_are_added_and_deleted(page: Browser, node: str, ask: Ask) -> None:
     log_in(page, node, "admin", PASSWORD)
     page.shows("User:admin on node 1")

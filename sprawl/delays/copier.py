@@ -42,7 +42,7 @@ _FREE_SECONDS: Final = 60.0
 _MOVED_AFTER_MS: Final = 12 * 3_600_000
 _LOOK_AGAIN: Final = 30.0
 """Longest pause, because the wall clock may jump."""
-_PAUSES: Final = (0.1, 0.5, 2.0, 5.0)
+_PAUSES: Final = (0.1, 0.3, 1.0, 2.0)
 """Seconds before the next attempt. The last one repeats."""
 
 
@@ -132,17 +132,13 @@ class DelayCopier:
             except Exception as problem:
                 pause = _PAUSES[min(failures, len(_PAUSES) - 1)]
                 failures += 1
-                self.problem = str(problem)
+                is_news, self.problem = str(problem) != self.problem, str(problem)
                 if not isinstance(problem, ApiError | ClientError):
                     log.exception("%s: failed, reading its delayed records again", name)
                     self._plan = None  # the store may lack records
-                log.log(
-                    logging.INFO if failures < len(_PAUSES) else logging.WARNING,  # a leader may just have moved
-                    "%s: delayed records not delivered, retrying in %g s: %s",
-                    name,
-                    pause,
-                    problem,
-                )
+                elif is_news or failures == len(_PAUSES):
+                    level = logging.INFO if failures < len(_PAUSES) else logging.WARNING  # a leader may just have moved
+                    log.log(level, "%s: delayed records not delivered, retrying: %s", name, problem)
                 await asyncio.sleep(pause)
 
     async def _begin(self, partition: Partition) -> None:

@@ -42,8 +42,8 @@ class DelaysFeature(NodeFeature):
         name, now = str(given["topic"]), bool(given["now"])
         check_access(self._authorizer, requester, Operation.ALTER if now else Operation.DESCRIBE, topic(name))
         found = [] if self.service is None else await self.service.due(name, int(given["most"]), now=now)
-        if now and found:
-            self._audit.done(requester, "records-delivered", [f"{name}-{each['id']}" for each in found])
+        if now and (done := [f"{name}-{each['id']}" for each in found if not each["problem"]]):
+            self._audit.done(requester, "records-delivered", done)
         return found
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:

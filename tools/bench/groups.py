@@ -3,7 +3,7 @@
 - The time from the first subscription of 10 consumers (KIP-848) until each has its share of 900 new partitions.
 - The records per second of a share group with 1, 4 and 16 consumers on 4 partitions, by Kafka's
   `ShareConsumerPerformance`. The time to join the group is part of it.
-- The same on Sprawl with `share.key.order.mode=strict` and 10,000 keys, or 100,000.
+- The same on Sprawl with `share.key.order.mode=strict` and 10,000 keys, or 100,000, or a single one.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ from tools.bench.versus_kafka.report import Figures
 _MEMBERS: Final = 10
 _PARTITIONS: Final = 900
 _SHARERS: Final = (1, 4, 16)
-_KEYS: Final = (10_000, 100_000)
+_KEYS: Final = (10_000, 100_000, 1)
+_MOST_OF_A_KEY: Final = 5000
 _RECORD_BYTES: Final = 100
 _PATIENCE: Final = 120.0
 
@@ -73,9 +74,10 @@ def _round(broker: Contender, dist: KafkaDist, figures: Figures, number: int, re
             figures.add(f"share group, {sharers} consumers, broker CPU-s per million", broker.name, used)
 
 
-def _round_by_key(broker: Contender, dist: KafkaDist, figures: Figures, number: int, records: int) -> None:
+def _round_by_key(broker: Contender, dist: KafkaDist, figures: Figures, number: int, most: int) -> None:
     sharers = _SHARERS[-1]
     for keys in _KEYS:
+        records = min(most, keys * _MOST_OF_A_KEY)
         with broker.topic() as topic:
             _produce_with_keys(broker, topic, records, keys)
             group = f"ordered-{number}-{keys}"

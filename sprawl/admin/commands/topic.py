@@ -195,8 +195,8 @@ def topic_due(
         rows += [{"due_from": "later", "records": found["later"]}] if found["later"] else []
     show_rows(rows, output)
     state = "are being delivered to" if now and yes and not found["problems"] else "wait for"
-    late = f"; some are {age_text(found['late_seconds'])} late" if (found["late_seconds"] or 0) >= 1 else ""
-    typer.echo(f"{found['records']} records {state} {found['target']}{late}", err=True)
+    late = f"; up to {age_text(found['late_seconds'])} late" if (found["late_seconds"] or 0) >= 1 else ""
+    typer.echo(f"records that {state} {found['target']}: {found['records']}{late}", err=True)
     if now and not yes:
         typer.echo("nothing was delivered; --yes does it", err=True)
     if problems := [f"partition {each['partition']}: {each['problem']}" for each in found["problems"]]:
