@@ -103,4 +103,4 @@ class KeyOrder:
                 freed.append(chain[0])
             else:
                 chain.remove(offset)
-        return freed if len(freed) < 2 else [each for each in freed if each in known]
+        return [each for each in freed if each in known]

@@ -228,6 +228,15 @@ async def test_a_member_may_have_a_whole_key_in_batches(tmp_path: Path) -> None:
         assert await first.fetch() == [(3, 3, 1)], "its first delivery did not count"
 
 
+async def test_two_records_of_a_key_that_end_together_do_not_come_again(tmp_path: Path) -> None:
+    async with ordered(tmp_path, **{"share.key.order.mode": "batch"}) as node:
+        await produce(node.led, "a", "b", "a")
+        member = Member(node)
+        assert await member.fetch() == [(0, 2, 1)]
+        assert await member.acknowledge((0, 2, ACCEPT)) is ErrorCode.NONE
+        assert await member.fetch() == []
+
+
 async def test_waiting_records_say_why_they_wait(tmp_path: Path) -> None:
     pause = {"share.release.backoff.mode": "fixed", "share.release.backoff.ms": "60000"}
     async with ordered(tmp_path, **pause) as node:
