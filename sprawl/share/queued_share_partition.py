@@ -219,6 +219,7 @@ class QueuedSharePartition:
             first, keys = self._read.popleft()
             if first < self.read_until:
                 keys, first = keys[self.read_until - first :], self.read_until
+            self._learn_gone(first)
             room = max(self.queue.room, self._held_until - first)
             if len(keys) > room:
                 self._read.appendleft(KeyedRun(first + room, keys[room:]))
@@ -244,6 +245,12 @@ class QueuedSharePartition:
                         self._delivered[offset] = status
                     self.queue.add_delivered(offset, keys[offset - first], status.deliveries, now_ms)
 
+    def _learn_gone(self, until: int) -> None:
+        """Adds records from `read_until` on that members have, although the log has lost them and their keys."""
+        if self.read_until < min(until, self._held_until):
+            for offset in sorted(each for each in self._held if self.read_until <= each < until):
+                self.queue.add_delivered(offset, None, self._held[offset].deliveries, 0.0)
+
     def lose(self, offsets: Iterable[int]) -> None:
         """The log has lost records that the queue knows, because it was compacted."""
         lost = [each for each in offsets if each in self.queue.order and each not in self._held]
@@ -258,9 +265,7 @@ class QueuedSharePartition:
         if offset <= self._deleted_before:
             return
         self._deleted_before = offset
-        for each in sorted(self._held):
-            if self.read_until <= each < offset:
-                self.queue.add_delivered(each, None, self._held[each].deliveries, 0.0)
+        self._learn_gone(offset)
         self.read_until = max(self.read_until, offset)
         self.lose(list(takewhile(lambda each: each < offset, self.queue.order)))
         self._move_start()
@@ -502,22 +507,23 @@ class QueuedSharePartition:
 
     def _released(self, offsets: Sequence[int], *, may_pause: bool = True) -> None:
         """Members have the records no longer."""
-        now_ms, gone = self._now_ms(), list[int]()
-        holds = [self._held.pop(offset) for offset in offsets]
-        for offset, hold in zip(offsets, holds, strict=True):
-            if offset < self._deleted_before:
-                gone.append(offset)
-                continue
-            status = RecordStatus(_AVAILABLE, hold.deliveries, hold.last)
-            if offset >= self.read_until:
-                self._unread.put(offset, offset + 1, status)
-                continue
-            self._delivered[offset] = status
-            if self._in_batches:
-                self._take_back_behind(offset)
-            self.queue.released([offset], hold.deliveries if may_pause else 0, now_ms)
-        if gone:
-            self.queue.ended(gone)
+        for offset in offsets:
+            later = self._later(offset) if self._in_batches else ()
+            self._give_up(offset, self._held[offset].deliveries, may_pause=may_pause)
+            self._take_back(later)
+
+    def _give_up(self, offset: int, deliveries: int, *, may_pause: bool) -> None:
+        """Ends the lock on a record, which has had so many deliveries."""
+        last = self._held.pop(offset).last
+        status = RecordStatus(_AVAILABLE, deliveries, last) if deliveries else NEW
+        if offset < self._deleted_before:
+            self.queue.ended([offset])
+        elif offset >= self.read_until:
+            self._unread.put(offset, offset + 1, status)
+        else:
+            if deliveries:
+                self._delivered[offset] = status
+            self.queue.released([offset], deliveries if may_pause else 0, self._now_ms())
 
     # Several records of a key with one member
 
@@ -527,7 +533,7 @@ class QueuedSharePartition:
         Raises `OutOfOrderError`. The member then loses all records that it has named.
         """
         ending: set[int] = set()
-        kept: list[Acknowledgement] = []
+        kept: list[tuple[list[int], AcknowledgeType]] = []
         released_behind: list[int] = []
         for first, end, kind in acknowledgements:
             in_order: list[int] = []
@@ -541,9 +547,11 @@ class QueuedSharePartition:
                     released_behind.append(offset)
                 else:
                     raise OutOfOrderError(offset, self._take_back_all(acknowledgements))
-            kept += [Acknowledgement(*run, kind) for run in runs_of(in_order)]
+            kept.append((in_order, kind))
         self._take_back(released_behind)
-        return kept
+        return [
+            Acknowledgement(*run, kind) for some, kind in kept for run in runs_of(list(filter(self._is_held, some)))
+        ]
 
     def _follows(self, offset: int, ending: set[int]) -> bool:
         """Returns whether all earlier records of the key are finished, or about to be."""
@@ -573,23 +581,18 @@ class QueuedSharePartition:
         for offset in offsets:
             if self.queue.order.is_waiting(offset):
                 self._take_back([offset])
-            else:
+            elif self._is_held(offset):
                 yield offset
 
-    def _take_back_behind(self, offset: int) -> None:
-        """Takes back the later records of the same key."""
-        later = self.queue.order.chain_of(offset)
-        self._take_back([each for each in later if each > offset])
+    def _later(self, offset: int) -> list[int]:
+        """Returns the later records of the same key that members have."""
+        return [each for each in self.queue.order.chain_of(offset) if each > offset and self._is_held(each)]
 
     def _take_back(self, offsets: Iterable[int]) -> None:
-        """Ends deliveries as if they had not begun."""
+        """Ends deliveries as if they had not begun, also those of later records with the same keys."""
         for offset in offsets:
-            if not self._is_held(offset):
-                continue
-            hold = self._held.pop(offset)
-            if hold.deliveries > 1:
-                self._delivered[offset] = RecordStatus(_AVAILABLE, hold.deliveries - 1, hold.last)
-            self.queue.released([offset], 0, 0.0)
+            for each in (offset, *self._later(offset)) if self._is_held(offset) else ():
+                self._give_up(each, self._held[each].deliveries - 1, may_pause=False)
 
 
 def runs_of(offsets: Sequence[int]) -> list[tuple[int, int]]:

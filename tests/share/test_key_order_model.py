@@ -6,8 +6,9 @@ state is stored as by the share coordinator, so that a new leader can go on from
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import dropwhile
 from typing import Any
 
 import pytest
@@ -84,9 +85,10 @@ class Item:
 
 
 class KeyedWorld:
-    def __init__(self, order: KeyOrderMode, *, pauses: bool) -> None:
+    def __init__(self, order: KeyOrderMode, *, pauses: bool, keys: Sequence[int | None] = KEYS) -> None:
         self.now = 0.0
-        self.items = [Item(key) for key in KEYS]
+        self.keys = keys
+        self.items = [Item(key) for key in keys]
         self.deleted_before = 0
         self.stored: tuple[RecordStateBatch, ...] = ()
         self.writes: list[StateWrite] = []
@@ -151,6 +153,7 @@ class KeyedWorld:
         for each in gone:
             self.items[each].ended = True
         offsets = partition.next_records(most)
+        assert set(gone).isdisjoint(offsets), "the reader would look for a lost record for ever"
         if any(self.items[each].missing for each in offsets):
             return  # the next read finds out
         taken: dict[int, int] = {}
@@ -179,12 +182,12 @@ class KeyedWorld:
     def runs(self, first: int, until: int) -> Iterable[KeyedRun]:
         for each in range(first, until):
             if not self.items[each].missing:
-                yield KeyedRun(each, [KEYS[each]])
+                yield KeyedRun(each, [self.keys[each]])
             elif not self.items[each].member:
                 self.items[each].ended = True
 
     def busy(self) -> int:
-        return sum(not item.ended and (bool(item.member) or item.not_before > self.now) for item in self.items)
+        return sum(not item.ended and (bool(item.member) or item.free_at > self.now) for item in self.items)
 
     def earlier(self, offset: int) -> list[int]:
         """Returns the unfinished records of the same key before this one."""
@@ -302,8 +305,12 @@ class KeyedWorld:
             if not item.ended:
                 item.deliveries = counts.get(each, 0)
         for each, item in enumerate(self.items):
-            if self.queue.pause is not None and item.deliveries and not item.ended and not self.earlier(each):
-                item.not_before, item.free_at = self.now + LEAST_PAUSE, self.now + UNKNOWN
+            if self.queue.pause is not None and item.deliveries and not item.ended:
+                item.not_before, item.free_at = self.shortest_pause(each), self.now + UNKNOWN
+
+    def shortest_pause(self, offset: int) -> float:
+        """Returns its end. A record that failed behind another one of its key, after a changed setting, needs none."""
+        return 0 if self.earlier(offset) else self.now + LEAST_PAUSE
 
     # Locks
 
@@ -327,12 +334,15 @@ class KeyedWorld:
         item.member = ""
         item.ended = item.ended or item.deleted
         if self.queue.pause is not None and pauses:
-            item.not_before, item.free_at = self.now + LEAST_PAUSE, self.now + PAUSE.max_ms
+            item.not_before, item.free_at = self.shortest_pause(offset), self.now + PAUSE.max_ms
 
     def take_back(self, item: Item) -> None:
-        item.member = ""
-        item.deliveries -= 1
-        item.ended = item.ended or item.deleted
+        """Also takes back the later records of the key."""
+        for each in dropwhile(lambda each: each is not item, self.items):
+            if each.member and each.write is None and (each is item or each.key == item.key is not None):
+                each.member = ""
+                each.deliveries -= 1
+                each.ended = each.ended or each.deleted
 
     def check(self) -> None:
         assert self.partition.locked_records() == sum(bool(item.member) for item in self.items)
@@ -349,3 +359,12 @@ def test_keys_keep_their_order(order: KeyOrderMode, pauses: bool, happened: list
     for event in happened:
         world.happen(*event)
         world.check()
+
+
+def test_a_compacted_record_that_a_member_had_before_the_queue_began_ends() -> None:
+    world = KeyedWorld(KeyOrderMode.STRICT, pauses=False)
+    world.fetch("m1", 3)
+    world.happen("compact", 1, None)
+    world.happen("new settings", KeyOrderMode.BATCH, False)
+    world.happen("leave", "m1", True)
+    world.fetch("m2", 3)

@@ -68,8 +68,8 @@ BUGS = [
         STRICT,
         Mutant(
             "pause ignored after a timeout",
-            f"{PARTITION}._released",
-            "hold.deliveries if may_pause else 0",
+            f"{PARTITION}._give_up",
+            "deliveries if may_pause else 0",
             "0",
         ),
     ),
@@ -95,9 +95,9 @@ BUGS = [
         BATCH,
         Mutant(
             "a member keeps later records of a released one",
-            f"{PARTITION}._take_back_behind",
-            "[each for each in later if each > offset]",
-            "[]",
+            f"{PARTITION}._later",
+            "each > offset",
+            "False",
         ),
     ),
     (
@@ -154,3 +154,26 @@ def test_a_planted_bug_is_found(order: KeyOrderMode, bug: Mutant) -> None:
 @pytest.mark.parametrize("order", [STRICT, BATCH])
 def test_without_a_bug_nothing_is_found(order: KeyOrderMode) -> None:
     assert not any(found_in(seed, order) for seed in range(10))
+
+
+def test_worlds_with_few_keys_and_rare_events() -> None:
+    """These seeds have shown faults of `batch` that the others miss."""
+    for seed in (*range(100), 125, 302, 508, 1164, 1320, 1373, 1467, 2902, 4628, 5182):
+        rng = random.Random(seed)
+        count = rng.choice((1, 2, 5, 12))
+        keys = [None if rng.random() < 0.1 else rng.randrange(count) for _ in range(END)]
+        world = KeyedWorld(rng.choice((STRICT, BATCH)), pauses=rng.random() < 0.5, keys=keys)
+        happened = events(rng)[: rng.choice((30, 120))]
+        for _ in range(rng.randrange(6)):
+            at = rng.randrange(len(happened))
+            rare: list[tuple[str, Any, Any]] = [
+                ("new settings", rng.choice((STRICT, BATCH)), rng.random() < 0.5),
+                ("store", False, None),
+                ("acknowledge all", "m1", AcknowledgeType.ACCEPT),
+                ("acknowledge first", "m2", AcknowledgeType.RENEW),
+                ("acknowledge all", "m2", AcknowledgeType.RELEASE),
+            ]
+            happened.insert(at, rng.choice(rare))
+        for event in happened:
+            world.happen(*event)
+            world.check()
