@@ -44,7 +44,7 @@ async def survey(ground: Ground, nodes: BrokerRequests, link: str, source: Sourc
     image, settings = ground.image, source.settings
     request = MetadataRequest(topics=None, allow_auto_topic_creation=False, include_topic_authorized_operations=True)
     source.forget_answers()
-    answer: MetadataResponse | None = await source.news("survey", request, lambda told: told)  # a thread parses it
+    answer = await source.news("survey", request, _whole)  # a thread parses it
     assert answer is not None, "the first answer is news"
     source.note_brokers(answer)
     check_source(answer, image.cluster_id)
@@ -66,6 +66,10 @@ async def survey(ground: Ground, nodes: BrokerRequests, link: str, source: Sourc
         "summary": summary(len(followed), needed, settings),
         "problem": why_no_room(needed, room, settings),
     }
+
+
+def _whole(answer: MetadataResponse) -> MetadataResponse:
+    return answer
 
 
 def missing_rights(told: MetadataResponseTopic, settings: LinkSettings) -> str:

@@ -78,7 +78,7 @@ def following_cluster(
 
 async def order(cluster: SimulatedCluster, name: str, **given: Any) -> Any:
     """Sends a request about links, as `sprawl-admin link` does. Raises `ApiError`, `ClientError`."""
-    for member in cluster.up:
+    for member in cluster.world.driver.runtime.rng.sample(cluster.up, len(cluster.up)):
         services = None if member.node is None else member.node.services
         if services is not None:
             me = Principal(NODE, str(member.node_id))

@@ -76,13 +76,16 @@ class SimulatedMove:
             changing = tasks.create_task(self._change())
             await strike()
             await changing
-            before = [len(each.seen.acknowledged) for each in self._producers]
-            while any(
-                len(each.seen.acknowledged) < count + 10 for each, count in zip(self._producers, before, strict=True)
-            ):
-                await asyncio.sleep(PAUSE)
+            await self._until_acknowledged()
             for each in producing:
                 each.cancel()
+
+    async def _until_acknowledged(self) -> None:
+        """Waits until each producer has written ten more records."""
+        for each in self._producers:
+            wanted = len(each.seen.acknowledged) + 10
+            while len(each.seen.acknowledged) < wanted:
+                await asyncio.sleep(PAUSE)
 
     async def _change(self) -> None:
         """Promotes the topic. In most worlds, it then returns, and may be promoted again."""
@@ -99,7 +102,9 @@ class SimulatedMove:
                 self._rng.choice(self._producers).move(self._rng.choice((self._source, self._copy)))
             for each in self._producers:
                 each.move(self._copy)
-            quiet = self._rng.choice((0, _QUIET))
+            if self._ambush:
+                await self._until_acknowledged()
+            quiet = 0 if self._ambush else self._rng.choice((0, _QUIET))
             async with getattr(self, f"_{self._ambush or self._rng.choice(AMBUSHES)}")():
                 await order_until_done(self._copy, "promote", topics=[TOPIC], quiet=quiet, plan=False)
 
@@ -121,16 +126,16 @@ class SimulatedMove:
     @asynccontextmanager
     async def _isolated_leader(self) -> AsyncIterator[None]:
         """The leader here reaches producers and the source, but not its cluster, which elects another one."""
-        self._cut(*await self._leader(self._copy, self._at_copy), 20)
-        await asyncio.sleep(10)
+        self._cut(*await self._leader(self._copy, self._at_copy), 25)
+        await asyncio.sleep(12)
         yield
 
     @asynccontextmanager
     async def _slow_source(self) -> AsyncIterator[None]:
         """The source's leader takes a batch, but answers late, because a follower there is behind."""
         leader, others = await self._leader(self._source, self._at_source)
-        self._cut(leader, [self._rng.choice(others)], 0.9)
-        await asyncio.sleep(0.2)
+        self._cut(leader, [self._rng.choice(others)], 0.3)
+        await asyncio.sleep(0.06)
         yield
 
     @asynccontextmanager
