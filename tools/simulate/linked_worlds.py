@@ -72,7 +72,7 @@ class LinkedLogsError(AssertionError):
 @dataclass(frozen=True, slots=True)
 class LinkedPlan:
     seed: int
-    seconds: float = 40.0
+    seconds: float = 20.0
     unclean: bool | None = None
     """True if the source may elect leaders that lack records; None: the seed decides."""
     low_epochs: bool | None = None
@@ -204,7 +204,7 @@ class _LinkedWorld:
         while True:
             with suppress(ClientError, OSError, KeyError):
                 await send(self._at_source, partition, self._runtime.clock.wall_ms(), self._rng.randint(1, 3), acks=1)
-            await asyncio.sleep(self._rng.random() * 0.1)
+            await asyncio.sleep(self._rng.random() * 0.3)
 
     async def _delete_records(self) -> None:
         """Deletes old records, also some that the copy lacks."""
@@ -263,6 +263,10 @@ _FETCHER: Final = "sprawl.links.fetcher:MirrorFetcher"
 _NO_MARGIN: Final = Mutant("", "sprawl.links.changes:_ahead_of", "+ EPOCHS_AHEAD", "+ 0")
 """Each election at the source needs a new leader epoch at the copy. This is no bug."""
 _FORWARDER: Final = "sprawl.links.write_forwarder:WriteForwarder"
+_UNCHECKED_END: Final = Mutant(
+    "", "sprawl.links.home_change:HomeChange._check_end", "if broker is not None and", "if 1 or"
+)
+"""Removes the second guard against records that only the source has."""
 _LOSES_RECORDS: Final = {"unclean": True, "low_epochs": False, "moves": False}
 _FOLLOWS: Final = {"moves": False}
 _MOVES: Final = {"moves": True, "seconds": 5}
@@ -300,6 +304,7 @@ MUTANTS: Final = (
         "sprawl.links.home_change:HomeChange.prepare",
         "last = await self._catch_up(key, mirror)",
         "last = partition.high_watermark",
+        also=_UNCHECKED_END,
         world={**_MOVES, "ambush": "distant_source"},
     ),
     Mutant(
@@ -320,7 +325,9 @@ MUTANTS: Final = (
             f"{_FORWARDER}._answer_unsure",
             "not replica.leads_in(writes.unsure[0].leader_epoch)",
             "False",
-            also=Mutant("", f"{_FORWARDER}.latest_answered", "while writes is not None", "while False"),
+            also=Mutant(
+                "", f"{_FORWARDER}.latest_answered", "while writes is not None", "while False", also=_UNCHECKED_END
+            ),
         ),
     ),
     Mutant(

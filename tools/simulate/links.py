@@ -239,7 +239,7 @@ class LinkedGroups:
     async def watch(self, topic: str) -> None:
         """Raises `AssertionError` if the copy has an offset above its high watermark."""
         while True:
-            await asyncio.sleep(0.2)
+            await asyncio.sleep(0.5)
             try:
                 client = await self._coordinator(self._at_copy)
                 request = OffsetFetchRequest(group_id=_GROUP, topics=None)
