@@ -231,6 +231,8 @@ class _LinkedWorld:
         try:
             bounds = await log_bounds(self._at_source, TOPIC, index)
             copied = await log_bounds(self._at_copy, TOPIC, index)
+            if self._unclean and bounds[0] < copied[0] <= bounds[1]:
+                bounds = copied[0], bounds[1]  # the source has forgotten a deletion
             if copied != bounds:
                 return f"the source has offsets {bounds}, the copy {copied}"
             expected = await self._whole(self.source, self._at_source, index, bounds)
