@@ -35,6 +35,7 @@ from tools.ports import free_port
 
 PARTITIONS, SIZE = 10, 1000
 _BYTES: Final = "org.apache.kafka.connect.converters.ByteArrayConverter"
+_MIRROR_BATCHES: Final = {"MirrorMaker 2": 16384, "MirrorMaker 2 with large batches": 524288}
 _PATIENCE: Final = 600.0
 _names = (f"round{number}" for number in count())
 
@@ -55,7 +56,8 @@ class MirrorMaker(Server):
         )
         main_class = "org.apache.kafka.connect.cli.ConnectStandalone"
         command = self._dist.command(main_class, str(settings), heap="2G", options=JVM_OPTIONS)
-        command[command.index("-cp") + 1] = f"{obtain_mirror_maker()}/*"
+        yaml = (self._dist.home / "libs").glob("*yaml*")  # for the settings of its log
+        command[command.index("-cp") + 1] = ":".join([f"{obtain_mirror_maker()}/*", *map(str, yaml)])
         return command
 
     def ready(self) -> bool:
@@ -64,8 +66,8 @@ class MirrorMaker(Server):
         return False
 
     @contextmanager
-    def copying(self, source: KafkaServer, topic: str) -> Iterator[str]:
-        """Yields the name of the copy."""
+    def copying(self, batch: int, source: KafkaServer, topic: str) -> Iterator[str]:
+        """Yields the name of the copy. `batch`: bytes of the batches that it writes."""
         name = next(_names)
         settings = {
             "connector.class": "org.apache.kafka.connect.mirror.MirrorSourceConnector",
@@ -77,6 +79,7 @@ class MirrorMaker(Server):
             "replication.factor": 1,
             "offset-syncs.topic.replication.factor": 1,
             "sync.topic.acls.enabled": False,
+            "producer.override.batch.size": batch,
             "producer.override.compression.type": "lz4" if topic == "lz4" else "none",
         }
         call(self.port, "PUT", f"/connectors/{name}/config", settings)
@@ -227,9 +230,9 @@ def measure_promotions(given: argparse.Namespace, source: KafkaServer, nodes: Sp
         for order in ["promote", "return"] * given.promotions:
             conditions = {"quiet": 0} if order == "promote" else {}
             body = {"topics": ["moved"], "plan": False, **conditions}
-            (row,) = call(nodes.http_port, "POST", f"/v1/links/moved/{order}", body)
-            if row["problem"]:
-                raise OSError(row["problem"])
+            while problem := call(nodes.http_port, "POST", f"/v1/links/moved/{order}", body)[0]["problem"]:
+                print(problem)
+                time.sleep(1)
             time.sleep(random.uniform(0.5, 1))
     for name, found in waits.items():
         figures = (f"{percentile(found, share) * 1000:.0f} ms" for share in (0.5, 0.99))
@@ -259,7 +262,10 @@ def main() -> None:
             if {"copy", "lag"} & set(given.parts) and not given.alone:
                 target = KafkaServer(dist, directory / "target", settings={"log.segment.delete.delay.ms": "0"})
                 worker = rivals.enter_context(MirrorMaker(dist, directory / "worker", rivals.enter_context(target)))
-                copiers.append(MeasuredCopier("MirrorMaker 2", target, [worker.pid, target.pid], worker.copying))
+                for title, batch in _MIRROR_BATCHES.items():
+                    copiers.append(
+                        MeasuredCopier(title, target, [worker.pid, target.pid], partial(worker.copying, batch))
+                    )
             if "copy" in given.parts:
                 measure_copy(given, source, copiers)
             if "lag" in given.parts:

@@ -135,8 +135,9 @@ def call(port: int, method: str, path: str, body: object = None) -> Any:
             return json.loads(answer.read() or "null")
     except urllib.error.HTTPError as refusal:
         with refusal:
-            reason = json.load(refusal)
-        raise OSError(reason.get("detail", reason)) from None
+            reason = refusal.read().decode()
+        is_problem = refusal.headers.get_content_type() == "application/problem+json"
+        raise OSError(json.loads(reason)["detail"] if is_problem else reason) from None
 
 
 def family(*pids: int) -> list[psutil.Process]:
