@@ -60,7 +60,9 @@ _TIMEOUT: Final = 30.0
 _BACKOFF: Final = 0.5
 """Seconds until a partition is fetched again after an error."""
 _MAX_BYTES: Final = 16 * 1024 * 1024
-_PARTITION_MAX_BYTES: Final = 2 * 1024 * 1024
+_PARTITION_MAX_BYTES: Final = 1024 * 1024
+_LARGE: Final = 256 * 1024
+"""Size of a partition's records before which other tasks get a turn. A megabyte takes about 3 ms."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,6 +212,8 @@ class MirrorFetcher:
             if topic.topic:  # Kafka before 3.1 answers with names
                 topic.topic_id = self._ids[topic.topic]
         for key, mirror, place, data in self._followed.answered(answer):
+            if len(data.records or b"") > _LARGE:
+                await asyncio.sleep(0)
             partition = mirror.partition
             try:
                 step, bounds = next_step(_end_of(mirror), data), None

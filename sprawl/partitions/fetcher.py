@@ -333,7 +333,7 @@ async def append_fetched(partition: Partition, records: Buffer, *, fills_gaps: b
 
     Raises `ApiError`, `ProtocolError`: then the batches before the wrong one may be in the log.
     """
-    held = memoryview(bytearray(records))
+    held = memoryview(records)  # the log copies batches that would keep much more memory alive
     end, position = partition.log.log_end_offset, 0
     while position < len(held):
         if fills_gaps and (next_one := read_header(held, position).base_offset) > end:

@@ -215,9 +215,11 @@ def measure_promotions(given: argparse.Namespace, source: KafkaServer, nodes: Sp
 
     def write() -> None:
         producer = Producer({"bootstrap.servers": nodes.bootstrap, "enable.idempotence": True})
-        while not over.wait(0.05):
+        while not over.is_set():
             producer.produce("moved", bytes(SIZE), partition=random.randrange(PARTITIONS), on_delivery=note)
-            producer.poll(0)
+            due = time.monotonic() + 0.05
+            while (left := due - time.monotonic()) > 0.001:
+                producer.poll(left)
         producer.flush()
 
     create(source, [NewTopic("moved", PARTITIONS, 1)])
@@ -226,7 +228,9 @@ def measure_promotions(given: argparse.Namespace, source: KafkaServer, nodes: Sp
         until(partial(has_records, AdminClient({"bootstrap.servers": nodes.bootstrap}), "moved", 0))
         for _ in range(10):
             threads.submit(write)
-        time.sleep(5)
+        time.sleep(3)
+        waits["before"].clear()  # the producers have connected
+        time.sleep(3)
         for order in ["promote", "return"] * given.promotions:
             conditions = {"quiet": 0} if order == "promote" else {}
             body = {"topics": ["moved"], "plan": False, **conditions}
