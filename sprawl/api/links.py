@@ -207,4 +207,4 @@ class LinkRoutes(HttpRoutes):
         return with_progress(altered)
 
     async def _order(self, call: ApiCall, order: str, **given: Any) -> Any:
-        return await self._cluster.controller(call.caller, ORDERS, order=order, **given)
+        return await self._cluster.controller(call.caller, ORDERS, lane=f"{ORDERS} {order}", order=order, **given)

@@ -17,7 +17,7 @@ from uuid import UUID
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.handlers.api import ApiHandlers, Callers, api, refused
 from sprawl.handlers.coordinators import Coordinators
-from sprawl.quorum.controller_link import ControllerLink
+from sprawl.quorum.controller_link import LANE, ControllerLink
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.runtime import Clock
 from sprawl.security.access import Principal, Requester
@@ -225,11 +225,15 @@ def _principal(packed: bytes) -> Principal:
     return Principal(kind or "User", name or "ANONYMOUS")
 
 
-async def ask_controller(link: ControllerLink, principal: Principal, host: str, name: str, **given: Any) -> Any:
-    """Raises `ApiError`, `ClientError`."""
+async def ask_controller(
+    link: ControllerLink, principal: Principal, host: str, name: str, *, lane: str = LANE, **given: Any
+) -> Any:
+    """A request that takes long needs its own `lane`, or it holds up all others. Raises `ApiError`, `ClientError`."""
     request = envelope_of(principal, host, name, given)
     return result_of(
-        await link.ask(request, expect=EnvelopeResponse, timeout=_RPC_TIMEOUT, search_timeout=_RPC_SEARCH_TIMEOUT)
+        await link.ask(
+            request, expect=EnvelopeResponse, timeout=_RPC_TIMEOUT, lane=lane, search_timeout=_RPC_SEARCH_TIMEOUT
+        )
     )
 
 

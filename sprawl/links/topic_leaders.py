@@ -48,6 +48,8 @@ class TopicLeaders:
         self._controller = controller
         self._ask_leader = ask_leader
         self._clock = clock
+        self._turns = asyncio.Semaphore(_AT_ONCE)
+        """Each question takes a connection to the leader."""
 
     async def for_each(self, topics: Sequence[str], change: Callable[[str], Awaitable[str]]) -> dict[str, str]:
         """Changes one topic after the other, a few at once. Returns each with the problem that `change` returns."""
@@ -77,8 +79,12 @@ class TopicLeaders:
             return dict(zip(partitions, answer, strict=True))
 
         told: dict[int, dict[str, Any]] = {}
-        for answer in await asyncio.gather(*(ask(leader, partitions) for leader, partitions in led.items())):
-            told |= answer
+        until = self._clock.monotonic() + _SECONDS
+        async with self._turns:
+            if self._clock.monotonic() > until:
+                return PreparedTopic(f"not checked within {_SECONDS:g} s: name fewer topics", (), ())
+            for answer in await asyncio.gather(*(ask(leader, partitions) for leader, partitions in led.items())):
+                told |= answer
         states = [told[each.index] for each in present.partitions]
         problems = (f"partition {index}: {each['problem']}" for index, each in enumerate(states) if each["problem"])
         parts = zip(present.partitions, states, strict=True)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
+from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.config.identity import secret_in
@@ -58,6 +59,8 @@ class LinksFeature(NodeFeature):
         """Follows other clusters; None if this cluster has no links."""
         self._orders: LinkOrders | None = None
         self._changed = asyncio.Event()
+        self._asking: set[tuple[int, int]] = set()
+        """Nodes and lanes with a question. Each has its own lane, because producers wait for some answers."""
         node.quorum.subscribe(lambda before, after: self._changed.set())
         node.quorum.on_leadership(lambda in_charge: self._changed.set())
         metadata.internal_rpc.add(ORDERS, self._order)
@@ -214,13 +217,14 @@ class LinksFeature(NodeFeature):
         if node == me:
             return await self._answer(given)
         request = envelope_of(Principal(NODE, str(me)), "", _PROMOTION, given)
-        answer = await self._node.links.request(
-            node,
-            request,
-            expect=EnvelopeResponse,
-            timeout=_PROMOTION_SECONDS,
-            lane=f"{_PROMOTION} {given.get('question', '')}",
-        )
+        lane = next(each for each in count() if (node, each) not in self._asking)
+        self._asking.add((node, lane))
+        try:
+            answer = await self._node.links.request(
+                node, request, expect=EnvelopeResponse, timeout=_PROMOTION_SECONDS, lane=f"{_PROMOTION} {lane}"
+            )
+        finally:
+            self._asking.remove((node, lane))
         found: list[dict[str, Any]] = result_of(answer)
         return found
 

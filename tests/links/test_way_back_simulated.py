@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from sprawl.links.home_change import HOLD_SECONDS
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
@@ -145,6 +146,23 @@ def test_a_promotion_leaves_no_uncommitted_record_at_the_source(monkeypatch: pyt
         assert not (await order(moved.copy, "promote", **wanted))[0]["problem"]
         await moved.send(moved.at_copy, b"last")
         await moved.until_equal()
+
+    tell(story, nodes=3)
+
+
+def test_a_slow_question_to_a_leader_holds_up_no_other_one() -> None:
+    """The producers of other topics would wait for it."""
+
+    async def story(moved: Moved) -> None:
+        leader = (await moved.at_copy.leaders(TOPIC))[0]
+        assert not any(each.node.services.quorum.in_charge for each in moved.copy.up if each.name == leader)
+        for member in moved.source.up:
+            member.machine.pause()
+        await moved.send(moved.at_copy, b"late")
+        began, wanted = moved.runtime.clock.monotonic(), {"link_name": LINK, "topics": [TOPIC], "plan": True}
+        for (row,) in await asyncio.gather(*(order(moved.copy, "return", lane=each, **wanted) for each in "abc")):
+            assert "still missing" in row["problem"]
+        assert moved.runtime.clock.monotonic() - began < 2 * HOLD_SECONDS
 
     tell(story, nodes=3)
 
