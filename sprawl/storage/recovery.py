@@ -28,6 +28,7 @@ import asyncio
 import logging
 import posixpath
 from dataclasses import field
+from itertools import zip_longest
 from typing import Final
 
 from sprawl.runtime import FileSystem
@@ -184,10 +185,12 @@ def _starting_point(index: LogIndex, segments: list[Segment]) -> _Start:
 
 def _point(index: LogIndex, segments: list[Segment], known: tuple[Checkpoint, bytes]) -> _Start:
     checkpoint, dumped = known
-    for at, segment in enumerate(segments):
+    for segment, following in zip_longest(segments, segments[1:]):
         if segment.base_offset < checkpoint.segment:
             facts = index.facts(segment.base_offset)
-            if facts is None or facts.size != segment.file.size or facts.next_offset != segments[at + 1].base_offset:
+            if facts is None or facts.size != segment.file.size:
+                return _Start()
+            if following is not None and facts.next_offset != following.base_offset:
                 return _Start()
         elif segment.base_offset == checkpoint.segment:
             if segment.file.size < checkpoint.position:

@@ -168,12 +168,14 @@ async def test_the_end_cut_off_after_a_clean_stop_is_no_torn_tail(disk: Disk) ->
         assert await offsets(log) == [0, 1, 2]
 
 
-async def test_a_missing_segment_is_damage(disk: Disk) -> None:
+@pytest.mark.parametrize("lost", [slice(1, 2), slice(-1, None), slice(1, None)], ids=["middle", "last", "all later"])
+async def test_a_missing_segment_is_damage(disk: Disk, lost: slice) -> None:
     async with disk.log(internal_segment_bytes="5000") as log:
         for _ in range(20):
             append(log, size=1_000)
             await written(log)
-    disk.segments[1].unlink()
+    for segment in disk.segments[lost]:
+        segment.unlink()
     async with disk.log() as log:
         assert log.damaged is not None
         assert await offsets(log) == list(range(log.log_end_offset))
