@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 from sprawl.links.epoch_shift import EpochShift
+from sprawl_protocol.batches import HEADER_SIZE, read_header
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionData
@@ -128,8 +129,16 @@ def next_step(end: MirrorEnd, answer: PartitionData) -> Step:
         kept = _common_end(end, diverging.epoch, diverging.end_offset)
         if end.shift and kept == end.offset:
             return KnowEpoch(diverging.epoch)
-        return GiveUp(f"the source has lost records from offset {kept} on") if end.is_diskless else Truncate(kept)
+        return _lose(end, kept)
+    if not end.is_empty and answer.log_start_offset >= end.offset and len(answer.records or b"") >= HEADER_SIZE:
+        first = read_header(answer.records or b"")
+        if first.record_count and first.base_offset < end.offset:
+            return _lose(end, first.base_offset)  # the source has also deleted the offset at which the logs parted
     return Append()
+
+
+def _lose(end: MirrorEnd, offset: int) -> Step:
+    return GiveUp(f"the source has lost records from offset {offset} on") if end.is_diskless else Truncate(offset)
 
 
 def _common_end(end: MirrorEnd, epoch: int, end_offset: int) -> int:

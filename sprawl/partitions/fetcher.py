@@ -245,7 +245,7 @@ class ReplicaFetcher:
                 # The leader's log start still counts: deleting records makes room.
                 self._followed.pause((partition.topic_id, partition.index))
             else:
-                await begin_with_batch(partition, data.records)
+                await begin_with_batch(partition, data.records, data.log_start_offset)
                 await append_fetched(partition, data.records)
         replica.take_offsets(data.high_watermark, data.log_start_offset)
 
@@ -309,14 +309,15 @@ class ReplicaFetcher:
         await partition.replica.begin_behind_tier(beginning, max(data.log_start_offset, 0))
 
 
-async def begin_with_batch(partition: Partition, records: Buffer) -> None:
+async def begin_with_batch(partition: Partition, records: Buffer, leader_start: int = -1) -> None:
     """Lets an empty log begin where its first batch does.
 
-    The leader's log may begin within a batch, because DeleteRecords takes any offset. Raises `ApiError`,
+    The leader's log may begin within a batch, because DeleteRecords takes any offset. A log whose records the leader
+    has deleted counts as empty: after an unclean election, its batches may end elsewhere. Raises `ApiError`,
     `ProtocolError`, `OSError`.
     """
     log_ = partition.log
-    if log_.log_start_offset != log_.log_end_offset:
+    if max(log_.log_start_offset, leader_start) < log_.log_end_offset:
         return
     first = read_header(records)
     if 0 <= first.base_offset < log_.log_end_offset < first.next_offset and not _is_compacted_away(first):

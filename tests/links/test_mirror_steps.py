@@ -25,6 +25,7 @@ from sprawl.storage.epochs import LeaderEpochs
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.messages.fetch import EpochEndOffset
+from sprawl_protocol.records import Record, build_batch, stamp
 
 EPOCHS = LeaderEpochs([(2, 0), (5, 60), (7, 80)])
 END = MirrorEnd(100, False, lambda epoch: EPOCHS.end_offset_for(epoch, 100))
@@ -108,3 +109,9 @@ def test_epochs_of_a_returned_mirror_never_go_back() -> None:
     assert [shift.to_here(epoch) for epoch in (3, 4, 6)] == [20, 20, 22]
     assert [shift.to_there(epoch) for epoch in (12, 20, 22)] == [4, 4, 6]
     assert EpochShift.read(EpochShift.written([shift, EpochShift(1, 0)])) == [shift, EpochShift(1, 0)]
+
+
+def test_records_are_truncated_if_the_first_batch_of_the_source_begins_before_their_end() -> None:
+    batch = build_batch([Record(offset, 0, None, b"x") for offset in range(3)])
+    stamp(batch, 0, 98, 8)
+    assert next_step(END, PartitionData(log_start_offset=100, records=bytes(batch))) == Truncate(98)

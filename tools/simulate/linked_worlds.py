@@ -41,6 +41,7 @@ from tools.simulate.links import (
     replica_batches,
     replicas_of,
     send,
+    start_of,
 )
 from tools.simulate.moving import SimulatedMove
 from tools.simulate.planting import Mutant, planted
@@ -231,8 +232,11 @@ class _LinkedWorld:
         try:
             bounds = await log_bounds(self._at_source, TOPIC, index)
             copied = await log_bounds(self._at_copy, TOPIC, index)
-            if self._unclean and bounds[0] < copied[0] <= bounds[1]:
-                bounds = copied[0], bounds[1]  # the source has forgotten a deletion
+            if self._unclean and bounds[0] <= copied[0]:  # the source's leader may have missed a deletion
+                start = max(
+                    start_of(each, index) for side in (self.source, self.copy) for each in replicas_of(side, index)
+                )
+                bounds, copied = (start, bounds[1]), (start, copied[1])
             if copied != bounds:
                 return f"the source has offsets {bounds}, the copy {copied}"
             expected = await self._whole(self.source, self._at_source, index, bounds)

@@ -136,6 +136,15 @@ def replicas_of(cluster: SimulatedCluster, partition: int) -> list[SimulatedMemb
     raise KeyError("no node is up")
 
 
+def start_of(member: SimulatedMember, partition: int) -> int:
+    """Returns where a node's log begins. Raises `KeyError` if it is not open."""
+    services = None if member.node is None else member.node.services
+    found = None if services is None else services.records.partitions.find(TOPIC, partition)
+    if found is None:
+        raise KeyError(f"{member.name} does not have the partition")
+    return found.log.log_start_offset
+
+
 def without_producer(batch: StoredBatch) -> tuple[int, bytes]:
     """Returns the part of a batch that is the same if another producer writes it at the same offset."""
     return batch.base_offset, batch.content[_LAST_OFFSET_DELTA:_PRODUCER] + batch.content[_RECORD_COUNT:]
