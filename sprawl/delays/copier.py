@@ -170,7 +170,7 @@ class DelayCopier:
             began, now_ms = clock.monotonic(), present_ms(clock)  # first, so that no earlier cancellation is missed
             await self._read(partition, plan)
             if now_ms is None:
-                raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "the nodes' clocks disagree: correct them")
+                raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "no majority of the nodes confirms the time")
             self._free_space(partition, plan)
             is_busy = await self._deliver(partition, plan, now_ms)
             is_busy |= await self._clear(partition, plan, now_ms)

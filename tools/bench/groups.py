@@ -138,7 +138,7 @@ def _records_per_second(
     command = dist.command(
         "org.apache.kafka.tools.ShareConsumerPerformance",
         *("--bootstrap-server", broker.server.bootstrap, "--topic", topic, "--group", group),
-        *("--num-records", str(records), "--threads", str(sharers), "--timeout", "60000", "--hide-header"),
+        *("--num-records", str(records), "--threads", str(sharers), "--timeout", "600000", "--hide-header"),
         heap="512M",
     )
     done = subprocess.run(command, capture_output=True, text=True, check=False)
