@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from typing import Any, Final
 
@@ -11,7 +12,9 @@ from sprawl.api.shapes import array, integer, nullable, obj, text
 from sprawl.config.delays import DELIVER_TO, DUE, target_of
 from sprawl.quorum.image import ConfigKind
 
-_SECONDS: Final = 10.0
+_SECONDS: Final = 9.0
+"""Three such waits fit into the time that commands give a request."""
+_PAUSE: Final = 0.25
 _HOURS: Final = Parameter("limit", integer(minimum=1, maximum=1000), "Number of hours that have records.", 100)
 DUE_RECORDS = obj(
     {
@@ -47,9 +50,23 @@ class DelayRoutes(HttpRoutes):
         target = target_of(cluster.services.image().config(ConfigKind.TOPIC, name))
         if not target:
             raise Problem(409, f"{name} is no delay topic: it has no setting {DELIVER_TO}")
-        answers, silent = await cluster.every_node(call.caller, DUE, timeout=_SECONDS, topic=name, most=most, now=now)
+        until = cluster.runtime.clock.monotonic() + _SECONDS
+        while True:  # a new topic or a new leader needs a moment
+            found, silent = await self._ask(call, most, now=False)
+            counted = sum(each["records"] is not None for each in found.values())
+            if counted == count or silent or cluster.runtime.clock.monotonic() >= until:
+                break
+            await asyncio.sleep(_PAUSE)
+        if now:
+            found, silent = await self._ask(call, most, now=True)
         call.silent.update(silent)
-        return {"target": target, **summed({each["id"]: each for some in answers for each in some}, count, most)}
+        return {"target": target, **summed(found, count, most)}
+
+    async def _ask(self, call: ApiCall, most: int, *, now: bool) -> tuple[dict[int, dict[str, Any]], list[int]]:
+        """Returns what the leaders tell, by partition, and the nodes that did not answer. Raises `ApiError`."""
+        given = {"topic": call.path["topic"], "most": most, "now": now}
+        answers, silent = await self._cluster.every_node(call.caller, DUE, timeout=_SECONDS, **given)
+        return {each["id"]: each for some in answers for each in some}, silent
 
 
 def summed(found: dict[int, dict[str, Any]], count: int, most: int) -> dict[str, Any]:

@@ -79,7 +79,7 @@ async def test_waiting_records_are_counted_by_hour_and_delivered_on_demand(tmp_p
 
 async def test_records_wait_for_a_target_that_is_gone_and_the_alert_says_why(tmp_path: Path) -> None:
     async with delaying(tmp_path) as api:
-        await waiting(api, 0)
+        assert (await api.get(DUE))["problems"] == [], "the answer waits until a new topic is counted"
         await api.world.delete("orders")
         await send(api, (b"a", b"kept", 0))
         await until(api, DUE, lambda found: found["records"] and found["late_seconds"] and found["problems"])
