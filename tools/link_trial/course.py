@@ -171,6 +171,7 @@ class TrialTeam:
                 problem = row["problem"]
             except OSError as refusal:
                 problem = str(refusal)
+            self._changing = ""  # a refused topic must be able to catch up
             stage.changes.append((topic, began, time.monotonic()))
             if not problem:
                 return True
@@ -183,4 +184,3 @@ class TrialTeam:
         self._changing = topic
         time.sleep(0.2)
         until(attempt, lambda: f"{order} {topic}: {problems[-1]}")
-        self._changing = ""
