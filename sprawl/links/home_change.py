@@ -88,7 +88,8 @@ class HomeChange:
             return {"problem": str(reason), "transactions": list(partition.log.producers.unstable.open)}
         except TimeoutError:
             lag = max(mirror.source_end - partition.high_watermark, 0)
-            why = mirror.problem or f"{lag} records are still missing on in-sync replicas here"
+            missing = f"{lag} records are still missing on in-sync replicas here" if lag else "the source is slow"
+            why = mirror.problem or missing
             return {"problem": f"not all records came within {HOLD_SECONDS:g} s: {why}"}
         return {
             "problem": "",

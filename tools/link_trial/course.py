@@ -33,8 +33,6 @@ _PRODUCERS: Final = (
 )
 _COMPACTED: Final = {"cleanup.policy": "compact", "segment.ms": "15000", "min.cleanable.dirty.ratio": "0.01"}
 _MOST_UNANSWERED: Final = 10
-_CHANGING_RATE: Final = 10
-"""Additional records per second for a topic while its home changes."""
 _QUIET_SECONDS: Final = 2
 _PATIENCE: Final = 180.0
 
@@ -110,10 +108,10 @@ class TrialTeam:
         self._move_group("late", self._stage.kafka)
 
     def write(self, rate: float, over: threading.Event) -> None:
-        """Sends `rate` records per second, until the trial is over."""
+        """Sends `rate` records per second, and as many to a topic whose home changes, until the trial is over."""
         rng = self._stage.rng
-        while not over.wait(1 / (rate + _CHANGING_RATE)):
-            topic = rng.choice(list(self.topics)) if rng.random() * (rate + _CHANGING_RATE) < rate else self._changing
+        while not over.wait(1 / (2 * rate)):
+            topic = rng.choice(list(self.topics)) if rng.random() < 0.5 else self._changing
             with self._lock:
                 producer = self._producers.get(rng.randrange(2))
                 if not topic or producer is None or producer.unanswered > _MOST_UNANSWERED:
