@@ -247,7 +247,7 @@ def measure_promotions(given: argparse.Namespace, source: KafkaServer, nodes: Sp
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", default=["copy", "lag", "promotions", "idle"])
-    parser.add_argument("--gigabytes", type=float, default=1.0, help="size of the copied topic, before compression")
+    parser.add_argument("--gigabytes", type=float, default=0.5, help="size of the copied topic, before compression")
     parser.add_argument("--batch", type=int, default=16384, help="bytes of its batches; the default of Java")
     parser.add_argument("--rounds", type=int, default=3, help="after one that warms up")
     parser.add_argument("--seconds", type=float, default=15.0, help="for the lag")
