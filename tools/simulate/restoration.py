@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from datetime import datetime
 from typing import Any, Final
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
@@ -35,8 +36,9 @@ async def has_backup(cluster: SimulatedCluster) -> bool:
     return any(each.name == TOPIC for each in backup.cluster.topics)
 
 
-async def lose_all_disks_and_restore(cluster: SimulatedCluster, rng: random.Random) -> list[dict[str, Any]]:
-    """Leaves the first node running. Returns what `cluster restore` reports of the partitions of `TOPIC`.
+async def lose_all_disks_and_restore(cluster: SimulatedCluster, rng: random.Random) -> tuple[list[dict[str, Any]], int]:
+    """Leaves the first node running. Returns what `cluster restore` reports: the partitions of `TOPIC`, and the time
+    of the backup in milliseconds.
 
     Raises `HistoryError` if it reports a damage of that topic or of the bucket."""
     tier = cluster.tier
@@ -59,17 +61,20 @@ async def lose_all_disks_and_restore(cluster: SimulatedCluster, rng: random.Rand
     if damages := [each for each in found["damages"] if each.startswith(("journal/", "topics/", f"{TOPIC}-"))]:
         raise HistoryError(f"the bucket lacks records: {damages}")
     first.start()
-    return [each for each in found["partitions"] if each["topic"] == TOPIC]
+    written = datetime.fromisoformat(found["backup_written"]).timestamp()
+    return [each for each in found["partitions"] if each["topic"] == TOPIC], int(written * 1000)
 
 
-def check_restored(partition: dict[str, Any], seen: Seen, found: list[tuple[int, int]]) -> None:
+def check_restored(partition: dict[str, Any], seen: Seen, found: list[tuple[int, int]], backed_up: float) -> None:
     """`partition`: as `cluster restore` reports it. `found`: (offset, value) of the records that were read afterwards.
+    `backed_up`: time of the backup by the producer's clock. The command says that it knows no later records.
 
     Raises `HistoryError`."""
     start, end, there = partition["start"], partition["next_offset"], dict(found)
     named = [each for each in partition["missing"] if "transaction" not in each]  # aborted records are still there
+    later = {each[3] for each in seen.journal if each[0] == "ack" and each[1] > backed_up}
     for value, offset in seen.acknowledged.items():
         if start <= offset < end and there.get(offset) != value:
             raise HistoryError(f"{partition['id']}: restored up to {end}, but record {value} is not at offset {offset}")
-        if not start <= offset < end and not named:
+        if not start <= offset < end and not named and value not in later:
             raise HistoryError(f"{partition['id']}: record {value} at offset {offset} is missing without a word")

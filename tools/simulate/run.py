@@ -544,7 +544,9 @@ class _Course:
                 await asyncio.sleep(0.25)
 
     async def _restore(self, fault: SimulatedFault) -> None:
-        partitions = await lose_all_disks_and_restore(self._cluster, random.Random(fault.salt))
+        partitions, backup_ms = await lose_all_disks_and_restore(self._cluster, random.Random(fault.salt))
+        clock = self._runtime.clock
+        backed_up = clock.monotonic() - (clock.wall_ms() - backup_ms) / 1000
         self._nemesis.fired[FaultKind.RESTORE] += 1
         self._names[:] = [next(iter(self._cluster.members.values())).name]
         if self._plan.diskless:
@@ -553,7 +555,7 @@ class _Course:
         for each in partitions:
             index, whole = each["partition"], each["start"] == 0  # without an uploaded segment, the log is empty
             found = await read_whole(self._links, index, each["next_offset"], topic=TOPIC) if whole else []
-            check_restored(each, self._seen[index], found)
+            check_restored(each, self._seen[index], found, backed_up)
 
     async def _judge(self) -> None:
         self._outcome.compared = await self._invariants.compare(self._nemesis.damaged)
