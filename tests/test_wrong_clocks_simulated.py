@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.test_full_disk_simulated import all_go_on, controller, parts_of, preferred_leaders_lead
+from tests.test_full_disk_simulated import all_go_on, controller, preferred_leaders_lead
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation
@@ -144,7 +144,7 @@ def test_of_two_clocks_that_differ_neither_deletes_anything() -> None:
         await asyncio.gather(*running, return_exceptions=True)
         for index in range(2):
             check(index, seen[index], await read_whole(links, index, max(seen[index].acknowledged.values()) + 1))
-        assert all(parts_of(each).partitions is not None for each in cluster.members.values())
+        assert all(each.node is not None and each.node.ready for each in cluster.members.values())
         voter = await controller(cluster)  # the only one, so it works alone
         (second if voter is first else first).kill()
         await asyncio.sleep(60)
