@@ -318,6 +318,7 @@ MUTANTS: Final = (
         "sprawl.links.home_change:HomeChange._catch_up",
         "while partition.high_watermark < end",
         "while partition.log.log_end_offset < end",
+        also=_UNCHECKED_END,
         world={**_MOVES, "ambush": "lagging_follower"},
     ),
     Mutant(

@@ -234,8 +234,10 @@ class LinkedGroups:
             await asyncio.sleep(self._rng.uniform(0.1, 1))
             try:
                 ends = {index: (await log_bounds(self._at_source, topic, index))[1] for index in range(partitions)}
+                ahead = self._rng.choice((0, 0, 50))  # as if the copy were behind
                 told = [
-                    OffsetCommitRequestPartition(partition_index=each, committed_offset=ends[each]) for each in ends
+                    OffsetCommitRequestPartition(partition_index=each, committed_offset=ends[each] + ahead)
+                    for each in ends
                 ]
                 request = OffsetCommitRequest(
                     group_id=_GROUP, topics=[OffsetCommitRequestTopic(name=topic, partitions=told)]

@@ -64,7 +64,8 @@ class SimulatedMove:
         self._rng = rng
         self._at_copy = ClientLinks(runtime, [member.name for member in copy.members.values()])
         self._at_source = ClientLinks(runtime, [member.name for member in source.members.values()])
-        self._producers = [MovingProducer(runtime, index, rng.choice((0.02, 0.1))) for index in range(partitions)]
+        pauses = (0.005,) if ambush else (0.02, 0.1)
+        self._producers = [MovingProducer(runtime, index, rng.choice(pauses)) for index in range(partitions)]
 
     async def run(self, strike: Callable[[], Awaitable[None]]) -> None:
         """`strike` lets faults happen, and returns when they are healed. Raises `AssertionError`."""
@@ -135,7 +136,7 @@ class SimulatedMove:
         """The source's leader takes a batch, but answers late, because a follower there is behind."""
         leader, others = await self._leader(self._source, self._at_source)
         self._cut(leader, [self._rng.choice(others)], 0.3)
-        await asyncio.sleep(0.12)
+        await asyncio.sleep(0.06)
         yield
 
     @asynccontextmanager
