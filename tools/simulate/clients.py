@@ -136,6 +136,8 @@ async def create(
 class SimulatedProducer:
     """Sends 0, 1, 2, ... to one partition, each until it is acknowledged."""
 
+    patiences_ms: tuple[int, ...] = PATIENCES_MS
+
     def __init__(
         self,
         runtime: SimulatedRuntime,
@@ -209,7 +211,7 @@ class SimulatedProducer:
         data = PartitionProduceData(index=self._partition, records=bytes(batch))
         request = ProduceRequest(
             acks=-1,
-            timeout_ms=self._runtime.rng.choice(PATIENCES_MS),
+            timeout_ms=self._runtime.rng.choice(self.patiences_ms),
             topic_data=[TopicProduceData(name=self._topic, partition_data=[data])],
         )
         if value > self._last_sent:

@@ -66,6 +66,8 @@ class SimulatedMove:
         self._at_source = ClientLinks(runtime, [member.name for member in source.members.values()])
         pauses = (0.005,) if ambush else (0.02, 0.1)
         self._producers = [MovingProducer(runtime, index, rng.choice(pauses)) for index in range(partitions)]
+        for each in self._producers if ambush else ():
+            each.patiences_ms = (2000,)  # a repeated batch would make up for a lost one
 
     async def run(self, strike: Callable[[], Awaitable[None]]) -> None:
         """`strike` lets faults happen, and returns when they are healed. Raises `AssertionError`."""
