@@ -34,9 +34,9 @@ TOPIC = obj(
     {
         "leaderless_partitions": integer("Partitions without a leader."),
         "under_replicated_partitions": integer("Partitions with replicas out of sync."),
-        "delivers_to": text("Target of a delay topic. Lists of topics leave it out."),
     },
 )
+ONE_TOPIC = obj(TOPIC["properties"], {"delivers_to": text("Target of a delay topic.")})
 PARTITION = obj(
     {
         "id": integer("Partition number."),
@@ -111,7 +111,7 @@ class TopicRoutes(HttpRoutes):
         made = await create_topic(self._cluster.of(call.caller), wanted, only_check=body.get("validate_only", False))
         return {**made, "internal": False, "replication_factor": made["replicas"]}
 
-    @route("GET", "/v1/topics/{topic}", TOPIC, problems=(404,))
+    @route("GET", "/v1/topics/{topic}", ONE_TOPIC, problems=(404,))
     async def describe_topic(self, call: ApiCall) -> dict[str, Any]:
         """One topic."""
         found = topic_json(self._cluster.visible.one(call.caller, call.path["topic"]))
