@@ -135,7 +135,7 @@ def test_consumers_at_the_former_source_go_on(kafka: KafkaServer, start_broker: 
     until(lambda: "both" in topics_of(bootstrap))
     until(lambda: link("promote", "source", "--topics", "both", "--quiet", "0", "--yes") == 0)
     produce(bootstrap, range(1000, 2000))
-    assert link("alter", "source", "--set", "writes=forward") == 0
+    assert link("alter", "source", "--set", "writes=forward", "--set", "topics.include=both") == 0
     produce(bootstrap, range(2000, 4000), **{"enable.idempotence": True, "compression.type": "lz4"})
 
     found = consume(kafka.bootstrap, "both", 4000, "stayers")

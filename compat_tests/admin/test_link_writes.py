@@ -23,8 +23,9 @@ def test_producers_write_through_a_link(kafka: KafkaServer, start_broker: StartB
     made.result(60)
     bootstrap = start_broker({"sprawl.follow": kafka.bootstrap}).bootstrap
     until(lambda: "forwarded" in topics_of(bootstrap))
-    words = ["link", "alter", "source", "--set", "writes=forward", "-b", bootstrap]
-    assert CliRunner().invoke(cli.app, words).exit_code == 0
+    words = ["link", "alter", "source", "--set", "writes=forward", "--set", "topics.include=forwarded", "-b", bootstrap]
+    altered = CliRunner().invoke(cli.app, words)
+    assert altered.exit_code == 0, altered.output
 
     offsets: dict[tuple[int, bytes], int] = {}
     refused: list[KafkaError] = []

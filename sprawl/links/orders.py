@@ -173,10 +173,12 @@ class LinkOrders:
     async def _check_rights(self, name: str, settings: Mapping[str, str]) -> None:
         """Raises `ApiError` if the link's user lacks a right on one of its topics."""
         async with self._source(name, settings) as source:
-            answer = await source.metadata(changes.mirrors_of(self._quorum.proposed, name), with_rights=True)
+            topics = list(filter(source.settings.follows, changes.mirrors_of(self._quorum.proposed, name)))
+            answer = await source.metadata(topics, with_rights=True)
         for each in answer.topics:
             if not each.error_code and (lacks := missing_rights(each, source.settings)):
-                raise ApiError(ErrorCode.POLICY_VIOLATION, f"{each.name}: {lacks}.")
+                step = "Grant these rights there, or leave the topic out with topics.exclude."
+                raise ApiError(ErrorCode.POLICY_VIOLATION, f"{each.name}: {lacks}. {step}")
 
     async def _refresh(self, given: Mapping[str, Any]) -> Rows:
         name, image, topics = str(given["link_name"]), self._quorum.proposed, sorted(set(map(str, given["topics"])))
