@@ -216,11 +216,11 @@ class SimulatedShareGroup:
             async with asyncio.timeout(_SETTLING):
                 while not reading.done():
                     lags = await self._lags()
-                    if max(lags.values(), default=0) <= 0:
+                    if max(lags.values(), default=0) <= 0 and not self._seen.lost():  # an unknown lag is -1
                         break
                     await asyncio.sleep(0.5)
         except TimeoutError:
-            raise HistoryError(f"records by partition that {GROUP} cannot finish: {lags}") from None
+            raise HistoryError(f"{GROUP} cannot finish: lags {lags}, never got {self._seen.lost()[:5]}") from None
         finally:
             reading.cancel()
             outcome = (await asyncio.gather(reading, return_exceptions=True))[0]
