@@ -200,9 +200,12 @@ class GroupFollower:
                     raise
                 log.debug("group %s has members here now, and keeps its offsets: %s", group, refusal)
         self._told[group] = told if here.members else offsets_seen(told, before, ends)
-        if sends and (back := offsets_to_send(told, before, own | copied, self._here.get(group, {}), ends)):
+        here_before = self._here.get(group, {})
+        if sends and (back := offsets_to_send(told, before, own | copied, here_before, ends)):
             await self._send(group, back)
-        self._here[group] = copied if before is None else own | copied
+        self._here[group] = (
+            copied if before is None else {**here_before, **offsets_seen(own | copied, here_before, ends)}
+        )
 
     async def _send(self, group: str, offsets: SourceOffsets) -> None:
         """Commits offsets at the source, unless the group has members there. Raises `ApiError`, `ClientError`."""

@@ -94,3 +94,10 @@ def test_no_offset_goes_back_that_may_be_older_than_that_of_the_source() -> None
     assert sent(30, 30, 50, 50) is None
     own = {AT: committed(50)}
     assert not offsets_to_send({}, own, own, own, {("orders", 0): 100}), "the group was deleted there"
+
+
+def test_an_offset_goes_back_later_if_the_end_of_its_partition_was_unknown() -> None:
+    own = {AT: committed(50)}
+    assert not offsets_to_send({}, {}, own, {}, {})
+    seen = offsets_seen(own, {}, {})
+    assert offsets_to_send({}, {}, own, seen, {("orders", 0): 100}) == own
