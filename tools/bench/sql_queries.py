@@ -103,7 +103,7 @@ def main(
         for each in psutil.Process(server.pid).children():
             if "sprawl.sql.query_process:QueryProcess" in each.cmdline():
                 each.kill()
-                while each.status() != psutil.STATUS_ZOMBIE:
+                while each.status() != psutil.STATUS_ZOMBIE or each.num_threads() > 1:
                     time.sleep(0.01)
         print("table, first:      ", timed(server, http, "lake"), flush=True)
         print("table, again:      ", timed(server, http, "lake"), flush=True)
