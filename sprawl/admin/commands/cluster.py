@@ -139,8 +139,10 @@ def cluster_restore(
         if yes
         else "nothing was changed; --yes does it"
     )
+    unknown = "each node writes its part at its own time, so even some earlier records may be missing and not listed"
     typer.echo(
-        f"{said}. What came after the backup was last written ({found['backup_written']}) is not known", err=True
+        f"{said}. What came after the backup was last written ({found['backup_written']}) is not known; {unknown}",
+        err=True,
     )
 
 
