@@ -34,6 +34,7 @@ from sprawl.partitions.waiting import Room
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.routing.topic_client import LATEST, Leader, fetch_of, offsets_of
 from sprawl.runtime import Clock
+from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError
 from sprawl_protocol.batches import BatchHeader, as_produced, read_header
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
@@ -160,9 +161,7 @@ class BackWriter:
                         await self._due.wait()
         finally:
             tasks = list(self._sending.values())
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_all(tasks)
 
     def close(self) -> None:
         for key in list(self.partitions):

@@ -24,6 +24,7 @@ from sprawl.quorum.image import TopicIdPartition
 from sprawl.routing.topic_client import LATEST, Leader, check, offsets_of
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
+from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
@@ -118,9 +119,7 @@ class LinkFollower:
             tasks = [task for _, task in self._fetchers.values()]
             self._fetchers.clear()
             self._at.clear()
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_all(tasks)
 
     def locate_again(self, key: TopicIdPartition) -> None:
         """Asks the source for the leader of a partition."""

@@ -34,6 +34,7 @@ from sprawl.quorum.image import ConfigKind, MetadataImage, TopicIdPartition
 from sprawl.quorum.mirrors import EPOCHS, LINK, STALE, STOPPED, has_failed_over, promoted_from
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.runtime import Clock, Runtime
+from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
@@ -94,9 +95,7 @@ class _RunningLink:
             self._watching.append(_started(self.acls.run, f"ACLs of link {self._name}"))
 
     async def stop_watching(self) -> None:
-        for task in self._watching:
-            task.cancel()
-        await asyncio.gather(*self._watching, return_exceptions=True)
+        await cancel_all(self._watching)
         self._watching, self.watcher, self.acls = [], None, None
 
     async def stop(self) -> None:
@@ -244,9 +243,7 @@ class LinkService:
         if not asking:
             return
         done, late = await asyncio.wait(asking, timeout=_CHANGE_SECONDS)
-        for task in late:
-            task.cancel()
-        await asyncio.gather(*late, return_exceptions=True)
+        await cancel_all(late)
         problems = [problem for each in done if (problem := each.exception()) is not None]
         for problem in problems:
             if not isinstance(problem, ApiError | ClientError):

@@ -1,4 +1,4 @@
-"""What operators see of a delay topic on a real node, and what they can do about its records."""
+"""Operators list the due records of a delay topic on a real node, and deliver them early."""
 
 from __future__ import annotations
 

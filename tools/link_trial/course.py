@@ -39,7 +39,7 @@ _PATIENCE: Final = 180.0
 
 @dataclass
 class TrialStage:
-    """What all teams share."""
+    """The clusters and client processes that all teams share."""
 
     kafka: str
     sprawl: str
