@@ -94,8 +94,11 @@ class WrittenPartition:
         self.problem = ""
         """Reason why the latest records are not there yet."""
         self.stopped = ""
-        """Reason why they never will be."""
+        """Reason why they are no longer written."""
         self.left_behind: LeftBehind | None = None
+        self.is_only_ahead = False
+        """The former source has all records that are here, and more. A passed-on batch may have reached it after the
+        promotion. Then the producer repeats the batch here, and both logs are equal again."""
 
     @property
     def place(self) -> tuple[str, int]:
@@ -105,6 +108,13 @@ class WrittenPartition:
     def is_due(self) -> bool:
         partition = self.partition
         return self.end is not None and not self.stopped and partition.leading and self.end < partition.high_watermark
+
+    @property
+    def is_watched(self) -> bool:
+        """Returns True if a look at the former source can change something."""
+        if self.is_only_ahead and self.left_behind is not None:
+            return self.partition.high_watermark > self.left_behind.first
+        return not self.stopped
 
     def wake(self, room: Room) -> None:
         self._writer.begin(self)
@@ -187,7 +197,7 @@ class BackWriter:
         idle = {
             each.place: each
             for each in self.partitions.values()
-            if each.broker >= 0 and not each.stopped and each not in self._waiting[each.broker]
+            if each.broker >= 0 and each.is_watched and each not in self._waiting[each.broker]
         }
         leaders = {place: Leader(each.broker) for place, each in idle.items()}
         ends = {place: each.end for place, each in idle.items()}
@@ -198,12 +208,12 @@ class BackWriter:
             if told.error_code:
                 each.lose("its leader there does not tell the end")
                 self._due.set()
-            elif told.offset != each.end:
+            elif told.offset != each.end or each.stopped:
                 await self._resume(each, told.offset)
 
     async def _locate(self) -> None:
         """Raises `ClientError`."""
-        lost = {key: each for key, each in self.partitions.items() if each.broker < 0 and not each.stopped}
+        lost = {key: each for key, each in self.partitions.items() if each.broker < 0 and each.is_watched}
         if not lost:
             return
         answer = await self._source.metadata({each.partition.topic for each in lost.values()})
@@ -232,10 +242,13 @@ class BackWriter:
                 each.problem = f"it ends at offset {end} there, and at {here} here"
                 return  # another node may lead by now, and have more
             each.left_behind = await self._left_behind(each, end)
-            self._stop(each, str(each.left_behind))
+            self._stop(each, str(each.left_behind), is_only_ahead=each.left_behind.first >= here)
             return
         if before == (each.broker, each.end):  # no batch was written meanwhile
+            if each.stopped:
+                log.info("%s: written back again, because both clusters have the same records now", each.partition)
             each.end, each.spare_sequence, each.problem = end, None, ""
+            each.stopped, each.left_behind, each.is_only_ahead = "", None, False
             self._note_progress()
             self.begin(each)
 
@@ -396,8 +409,8 @@ class BackWriter:
         each.lose(problem)
         self._due.set()
 
-    def _stop(self, each: WrittenPartition, reason: str) -> None:
-        each.stopped = reason
+    def _stop(self, each: WrittenPartition, reason: str, *, is_only_ahead: bool = False) -> None:
+        each.stopped, each.is_only_ahead = reason, is_only_ahead
         self._note_progress()
         log.error("%s: no longer written back to the former source, because %s", each.partition, reason)
 

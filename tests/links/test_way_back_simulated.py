@@ -184,6 +184,25 @@ def test_writing_back_ends_if_somebody_else_writes_there() -> None:
     tell(story)
 
 
+@pytest.mark.parametrize("repeated", [b"delayed", b"another"])
+def test_writing_back_goes_on_if_a_batch_that_reached_only_the_former_source_is_repeated_here(repeated: bytes) -> None:
+    async def story(moved: Moved) -> None:
+        service = moved.copy.up[0].node.services.mirrors.service
+        await moved.send(moved.at_copy, b"first")
+        await moved.until_equal()
+        offset = await moved.send(moved.at_source, b"delayed")
+        while not service.left_behind():
+            await asyncio.sleep(0.2)
+        assert await moved.send(moved.at_copy, repeated) == offset
+        await moved.send(moved.at_copy, b"later")
+        await asyncio.sleep(15)
+        is_equal = repeated == b"delayed"
+        assert bool(service.left_behind()) != is_equal
+        assert (await log_bounds(moved.at_source, TOPIC, 0))[1] == offset + (2 if is_equal else 1)
+
+    tell(story)
+
+
 def test_a_topic_returns_and_is_promoted_again_while_its_producer_goes_on() -> None:
     with Simulation(9, strict=False) as world:
         moved, seen = Moved(world, 3), Seen()
