@@ -22,8 +22,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
-from sprawl.coordinators.log import CoordinatorLog, KeyValue, TransactionalProducer, TransactionEnd, TransactionSupport
+from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.partitions.waiting import Commit
+from sprawl.routing.keyed_log import KeyedLog, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -72,7 +73,7 @@ class _JournalAppend:
 class CoordinatorJournal:
     """Queues entries. Either the task in `run` works, or at most one entry is under way without it."""
 
-    def __init__(self, log: CoordinatorLog, topic: str, partition: int, epoch: int, snapshot_bytes: int) -> None:
+    def __init__(self, log: KeyedLog, topic: str, partition: int, epoch: int, snapshot_bytes: int) -> None:
         """`epoch` is the leader epoch in which this node leads the partition. A snapshot follows once the log has grown
         by `snapshot_bytes` and by the size of its live state."""
         self.partition: Final = partition

@@ -13,8 +13,8 @@ from functools import lru_cache
 from typing import Final, Generic
 
 from sprawl.coordinators.journal import CoordinatorJournal
-from sprawl.coordinators.log import CoordinatorLog
 from sprawl.coordinators.shard import MakeShard, ShardT
+from sprawl.routing.keyed_log import KeyedLog
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -37,7 +37,7 @@ class LedPartitions(Generic[ShardT]):
     def __init__(
         self,
         settings: CoordinatorTopicSettings,
-        log: CoordinatorLog,
+        log: KeyedLog,
         make_shard: MakeShard[ShardT],
         partition_count: Callable[[], int | None],
         sweeps: Sequence[Sweep[ShardT]] = (),
@@ -227,7 +227,7 @@ class LedPartition(Generic[ShardT]):
     def __init__(
         self,
         settings: CoordinatorTopicSettings,
-        log: CoordinatorLog,
+        log: KeyedLog,
         make_shard: MakeShard[ShardT],
         partition: int,
         epoch: int,

@@ -13,9 +13,9 @@ from typing import Final, Generic
 from uuid import UUID
 
 from sprawl.coordinators.led_partitions import CoordinatorTopicSettings, LedPartitions, Sweep, report_failure
-from sprawl.coordinators.log import CoordinatorLog
 from sprawl.coordinators.shard import MakeShard, ShardT
 from sprawl.quorum.image import MetadataImage
+from sprawl.routing.keyed_log import KeyedLog
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -51,7 +51,7 @@ class CoordinatorTopic(Generic[ShardT]):
         self,
         settings: CoordinatorTopicSettings,
         node: CoordinatorNode,
-        log: CoordinatorLog,
+        log: KeyedLog,
         make_shard: MakeShard[ShardT],
         sweeps: Sequence[Sweep[ShardT]] = (),
         forget: Callable[[Mapping[UUID, str]], Awaitable[None]] | None = None,

@@ -15,7 +15,6 @@ from uuid import UUID
 
 from sprawl.config.delays import PROGRESS_GROUP
 from sprawl.coordinators.led_partitions import LedPartitions
-from sprawl.coordinators.log import TransactionEnd
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.consumer.group import ConsumerGroup
 from sprawl.groups.consumer.members import JOINING, ConsumerGroupDescription, ConsumerHeartbeat, HeartbeatAnswer
@@ -48,6 +47,7 @@ from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatAnswer
 from sprawl.groups.subscription import SUBSCRIBING
 from sprawl.partitions.waiting import Commit
+from sprawl.routing.keyed_log import TransactionEnd
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 

@@ -16,7 +16,6 @@ from typing import Final, TypeVar
 from uuid import UUID
 
 from sprawl.coordinators.journal import CoordinatorJournal
-from sprawl.coordinators.log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd, TransactionSupport
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.consumer.group import ConsumerGroup
 from sprawl.groups.consumer_shell import ConsumerGroupShell
@@ -45,8 +44,10 @@ from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.share_shell import ShareCoordinators, ShareGroupShell
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams_shell import StreamsGroupShell
+from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.partitions.waiting import Commit
 from sprawl.quorum.image import MetadataImage
+from sprawl.routing.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl_protocol.dataclass import dataclass

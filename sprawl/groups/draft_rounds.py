@@ -13,8 +13,8 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from sprawl.coordinators.journal import CoordinatorJournal
-from sprawl.coordinators.log import KeyValue
 from sprawl.groups.records import GroupsRecord, encode
+from sprawl.routing.keyed_log import KeyValue
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 

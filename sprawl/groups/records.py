@@ -11,13 +11,13 @@ from functools import lru_cache
 from typing import Final
 from uuid import UUID
 
-from sprawl.coordinators.log import KeyValue
 from sprawl.groups.consumer.records import CONSUMER_FORMATS, ConsumerGroupRecord, TargetRecord
 from sprawl.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset
 from sprawl.groups.requests import StoredGroup, StoredMember
 from sprawl.groups.share.records import SHARE_FORMATS, ShareGroupRecord
 from sprawl.groups.state_records import RecordFormats
 from sprawl.groups.streams.records import STREAMS_FORMATS, StreamsGroupRecord, StreamsTargetRecord
+from sprawl.routing.keyed_log import KeyValue
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.message import StoredRecord, Struct, array, binary, field, int32, int64, string, uuid
 from sprawl_protocol.primitives import Buffer

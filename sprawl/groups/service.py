@@ -12,12 +12,12 @@ from uuid import UUID
 
 from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.coordinators.led_partitions import Sweep
-from sprawl.coordinators.log import CoordinatorLog
 from sprawl.coordinators.topic import CoordinatorNode, CoordinatorTopic
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import GroupCoordinatorShard
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share_shell import ShareCoordinators
+from sprawl.routing.keyed_log import KeyedLog
 from sprawl.runtime import Runtime
 
 
@@ -27,7 +27,7 @@ class GroupService:
         runtime: Runtime,
         settings: GroupSettings,
         node: CoordinatorNode,
-        group_log: CoordinatorLog,
+        group_log: KeyedLog,
         share_states: ShareCoordinators,
     ) -> None:
         """`share_states` asks share coordinators about the partitions of share groups."""

@@ -15,7 +15,6 @@ from typing import Any, Final, TypeVar
 from uuid import UUID
 
 from sprawl.config.delays import PROGRESS_GROUP
-from sprawl.coordinators.log import KeyValue
 from sprawl.coordinators.shard import in_chunks
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.consumer.group import ConsumerGroup
@@ -33,6 +32,7 @@ from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.share.records import ShareEpochRecord, ShareGroupRecord
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams.records import StreamsEpochRecord, StreamsGroupRecord
+from sprawl.routing.keyed_log import KeyValue
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import NO_PRODUCER_ID
 

@@ -96,8 +96,9 @@ class KeyedLog:
         *,
         write: bool = False,
     ) -> Commit:
-        """Appends records at once. With a `producer`, they belong to its transaction (see `verify`).
+        """Appends records at once. The result is settled once they are committed.
 
+        With a `producer`, they belong to its transaction (see `verify`), and count only if a commit marker follows.
         `write`: writes them, too, if nothing else is needed to commit them. The result is settled then.
 
         Raises `ApiError`: NOT_LEADER_OR_FOLLOWER if the leader epoch has changed, or the partition's error.

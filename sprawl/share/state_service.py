@@ -16,10 +16,10 @@ from uuid import UUID
 
 from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.coordinators.led_partitions import LedPartitions
-from sprawl.coordinators.log import CoordinatorLog, KeyedRecord, KeyValue
 from sprawl.coordinators.shard import in_chunks
 from sprawl.coordinators.topic import CoordinatorNode, CoordinatorTopic
 from sprawl.quorum.image import MetadataImage
+from sprawl.routing.keyed_log import KeyedLog, KeyedRecord, KeyValue
 from sprawl.runtime import Clock
 from sprawl.share.partition_state import (
     UNKNOWN_OFFSET,
@@ -93,7 +93,7 @@ class ShareStateCoordinator:
 
 
 class ShareStateService:
-    def __init__(self, clock: Clock, settings: ShareStateSettings, node: CoordinatorNode, log: CoordinatorLog) -> None:
+    def __init__(self, clock: Clock, settings: ShareStateSettings, node: CoordinatorNode, log: KeyedLog) -> None:
         def make_shard(journal: CoordinatorJournal) -> ShareStateShard:
             return ShareStateShard(journal, clock.agreed_ms)
 

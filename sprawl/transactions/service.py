@@ -12,8 +12,8 @@ from typing import Final
 
 from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.coordinators.led_partitions import Sweep
-from sprawl.coordinators.log import CoordinatorLog
 from sprawl.coordinators.topic import CoordinatorNode, CoordinatorTopic
+from sprawl.routing.keyed_log import KeyedLog
 from sprawl.runtime import Clock
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionSettings
 from sprawl.transactions.markers import AskLeader, MarkerSender
@@ -26,7 +26,7 @@ class TransactionService:
         clock: Clock,
         settings: TransactionSettings,
         node: CoordinatorNode,
-        log: CoordinatorLog,
+        log: KeyedLog,
         take_producer_id: TakeProducerId,
         ask_leader: AskLeader,
         surely_leading: Callable[[], bool],

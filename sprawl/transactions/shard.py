@@ -17,8 +17,8 @@ from dataclasses import replace
 from typing import Final, Protocol
 
 from sprawl.coordinators.journal import CoordinatorJournal, settle
-from sprawl.coordinators.log import KeyedRecord, KeyValue
 from sprawl.coordinators.shard import in_chunks
+from sprawl.routing.keyed_log import KeyedRecord, KeyValue
 from sprawl.runtime.turns import in_turns
 from sprawl.transactions.markers import PendingMarkers
 from sprawl.transactions.metadata import (

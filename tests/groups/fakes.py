@@ -10,13 +10,6 @@ from typing import Any, TypeVar, cast
 from uuid import UUID
 
 from sprawl.coordinators.led_partitions import LedPartitions
-from sprawl.coordinators.log import (
-    KeyedRecord,
-    KeyValue,
-    TransactionalProducer,
-    TransactionEnd,
-    TransactionSupport,
-)
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import Committer, GroupCoordinatorShard, OffsetTransaction
 from sprawl.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset, TopicNamePartition
@@ -24,8 +17,10 @@ from sprawl.groups.requests import JoinAnswer, JoinRequest, Leaving, Strategy, S
 from sprawl.groups.service import expiry_of_offsets
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share_shell import ShareCoordinators
+from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.partitions.waiting import Commit
 from sprawl.quorum.image import MetadataImage
+from sprawl.routing.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.runtime import Runtime
 from sprawl.runtime.clock import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -10,7 +10,6 @@ from uuid import UUID
 import pytest
 
 from sprawl.coordinators.journal import CoordinatorJournal
-from sprawl.coordinators.log import KeyedRecord
 from sprawl.groups.consumer.members import ConsumerHeartbeat
 from sprawl.groups.coordinator_shard import Committer, GroupCoordinatorShard
 from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
@@ -20,6 +19,7 @@ from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share.members import ShareHeartbeat
 from sprawl.groups.streams.members import StreamsHeartbeat
 from sprawl.groups.streams.topology import StreamsSubtopology, StreamsTopology
+from sprawl.routing.keyed_log import KeyedRecord
 from sprawl.runtime import Runtime
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, on_virtual_time, settle
