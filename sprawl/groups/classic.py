@@ -23,7 +23,6 @@ from sprawl.groups.rebalance_history import RebalanceHistory
 from sprawl.groups.requests import (
     NO_MEMBER,
     Decisions,
-    GroupDescription,
     GroupLimits,
     Instant,
     JoinAnswer,
@@ -38,7 +37,7 @@ from sprawl.groups.requests import (
     Ticket,
     WriteId,
 )
-from sprawl.groups.roster import GroupMember, GroupRoster, described_members, restored_roster, subscribed_topics
+from sprawl.groups.roster import GroupMember, GroupRoster, restored_roster, subscribed_topics
 from sprawl.groups.static_members import StaticMembers
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -173,16 +172,6 @@ class ClassicGroup:
         if self.subscribed_topics is None:
             return self.is_consumer_group
         return topic in self.subscribed_topics
-
-    def describe(self) -> GroupDescription:
-        shown = self.protocol_name if self.state is GroupState.STABLE else None
-        return GroupDescription(
-            group_id=self.group_id,
-            state=self.state,
-            protocol_type=self.protocol_type or "",
-            protocol_name=shown or "",
-            members=described_members(self._roster, shown),
-        )
 
     # JoinGroup
 

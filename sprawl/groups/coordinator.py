@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence, Set
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Set
 from dataclasses import replace
 from itertools import chain
 from typing import Final
@@ -17,7 +17,7 @@ from sprawl.config.delays import PROGRESS_GROUP
 from sprawl.coordinators.led_partitions import LedPartitions
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.consumer.group import ConsumerGroup
-from sprawl.groups.consumer.members import JOINING, ConsumerGroupDescription, ConsumerHeartbeat, HeartbeatAnswer
+from sprawl.groups.consumer.members import JOINING, ConsumerHeartbeat, HeartbeatAnswer
 from sprawl.groups.consumer_shell import MayDescribe
 from sprawl.groups.coordinator_shard import (
     Committer,
@@ -28,17 +28,7 @@ from sprawl.groups.coordinator_shard import (
     leader_error,
 )
 from sprawl.groups.offsets import GroupOffsets, TopicNamePartition
-from sprawl.groups.rebalance_history import Rebalance
-from sprawl.groups.requests import (
-    GroupDescription,
-    JoinAnswer,
-    JoinRequest,
-    LeaveAnswer,
-    Leaving,
-    Left,
-    SyncAnswer,
-    SyncRequest,
-)
+from sprawl.groups.requests import JoinAnswer, JoinRequest, LeaveAnswer, Leaving, Left, SyncAnswer, SyncRequest
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.shard import AnyGroup
 from sprawl.groups.share.group import ShareGroup
@@ -146,9 +136,9 @@ class GroupCoordinator:
             beat = replace(beat, member_id=shard.fresh_id("consumer"))
         return await shard.consumers.heartbeat(group_id, beat, may_describe)
 
-    def describe_consumers(self, group_id: str) -> ConsumerGroupDescription:
-        """Raises `ApiError`."""
-        return self._led.shard_of(group_id).find(ConsumerGroup, group_id).describe()
+    def consumer_group(self, group_id: str) -> ConsumerGroup:
+        """Returns a group that the caller must not change. Raises `ApiError`."""
+        return self._led.shard_of(group_id).find(ConsumerGroup, group_id)
 
     # Share groups
 
@@ -280,9 +270,9 @@ class GroupCoordinator:
 
     # Administration
 
-    def describe(self, group_id: str) -> GroupDescription:
-        """Raises `ApiError`."""
-        return self._group(group_id).describe()
+    def classic_group(self, group_id: str) -> ClassicGroup:
+        """Returns a group that the caller must not change. Raises `ApiError`."""
+        return self._led.shard_of(group_id).find(ClassicGroup, group_id)
 
     def subscribed_topics(self, group_id: str) -> frozenset[str]:
         """Returns the topics that the members of a group subscribe to; none if they do not tell. Raises `ApiError`."""
@@ -293,10 +283,6 @@ class GroupCoordinator:
             return group.subscribed_topics or frozenset()
         topics: frozenset[str] = group.state.subscribed_topics()
         return topics
-
-    def rebalances(self, group_id: str) -> Sequence[Rebalance]:
-        """Returns the last rebalances, newest last. Raises `ApiError`."""
-        return self._group(group_id).rebalance_history.past
 
     def listing_of(self, group_id: str) -> GroupListing | None:
         """Returns None if the group does not exist. Raises `ApiError`."""
@@ -326,10 +312,6 @@ class GroupCoordinator:
         except ApiError as refusal:
             return refusal
         return None
-
-    def _group(self, group_id: str) -> ClassicGroup:
-        """Raises `ApiError`."""
-        return self._led.shard_of(group_id).find(ClassicGroup, group_id)
 
 
 def _listed(shard: GroupCoordinatorShard) -> Iterator[GroupListing]:

@@ -178,23 +178,3 @@ class GroupLimits:
     max_size: int
     new_member_join_timeout_ms: int = 300_000
     """Longest wait of a new member's JoinGroup: the member does not know its id yet, so it cannot send heartbeats."""
-
-
-@dataclass(frozen=True, slots=True)
-class DescribedMember:
-    member_id: str
-    instance_id: str | None
-    client_id: str
-    client_host: str
-    metadata: bytes
-    assignment: bytes
-
-
-@dataclass(frozen=True, slots=True)
-class GroupDescription:
-    group_id: str
-    state: str
-    protocol_type: str
-    protocol_name: str
-    """Empty unless the group is stable, like the members' metadata."""
-    members: tuple[DescribedMember, ...]

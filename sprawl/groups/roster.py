@@ -9,15 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
-from sprawl.groups.requests import (
-    DescribedMember,
-    JoinedMember,
-    JoinRequest,
-    StoredGroup,
-    StoredMember,
-    Strategy,
-    Ticket,
-)
+from sprawl.groups.requests import JoinedMember, JoinRequest, StoredGroup, StoredMember, Strategy, Ticket
 from sprawl.groups.subscription import CONSUMER_PROTOCOL_TYPE, topics_of
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -259,21 +251,6 @@ def restored_roster(stored: StoredGroup) -> GroupRoster:
     if stored.leader is not None and stored.leader in roster:
         roster.leader = stored.leader
     return roster
-
-
-def described_members(roster: GroupRoster, protocol_name: str | None) -> tuple[DescribedMember, ...]:
-    """Leaves the metadata empty without a protocol name, that is while the group is not stable."""
-    return tuple(
-        DescribedMember(
-            member_id=member.member_id,
-            instance_id=member.instance_id,
-            client_id=member.client_id,
-            client_host=member.client_host,
-            metadata=member.metadata(protocol_name) if protocol_name is not None else b"",
-            assignment=member.assignment,
-        )
-        for member in roster
-    )
 
 
 def joined_members(roster: GroupRoster, protocol_name: str) -> tuple[JoinedMember, ...]:

@@ -5,14 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from sprawl.groups.consumer.members import (
-    JOINING,
-    LEAVING,
-    LEAVING_FOR_A_WHILE,
-    ConsumerHeartbeat,
-    ConsumerMemberDescription,
-)
+from sprawl.groups.consumer.members import JOINING, LEAVING, LEAVING_FOR_A_WHILE, ConsumerHeartbeat
 from sprawl.groups.consumer.records import by_topic
+from sprawl.groups.consumer.state import ConsumerGroupState
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.groups import described_groups
@@ -118,17 +113,18 @@ class ConsumerGroupHandlers(ApiHandlers):
     def _describe(self, context: RequestContext, answer: ConsumerGroupDescribeResponseDescribedGroup) -> None:
         check_consumer_groups(self._image().features)
         check_access(self._authorizer, context, Operation.DESCRIBE, group(answer.group_id))
-        seen = self._coordinator.describe_consumers(answer.group_id)
-        members = [self._member(each) for each in seen.members]
+        found = self._coordinator.consumer_group(answer.group_id)
+        seen = found.state
+        members = [self._member(seen, member_id) for member_id in seen.members]
         self._must_see_topics(context, members)
         answer.group_state, answer.members = seen.status, members
         answer.group_epoch, answer.assignment_epoch = seen.epoch, seen.target_epoch
-        answer.assignor_name = seen.assignor
+        answer.assignor_name = found.membership.assignor()
 
-    def _member(self, member: ConsumerMemberDescription) -> Member:
-        details, current = member.details, member.current
+    def _member(self, state: ConsumerGroupState, member_id: str) -> Member:
+        details, current = state.members[member_id], state.current_of(member_id)
         return Member(
-            member_id=member.member_id,
+            member_id=member_id,
             instance_id=details.instance_id,
             rack_id=details.rack_id,
             member_epoch=current.epoch,
@@ -137,7 +133,7 @@ class ConsumerGroupHandlers(ApiHandlers):
             subscribed_topic_names=sorted(details.topics),
             subscribed_topic_regex=details.regex or None,
             assignment=described_assignment(self._image(), [*current.assigned, *current.revoking]),
-            target_assignment=described_assignment(self._image(), member.target),
+            target_assignment=described_assignment(self._image(), state.target.get(member_id, ())),
             member_type=_CONSUMER if details.classic is None else _CLASSIC,
         )
 

@@ -213,7 +213,7 @@ class GroupHandlers(ApiHandlers):
     def _describe(self, context: RequestContext, answer: DescribedGroup) -> None:
         try:
             check_access(self._authorizer, context, Operation.DESCRIBE, group(answer.group_id))
-            seen = self._coordinator.describe(answer.group_id)
+            seen = self._coordinator.classic_group(answer.group_id)
         except ApiError as refusal:
             knows_not_found = context.api_version >= _NOT_FOUND_SINCE
             if refusal.code is ErrorCode.GROUP_ID_NOT_FOUND:
@@ -224,15 +224,15 @@ class GroupHandlers(ApiHandlers):
                 answer.error_code = int(refusal.code)
             return
         answer.group_state = seen.state
-        answer.protocol_type = seen.protocol_type
-        answer.protocol_data = seen.protocol_name
+        protocol_name = seen.protocol_name if seen.state is GroupState.STABLE else None
+        answer.protocol_type, answer.protocol_data = seen.protocol_type or "", protocol_name or ""
         answer.members = [
             DescribedGroupMember(
                 member_id=member.member_id,
                 group_instance_id=member.instance_id,
                 client_id=member.client_id,
                 client_host=member.client_host,
-                member_metadata=member.metadata,
+                member_metadata=b"" if protocol_name is None else member.metadata(protocol_name),
                 member_assignment=member.assignment,
             )
             for member in seen.members

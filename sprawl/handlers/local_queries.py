@@ -80,7 +80,7 @@ class LocalQueries:
         """Raises `ApiError`."""
         name = str(given["group"])
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(name))
-        return [_rebalance(each) for each in self._coordinator.rebalances(name)]
+        return [_rebalance(each) for each in self._coordinator.classic_group(name).rebalance_history.past]
 
     async def segments(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
         """Raises `ApiError`."""

@@ -11,7 +11,8 @@ from sprawl.groups.consumer.members import JOINING, LEAVING, Partitions
 from sprawl.groups.consumer.records import by_topic
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.share.assignor import NAME as ASSIGNOR
-from sprawl.groups.share.members import ShareHeartbeat, ShareMemberDescription
+from sprawl.groups.share.group import ShareGroupState
+from sprawl.groups.share.members import ShareHeartbeat
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
 from sprawl.handlers.consumer_groups import assignment_of, described_assignment
 from sprawl.handlers.groups import described_groups
@@ -163,23 +164,23 @@ class ShareGroupHandlers(ApiHandlers):
 
     def _describe(self, context: RequestContext, answer: ShareGroupDescribeResponseDescribedGroup) -> None:
         self._must(context, Operation.DESCRIBE, answer.group_id)
-        seen = self._coordinator.share_group(answer.group_id).describe()
-        members = [self._member(each) for each in seen.members]
+        seen = self._coordinator.share_group(answer.group_id).state
+        members = [self._member(seen, member_id) for member_id in seen.members]
         names = {name for member in members for name in member.subscribed_topic_names}
         check_topics_visible(self._authorizer, context, sorted(names))
         answer.group_state, answer.assignor_name, answer.members = seen.status, ASSIGNOR, members
         answer.group_epoch, answer.assignment_epoch = seen.epoch, seen.target_epoch
 
-    def _member(self, member: ShareMemberDescription) -> ShareGroupDescribeResponseMember:
-        details = member.details
+    def _member(self, state: ShareGroupState, member_id: str) -> ShareGroupDescribeResponseMember:
+        details, current = state.members[member_id], state.current_of(member_id)
         return ShareGroupDescribeResponseMember(
-            member_id=member.member_id,
+            member_id=member_id,
             rack_id=details.rack_id,
-            member_epoch=member.current.epoch,
+            member_epoch=current.epoch,
             client_id=details.client_id,
             client_host=details.client_host,
             subscribed_topic_names=sorted(details.topics),
-            assignment=described_assignment(self._image(), member.current.partitions),
+            assignment=described_assignment(self._image(), current.partitions),
         )
 
     # Offsets

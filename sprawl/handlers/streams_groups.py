@@ -8,29 +8,26 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 from weakref import WeakValueDictionary
 
 from sprawl.groups.consumer.members import JOINING, LEAVING_FOR_A_WHILE
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.streams.assignor import NAME as ASSIGNOR
-from sprawl.groups.streams.members import (
-    EndpointPartitions,
-    StreamsGroupDescription,
-    StreamsHeartbeat,
-    StreamsHeartbeatAnswer,
-    StreamsMemberDescription,
-    TaskOffsets,
-)
+from sprawl.groups.streams.group import StreamsGroup
+from sprawl.groups.streams.members import EndpointPartitions, StreamsHeartbeat, StreamsHeartbeatAnswer, TaskOffsets
 from sprawl.groups.streams.records import task_messages, tasks_of
-from sprawl.groups.streams.topic_plan import StreamsStatus
+from sprawl.groups.streams.topic_plan import StreamsStatus, plan_topics
 from sprawl.groups.streams.topology import (
+    NO_TASKS,
     AssignedTasks,
     InternalTopic,
     StreamsTopology,
     TaskId,
     invalid_topology,
     read_topology,
+    topic_message,
 )
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.groups import described_groups
@@ -168,14 +165,15 @@ class StreamsGroupHandlers(ApiHandlers):
 
     def _describe(self, context: RequestContext, answer: StreamsGroupDescribeResponseDescribedGroup) -> None:
         self._must(context, Operation.DESCRIBE, answer.group_id)
-        seen = self._coordinator.streams_group(answer.group_id).describe(self._image())
+        found = self._coordinator.streams_group(answer.group_id)
+        seen = found.state
         if not all(self._may(context, Operation.DESCRIBE, name) for name in sorted(seen.topology.all_topics)):
             told = f"the group uses topics that {context.principal} may not DESCRIBE"
             raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, told)
         answer.group_state, answer.assignor_name = seen.status, ASSIGNOR
         answer.group_epoch, answer.assignment_epoch = seen.epoch, seen.target_epoch
-        answer.topology = described_topology(seen)
-        answer.members = [described_member(each) for each in seen.members]
+        answer.topology = described_topology(seen.topology, self._image())
+        answer.members = [described_member(found, member_id) for member_id in seen.members]
 
     # StreamsGroupTopologyDescriptionUpdate
 
@@ -309,20 +307,17 @@ def _partition_messages(partitions: Mapping[str, Sequence[int]]) -> list[TopicPa
 # Descriptions
 
 
-def described_topology(seen: StreamsGroupDescription) -> StreamsGroupDescribeResponseTopology:
+def described_topology(topology: StreamsTopology, image: MetadataImage) -> StreamsGroupDescribeResponseTopology:
+    counts = plan_topics(topology, image).internal
+
     def told(topics: Iterable[InternalTopic]) -> list[TopicInfo]:
         return [
-            TopicInfo(
-                name=each.name,
-                partitions=seen.plan.internal.get(each.name, each.partitions),
-                replication_factor=each.replication_factor,
-                topic_configs=[KeyValue(key=key, value=text) for key, text in each.configs],
-            )
+            topic_message(replace(each, partitions=counts.get(each.name, each.partitions)))
             for each in sorted(topics, key=lambda each: each.name)
         ]
 
     return StreamsGroupDescribeResponseTopology(
-        epoch=seen.topology.epoch,
+        epoch=topology.epoch,
         subtopologies=[
             StreamsGroupDescribeResponseSubtopology(
                 subtopology_id=each.name,
@@ -331,16 +326,18 @@ def described_topology(seen: StreamsGroupDescription) -> StreamsGroupDescribeRes
                 state_changelog_topics=told(each.changelogs),
                 repartition_source_topics=told(each.repartition_sources),
             )
-            for each in sorted(seen.topology.subtopologies, key=lambda each: each.name)
+            for each in sorted(topology.subtopologies, key=lambda each: each.name)
         ],
     )
 
 
-def described_member(member: StreamsMemberDescription) -> StreamsGroupDescribeResponseMember:
-    details, endpoint = member.details, member.details.endpoint
+def described_member(found: StreamsGroup, member_id: str) -> StreamsGroupDescribeResponseMember:
+    state, sessions = found.state, found.membership.sessions
+    details, current = state.members[member_id], state.current_of(member_id)
+    endpoint = details.endpoint
     return StreamsGroupDescribeResponseMember(
-        member_id=member.member_id,
-        member_epoch=member.current.epoch,
+        member_id=member_id,
+        member_epoch=current.epoch,
         instance_id=details.instance_id,
         rack_id=details.rack_id,
         client_id=details.client_id,
@@ -349,10 +346,10 @@ def described_member(member: StreamsMemberDescription) -> StreamsGroupDescribeRe
         process_id=details.process_id,
         user_endpoint=None if endpoint is None else Endpoint(host=endpoint[0], port=endpoint[1]),
         client_tags=[KeyValue(key=key, value=text) for key, text in details.client_tags],
-        task_offsets=_described_offsets(member.offsets),
-        task_end_offsets=_described_offsets(member.end_offsets),
-        assignment=_described_tasks(member.current.assigned),
-        target_assignment=_described_tasks(member.target),
+        task_offsets=_described_offsets(sessions.offsets.get(member_id, {})),
+        task_end_offsets=_described_offsets(sessions.end_offsets.get(member_id, {})),
+        assignment=_described_tasks(current.assigned),
+        target_assignment=_described_tasks(state.target.get(member_id, NO_TASKS)),
     )
 
 

@@ -201,7 +201,7 @@ async def test_assignment_that_cannot_be_written_is_sent_to_no_member() -> None:
         log.refuses = [ApiError(ErrorCode.KAFKA_STORAGE_ERROR, "disk full")]
         assert (await it.sync(first, {first.member_id: b"one"})).error is ErrorCode.NOT_COORDINATOR
         assert (await follower).error is ErrorCode.NOT_COORDINATOR
-        assert it.coordinator.describe(GROUP).state == "PreparingRebalance"
+        assert it.coordinator.classic_group(GROUP).state == "PreparingRebalance"
 
 
 @on_virtual_time
@@ -305,9 +305,9 @@ async def test_a_silent_member_is_dropped_by_the_timer() -> None:
         await asyncio.sleep(9)
         it.coordinator.heartbeat(GROUP, joined.member_id, None, joined.generation)
         await asyncio.sleep(9)
-        assert it.coordinator.describe(GROUP).state == "Stable"
+        assert it.coordinator.classic_group(GROUP).state == "Stable"
         await asyncio.sleep(1.1)
-        assert it.coordinator.describe(GROUP).state == "Empty"
+        assert it.coordinator.classic_group(GROUP).state == "Empty"
 
 
 @on_virtual_time

@@ -137,7 +137,7 @@ async def check(runtime: SimulatedRuntime, epoch: int, history: History, *, powe
         tried = history.tried[(group_id, partition)]
         assert acknowledged <= found <= tried, f"{group_id}-{partition}: {found}, acknowledged {acknowledged}"
     for group_id, (member_id, generation, assignment) in history.members.items():
-        described = broker.groups.coordinator.describe(group_id)
+        described = broker.groups.coordinator.classic_group(group_id)
         if described.state == "Stable" and described.members[0].member_id == member_id:
             seen = described.members[0].assignment
             newer = int(seen.split(b"/")[0]) > generation

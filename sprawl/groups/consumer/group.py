@@ -16,10 +16,8 @@ from sprawl.groups.consumer.members import (
     JOINING,
     LEAVING,
     LEAVING_FOR_A_WHILE,
-    ConsumerGroupDescription,
     ConsumerGroupSettings,
     ConsumerHeartbeat,
-    ConsumerMemberDescription,
     CurrentAssignment,
     HeartbeatAnswer,
     MemberDetails,
@@ -198,7 +196,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
             )
         self.membership.follow_topics(image, changed=changed)
 
-    # Offsets and administration
+    # Offsets
 
     def check_commit(
         self,
@@ -232,22 +230,6 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
         member_id = member_id or ""
         details = self.membership.must_have(member_id)
         check_fetch_epoch(member_id, epoch, self.state.current_of(member_id).epoch, _stale_epoch(details))
-
-    def describe(self) -> ConsumerGroupDescription:
-        state = self.state
-        return ConsumerGroupDescription(
-            state.group_id,
-            state.status,
-            state.epoch,
-            state.target_epoch,
-            self.membership.assignor(),
-            [
-                ConsumerMemberDescription(
-                    member_id, details, state.current_of(member_id), state.target.get(member_id, frozenset())
-                )
-                for member_id, details in state.members.items()
-            ],
-        )
 
 
 def _stale_epoch(member: MemberDetails) -> ErrorCode:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import field, replace
 from enum import IntEnum
 
@@ -130,21 +130,3 @@ class HeartbeatAnswer:
     heartbeat_interval_ms: int
     assigned: PartitionEpochs | None = None
     """None if the member knows its assignment."""
-
-
-@dataclass(frozen=True, slots=True)
-class ConsumerMemberDescription:
-    member_id: str
-    details: MemberDetails
-    current: CurrentAssignment
-    target: Partitions
-
-
-@dataclass(frozen=True, slots=True)
-class ConsumerGroupDescription:
-    group_id: str
-    status: str
-    epoch: int
-    target_epoch: int
-    assignor: str
-    members: Sequence[ConsumerMemberDescription]

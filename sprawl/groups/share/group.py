@@ -28,11 +28,9 @@ from sprawl.groups.requests import Instant
 from sprawl.groups.share.assignor import assign_shared
 from sprawl.groups.share.members import (
     ShareAssignment,
-    ShareGroupDescription,
     ShareGroupSettings,
     ShareHeartbeat,
     ShareHeartbeatAnswer,
-    ShareMemberDescription,
     ShareMemberDetails,
     StoredStates,
 )
@@ -309,13 +307,3 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         names = {each: known.get(each) or states.names.get(each, "") for each in topics}
         if replace(states, names=names) != self.state.states:
             self.membership.write(ShareStatesRecord(self.state.group_id, replace(states, names=names)))
-
-    # Administration
-
-    def describe(self) -> ShareGroupDescription:
-        state = self.state
-        members = [
-            ShareMemberDescription(member_id, details, state.current_of(member_id))
-            for member_id, details in state.members.items()
-        ]
-        return ShareGroupDescription(state.group_id, state.status, state.epoch, state.target_epoch, members)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import field, replace
 from uuid import UUID
 
@@ -77,19 +77,3 @@ class ShareHeartbeatAnswer:
     heartbeat_interval_ms: int
     assigned: Partitions | None = None
     """None if the member knows its assignment."""
-
-
-@dataclass(frozen=True, slots=True)
-class ShareMemberDescription:
-    member_id: str
-    details: ShareMemberDetails
-    current: ShareAssignment
-
-
-@dataclass(frozen=True, slots=True)
-class ShareGroupDescription:
-    group_id: str
-    status: str
-    epoch: int
-    target_epoch: int
-    members: Sequence[ShareMemberDescription]

@@ -19,18 +19,16 @@ from sprawl.groups.modern_group import ModernGroup
 from sprawl.groups.offsets import TopicNamePartition
 from sprawl.groups.requests import Instant
 from sprawl.groups.streams.members import (
-    StreamsGroupDescription,
     StreamsGroupSettings,
     StreamsHeartbeat,
     StreamsHeartbeatAnswer,
-    StreamsMemberDescription,
     StreamsMemberDetails,
 )
 from sprawl.groups.streams.membership import StreamsMembership, StreamsSessions
 from sprawl.groups.streams.records import StreamsCurrentRecord, StreamsTopologyRecord
 from sprawl.groups.streams.state import StreamsGroupState
-from sprawl.groups.streams.topic_plan import StatusDetail, StreamsStatus, TopicPlanner, check_topology, plan_topics
-from sprawl.groups.streams.topology import NO_TASKS, CurrentTasks
+from sprawl.groups.streams.topic_plan import StatusDetail, StreamsStatus, TopicPlanner, check_topology
+from sprawl.groups.streams.topology import CurrentTasks
 from sprawl.quorum.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -223,7 +221,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
             self.membership.fence([member_id], image)
         return StreamsHeartbeatAnswer(member_id, beat.epoch, self.membership.settings)
 
-    # Offsets and administration
+    # Offsets
 
     def check_commit(
         self,
@@ -257,24 +255,6 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
         member_id = member_id or ""
         self.membership.must_have(member_id)
         check_fetch_epoch(member_id, epoch, self.state.current_of(member_id).epoch, ErrorCode.STALE_MEMBER_EPOCH)
-
-    def describe(self, image: MetadataImage) -> StreamsGroupDescription:
-        state, sessions = self.state, self.membership.sessions
-        members = [
-            StreamsMemberDescription(
-                member_id,
-                details,
-                state.current_of(member_id),
-                state.target.get(member_id, NO_TASKS),
-                sessions.offsets.get(member_id, {}),
-                sessions.end_offsets.get(member_id, {}),
-            )
-            for member_id, details in state.members.items()
-        ]
-        plan = plan_topics(state.topology, image)
-        return StreamsGroupDescription(
-            state.group_id, state.status, state.epoch, state.target_epoch, state.topology, plan, members
-        )
 
 
 def _merged(known: StreamsMemberDetails, beat: StreamsHeartbeat) -> StreamsMemberDetails:

@@ -17,8 +17,8 @@ from sprawl.config.streams_groups import (
     STANDBY_REPLICAS,
     TASK_OFFSET_INTERVAL,
 )
-from sprawl.groups.streams.topic_plan import StatusDetail, TopicPlan
-from sprawl.groups.streams.topology import AssignedTasks, CurrentTasks, InternalTopic, StreamsTopology, TaskId
+from sprawl.groups.streams.topic_plan import StatusDetail
+from sprawl.groups.streams.topology import AssignedTasks, InternalTopic, StreamsTopology, TaskId
 from sprawl_protocol.dataclass import dataclass
 
 Endpoint = tuple[str, int]
@@ -137,24 +137,3 @@ class StreamsHeartbeatAnswer:
     """None if the member knows them."""
     missing_topics: Sequence[InternalTopic] = ()
     """Internal topics that must be created before the application can run."""
-
-
-@dataclass(frozen=True, slots=True)
-class StreamsMemberDescription:
-    member_id: str
-    details: StreamsMemberDetails
-    current: CurrentTasks
-    target: AssignedTasks
-    offsets: TaskOffsets
-    end_offsets: TaskOffsets
-
-
-@dataclass(frozen=True, slots=True)
-class StreamsGroupDescription:
-    group_id: str
-    status: str
-    epoch: int
-    target_epoch: int
-    topology: StreamsTopology
-    plan: TopicPlan
-    members: Sequence[StreamsMemberDescription]

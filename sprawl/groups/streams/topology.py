@@ -125,9 +125,9 @@ def _subtopology_message(subtopology: StreamsSubtopology) -> Subtopology:
     return Subtopology(
         subtopology_id=subtopology.name,
         source_topics=list(subtopology.source_topics),
-        state_changelog_topics=[_topic_message(each) for each in subtopology.changelogs],
+        state_changelog_topics=[topic_message(each) for each in subtopology.changelogs],
         repartition_sink_topics=list(subtopology.repartition_sinks),
-        repartition_source_topics=[_topic_message(each) for each in subtopology.repartition_sources],
+        repartition_source_topics=[topic_message(each) for each in subtopology.repartition_sources],
         copartition_groups=[
             CopartitionGroup(
                 source_topics=[place for place, name in enumerate(subtopology.source_topics) if name in group],
@@ -138,7 +138,7 @@ def _subtopology_message(subtopology: StreamsSubtopology) -> Subtopology:
     )
 
 
-def _topic_message(topic: InternalTopic) -> TopicInfo:
+def topic_message(topic: InternalTopic) -> TopicInfo:
     return TopicInfo(
         name=topic.name,
         partitions=topic.partitions,

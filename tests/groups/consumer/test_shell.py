@@ -69,7 +69,7 @@ async def test_members_that_start_together_cost_one_write() -> None:
         assert len(it.log.appends) == 2
         assert {each.epoch for each in answers[1:]} >= {2}
         appends = len(it.log.appends)
-        assert len(it.coordinator.describe_consumers(GROUP).members) == 21
+        assert len(it.coordinator.consumer_group(GROUP).state.members) == 21
         assert len(it.log.appends) == appends
 
 
@@ -131,12 +131,11 @@ async def test_large_assignments_are_made_in_a_thread_while_members_come() -> No
         assert all(answer.epoch > 0 for answer in answers), "a client cannot go on with epoch 0"
         assert it.runtime.threads > 0
         epochs = {each.member_id: each.epoch for each in answers}
-        while it.coordinator.describe_consumers(GROUP).status != "Stable":
+        while it.coordinator.consumer_group(GROUP).state.status != "Stable":
             for member_id, epoch in epochs.items():
-                described = {each.member_id: each for each in it.coordinator.describe_consumers(GROUP).members}
-                owned = frozenset(described[member_id].current.assigned)
+                owned = frozenset(it.coordinator.consumer_group(GROUP).state.current_of(member_id).assigned)
                 epochs[member_id] = (await it.beat(member_id, epoch, owned)).epoch
-        shares = [len(each.current.assigned) for each in it.coordinator.describe_consumers(GROUP).members]
+        shares = [len(each.assigned) for each in it.coordinator.consumer_group(GROUP).state.current.values()]
         assert shares == [200] * 5
         threads = it.runtime.threads
         await it.beat("m0", epochs["m0"])

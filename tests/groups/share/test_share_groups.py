@@ -85,10 +85,10 @@ async def test_a_silent_member_leaves_and_a_new_coordinator_knows_the_others() -
     async with Sharers() as it:
         await it.beat("m1")
     async with Sharers(it.log) as it:
-        assert [each.member_id for each in it.coordinator.share_group(GROUP).describe().members] == ["m1"]
+        assert list(it.coordinator.share_group(GROUP).members) == ["m1"]
         await asyncio.sleep(46)
-        description = it.coordinator.share_group(GROUP).describe()
-        assert (description.status, description.members) == ("Empty", [])
+        group = it.coordinator.share_group(GROUP)
+        assert (group.status, group.members) == ("Empty", {})
         assert [(each.group_type, each.state) for each in it.coordinator.list_groups()[0]] == [("share", "Empty")]
 
 
@@ -140,7 +140,7 @@ async def test_all_kinds_of_groups_share_their_names() -> None:
         heartbeat = it.coordinator.consumer_heartbeat(GROUP, consumer, lambda _: True)
         assert await refusal_of(heartbeat) is ErrorCode.GROUP_ID_NOT_FOUND
         with pytest.raises(ApiError) as refused:
-            it.coordinator.describe(GROUP)
+            it.coordinator.classic_group(GROUP)
         assert refused.value.code is ErrorCode.GROUP_ID_NOT_FOUND
     async with Sharers() as it:
         await it.coordinator.consumer_heartbeat(GROUP, consumer, lambda _: True)

@@ -70,7 +70,7 @@ async def test_all_kinds_of_groups_share_their_names() -> None:
         assert (await it.join()).error is ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         assert await refusal_of(it.commit(5)) is ErrorCode.UNKNOWN_MEMBER_ID
         with pytest.raises(ApiError, match="is a streams group"):
-            it.coordinator.describe(GROUP)
+            it.coordinator.classic_group(GROUP)
         assert await refusal_of(it.beat("m2", 3)) is ErrorCode.UNKNOWN_MEMBER_ID
         assert (await it.coordinator.delete_groups([GROUP]))[GROUP] is not None
         await it.beat(epoch=LEAVING)
