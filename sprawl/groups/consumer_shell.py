@@ -17,7 +17,7 @@ from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.consumer.group import ConsumerGroup
 from sprawl.groups.consumer.members import JOINING, ConsumerHeartbeat, HeartbeatAnswer
-from sprawl.groups.group_tasks import GroupTasks, TargetAssignments
+from sprawl.groups.group_tasks import GroupTasks
 from sprawl.groups.heartbeat_groups import HeartbeatGroups
 from sprawl.groups.migration import ClassicSuccessor, GroupMigration
 from sprawl.groups.records import GroupRecord, GroupsRecord
@@ -63,11 +63,9 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
         super().__init__(runtime, shard, journal, image, give_way)
         self._succeed = succeed
         self._migration = migration
-        self._assignments = TargetAssignments(runtime, self._find, image, self._now, self._submit)
         self._matching = GroupTasks("matching topics")
 
     def end(self) -> None:
-        self._assignments.end()
         self._matching.end()
         super().end()
 
@@ -80,14 +78,14 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
         if answer is None:
             answer = await self._submit(group_id, partial(self._decide, beat))
         self._match_regexes(group_id, may_describe)
-        assigning = self._assignments.assign(group_id)
+        assigning = self._assign(group_id)
         while assigning is not None and beat.epoch == JOINING:
             # A joining member waits for a large assignment, because it cannot go on with epoch 0.
             await asyncio.wait({assigning})
             if not assigning.cancelled() and (problem := assigning.exception()) is not None:
                 raise problem
             answer = await self._submit(group_id, partial(self._decide, replace(beat, epoch=answer.epoch)))
-            assigning = self._assignments.assign(group_id) if answer.epoch == JOINING else None
+            assigning = self._assign(group_id) if answer.epoch == JOINING else None
         return answer
 
     def _match_regexes(self, group_id: str, may_describe: MayDescribe) -> None:
@@ -132,15 +130,15 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
         try:
             return group.classic.sync(request, self._now(), self._image())
         finally:
-            self._expiry.watch(group.state.group_id)
+            self._watch(group.state.group_id)
 
     def classic_heartbeat(self, group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int) -> None:
         """Raises `ApiError`."""
         try:
             group.classic.heartbeat(member_id, instance_id, generation, self._now())
         finally:
-            self._expiry.watch(group.state.group_id)
-            self._assignments.assign(group.state.group_id)
+            self._watch(group.state.group_id)
+            self._assign(group.state.group_id)
 
     async def _submit_classic(self, group_id: str, decide: Callable[[ConsumerGroup], R]) -> R | None:
         return await self._submit(group_id, lambda draft: decide(draft) if self._is_consumer_group(draft) else None)
@@ -172,7 +170,7 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
     def _keep(self, group_id: str, draft: ConsumerGroup) -> None:
         if draft.successor is not None:
             del self._shard.groups[group_id]
-            self._expiry.watch(group_id)
+            self._watch(group_id)
             self._succeed(group_id, draft.successor)
         elif self._is_consumer_group(draft):
             super()._keep(group_id, draft)

@@ -1,20 +1,13 @@
-"""Background work for groups: at most one task of a kind per group, and large target assignments in threads."""
+"""Background work for groups: at most one task of a kind per group, and one timer per group."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from functools import partial
 from math import inf, isinf
-from typing import Any, Final, Protocol
-
-from sprawl.groups.consumer.group import ConsumerGroup
-from sprawl.groups.deadlines import Deadlines
-from sprawl.groups.requests import Instant
-from sprawl.groups.streams.group import StreamsGroup
-from sprawl.quorum.image import MetadataImage
-from sprawl.runtime import Runtime
+from typing import Any, Final
 
 log: Final = logging.getLogger(__name__)
 
@@ -43,99 +36,6 @@ class GroupTasks:
     def end(self) -> None:
         for task in self._tasks.values():
             task.cancel()
-
-
-class AssignmentSubmit(Protocol):
-    async def __call__(self, group_id: str, decide: Callable[[Any], None]) -> None:
-        """Decides on a draft of the group. Raises `ApiError`."""
-
-
-class TargetAssignments:
-    """Keeps the target assignments of groups up to date between heartbeats.
-
-    A thread works on a plan. Its result is then decided on like a request, so the group may have changed meanwhile.
-    """
-
-    def __init__(
-        self,
-        runtime: Runtime,
-        find: Callable[[str], ConsumerGroup | StreamsGroup | None],
-        image: Callable[[], MetadataImage],
-        now: Callable[[], Instant],
-        submit: AssignmentSubmit,
-    ) -> None:
-        self._runtime = runtime
-        self._find = find
-        self._image = image
-        self._now = now
-        self._submit = submit
-        self._tasks = GroupTasks("new assignment")
-
-    def assign(self, group_id: str) -> asyncio.Task[None] | None:
-        """Begins to make a new target assignment if the group needs one. Returns the task that is under way."""
-        group, running = self._find(group_id), self._tasks.running(group_id)
-        if group is None or running is not None or not group.membership.is_outdated(self._now(), self._image()):
-            return running
-        return self._tasks.begin(group_id, self._assign(group_id))
-
-    async def _assign(self, group_id: str) -> None:
-        await self._submit(group_id, lambda draft: draft.membership.refresh(self._now(), self._image()))
-        group = self._find(group_id)
-        plan = None if group is None else group.membership.plan(self._now(), self._image())
-        if plan is not None:
-            made = await self._runtime.in_thread(plan.make)
-            await self._submit(group_id, lambda draft: draft.membership.carry_out(plan, made, self._now()))
-
-    def end(self) -> None:
-        self._tasks.end()
-
-
-RETRY_MS: Final = 1_000
-"""Until members are fenced if the log has refused it."""
-
-
-class WatchedGroup(Protocol):
-    @property
-    def deadlines(self) -> Deadlines: ...
-
-
-class MemberExpiry:
-    """Fences the members of groups that were not heard of in time. Each group has one timer."""
-
-    def __init__(
-        self,
-        now_ms: Callable[[], float],
-        find: Callable[[str], WatchedGroup | None],
-        fence: Callable[[str], Awaitable[None]],
-    ) -> None:
-        """`fence` removes the late members of a group. Times are milliseconds of the monotonic clock."""
-        self._now_ms = now_ms
-        self._find = find
-        self._fence = fence
-        self._timers = GroupTimers(now_ms, self._wake)
-
-    def watch(self, group_id: str) -> None:
-        """Call it when the deadlines of a group have changed, and when it is gone."""
-        group = self._find(group_id)
-        self._timers.arm(group_id, inf if group is None else group.deadlines.wake_at)
-
-    def stop(self) -> None:
-        self._timers.stop()
-
-    def _wake(self, group_id: str) -> None:
-        group = self._find(group_id)
-        if group is None:
-            return
-        if group.deadlines.earliest_due(self._now_ms()) is None:
-            self.watch(group_id)
-            return
-        asyncio.ensure_future(self._fence(group_id)).add_done_callback(partial(self._fenced, group_id))
-
-    def _fenced(self, group_id: str, fencing: asyncio.Future[None]) -> None:
-        problem = None if fencing.cancelled() else fencing.exception()
-        if problem is not None:
-            log.warning("group %s: members not fenced, retrying: %s", group_id, problem)
-            self._timers.arm(group_id, self._now_ms() + RETRY_MS)
 
 
 class GroupTimers:

@@ -1,26 +1,55 @@
-"""Runs groups whose members send heartbeats: decides on drafts of them, and fences members that are late."""
+"""Runs groups whose members send heartbeats: decides on drafts, makes target assignments, and fences late members.
+
+All requests of a group that wait for the journal are decided together, in one round, on a draft of the group. So
+members that start together cost one write. The draft becomes the group once its records are committed.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, ClassVar, Generic, TypeVar
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from math import inf
+from typing import Any, ClassVar, Final, Generic, TypeVar
 
 from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.groups.consumer.group import ConsumerGroup
 from sprawl.groups.consumer.members import JOINING
-from sprawl.groups.draft_rounds import DraftRounds
-from sprawl.groups.group_tasks import RETRY_MS, MemberExpiry
-from sprawl.groups.records import GroupsRecord
+from sprawl.groups.group_tasks import GroupTasks, GroupTimers
+from sprawl.groups.records import GroupsRecord, encode
 from sprawl.groups.requests import Instant
 from sprawl.groups.shard import Shard
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.quorum.image import MetadataImage
+from sprawl.routing.keyed_log import KeyValue
 from sprawl.runtime import Runtime
+from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
+
+log: Final = logging.getLogger(__name__)
 
 R = TypeVar("R")
 H = TypeVar("H", ConsumerGroup, ShareGroup, StreamsGroup)
+
+_RETRY_MS: Final = 1_000
+"""Time until late members are fenced again, after the log has refused the records."""
+
+
+@dataclass(slots=True)
+class _Request(Generic[H]):
+    decide: Callable[[H], Any]
+    answer: asyncio.Future[Any]
+    outcome: Any = None
+    """An `ApiError` if the request was refused."""
+
+
+@dataclass(slots=True)
+class _Round(Generic[H]):
+    requests: list[_Request[H]]
+    draft: H | None = None
 
 
 class HeartbeatGroups(Generic[H]):
@@ -41,23 +70,26 @@ class HeartbeatGroups(Generic[H]):
         self._image = image
         self._shard = shard
         self._give_way = give_way
-        self._rounds: DraftRounds[H] = DraftRounds(
-            journal, self._take_draft, self._take_records, self._keep, self._discard
-        )
-        self._expiry = MemberExpiry(lambda: self._now().monotonic_ms, self._find, self._fence_late)
+        self._journal = journal
+        self._waiting: dict[str, _Round[H]] = {}
+        self._unwritten: Counter[str] = Counter()
+        """Number of rounds of each group that are not written yet."""
+        self._assigning = GroupTasks("new assignment")
+        self._timers = GroupTimers(lambda: self._now().monotonic_ms, self._wake)
 
     def restored(self, group: H) -> None:
         group.restored(self._now(), self._image())
-        self._expiry.watch(group.state.group_id)
+        self._watch(group.state.group_id)
 
     def end(self) -> None:
         """Call it once the journal is closed."""
-        self._expiry.stop()
-        assert self._rounds.is_idle, "a request was left without an answer"
+        self._assigning.end()
+        self._timers.stop()
+        assert not self._waiting, "a request was left without an answer"
 
     def is_changing(self, group_id: str) -> bool:
         """Returns True while decisions on the group are not written yet."""
-        return self._rounds.is_changing(group_id)
+        return group_id in self._unwritten
 
     def _now(self) -> Instant:
         clock = self._runtime.clock
@@ -81,17 +113,57 @@ class HeartbeatGroups(Generic[H]):
             )
         return draft.heartbeat(beat, self._now(), self._image())
 
-    async def _submit(self, group_id: str, decide: Callable[[H], R]) -> R:
-        """Decides on a draft of the group, which becomes the group once its records are written. Raises `ApiError`."""
-        return await self._rounds.submit(group_id, decide)
+    # Drafts
 
-    def _take_draft(self, group_id: str) -> tuple[H, Iterable[GroupsRecord]]:
-        """Raises `ApiError`."""
-        group = self._find(group_id)
-        return self._new_group(group_id) if group is None else (group.draft(), ())
+    async def _submit(self, group_id: str, decide: Callable[[H], R]) -> R:
+        """Decides with the group's next round. Raises `ApiError`."""
+        self._journal.check_room()
+        answer: asyncio.Future[R] = asyncio.get_running_loop().create_future()
+        request = _Request(decide, answer)
+        waiting = self._waiting.get(group_id)
+        if waiting is None:
+            waiting = self._waiting[group_id] = _Round([request])
+            self._unwritten[group_id] += 1
+            self._journal.write_built(partial(self._build, group_id), partial(self._written, group_id, waiting))
+        else:
+            waiting.requests.append(request)
+        return await answer
+
+    def _build(self, group_id: str) -> Sequence[KeyValue]:
+        """Decides on all requests that wait, and returns the records. Raises `ApiError` for all of them."""
+        waiting, group = self._waiting.pop(group_id), self._find(group_id)
+        draft, before = self._new_group(group_id) if group is None else (group.draft(), ())
+        waiting.draft = draft
+        for request in waiting.requests:
+            try:
+                request.outcome = request.decide(draft)
+            except ApiError as refusal:
+                request.outcome = refusal
+        own = self._take_records(draft)
+        return [encode(record) for record in (*before, *own)] if own else []
+
+    def _written(self, group_id: str, waiting: _Round[H], error: ApiError | None) -> None:
+        if self._waiting.get(group_id) is waiting:  # refused before its turn
+            del self._waiting[group_id]
+        self._unwritten[group_id] -= 1
+        if not self._unwritten[group_id]:
+            del self._unwritten[group_id]
+        if waiting.draft is not None:
+            if error is None:
+                self._keep(group_id, waiting.draft)
+            elif (group := self._find(group_id)) is not None:  # watches members again that the draft had removed
+                group.membership.expect_all(self._now().monotonic_ms + _RETRY_MS)
+                self._watch(group_id)
+        for request in waiting.requests:
+            if request.answer.done():
+                continue  # the request was cancelled
+            refusal = error or (request.outcome if isinstance(request.outcome, ApiError) else None)
+            if refusal is None:
+                request.answer.set_result(request.outcome)
+            else:
+                request.answer.set_exception(refusal)
 
     def _take_records(self, draft: H) -> list[GroupsRecord]:
-        """Takes the records that were decided on."""
         found: list[GroupsRecord] = list(draft.records) if draft.state.exists else []
         draft.records.clear()
         return found
@@ -101,14 +173,43 @@ class HeartbeatGroups(Generic[H]):
         if draft.state.exists:
             self._give_way(group_id)
             self._shard.groups[group_id] = draft
-            self._expiry.watch(group_id)
+            self._watch(group_id)
 
-    def _discard(self, group_id: str) -> None:
-        """Watches members again that a draft had removed."""
+    # Target assignments
+
+    def _assign(self, group_id: str) -> asyncio.Task[None] | None:
+        """Begins to make a new target assignment if the group needs one. Returns the task that is under way."""
+        group, running = self._find(group_id), self._assigning.running(group_id)
+        if group is None or running is not None or not group.membership.is_outdated(self._now(), self._image()):
+            return running
+        return self._assigning.begin(group_id, self._make_assignment(group_id))
+
+    async def _make_assignment(self, group_id: str) -> None:
+        """A thread works on a plan. Its result is decided on like a request, because the group may have changed."""
+        await self._submit(group_id, lambda draft: draft.membership.refresh(self._now(), self._image()))
         group = self._find(group_id)
-        if group is not None:
-            group.membership.expect_all(self._now().monotonic_ms + RETRY_MS)
-            self._expiry.watch(group_id)
+        plan = None if group is None else group.membership.plan(self._now(), self._image())
+        if plan is not None:
+            made = await self._runtime.in_thread(plan.make)
+            await self._submit(group_id, lambda draft: draft.membership.carry_out(plan, made, self._now()))
 
-    def _fence_late(self, group_id: str) -> Awaitable[None]:
-        return self._submit(group_id, lambda draft: draft.membership.expire(self._now(), self._image()))
+    # Late members
+
+    def _watch(self, group_id: str) -> None:
+        """Call it when the deadlines of a group have changed, and when the group is gone."""
+        group = self._find(group_id)
+        self._timers.arm(group_id, inf if group is None else group.deadlines.wake_at)
+
+    def _wake(self, group_id: str) -> None:
+        group = self._find(group_id)
+        if group is None or group.deadlines.earliest_due(self._now().monotonic_ms) is None:
+            self._watch(group_id)
+            return
+        fencing = self._submit(group_id, lambda draft: draft.membership.expire(self._now(), self._image()))
+        asyncio.ensure_future(fencing).add_done_callback(partial(self._fenced, group_id))
+
+    def _fenced(self, group_id: str, fencing: asyncio.Future[None]) -> None:
+        problem = None if fencing.cancelled() else fencing.exception()
+        if problem is not None:
+            log.warning("group %s: members not fenced, retrying: %s", group_id, problem)
+            self._timers.arm(group_id, self._now().monotonic_ms + _RETRY_MS)

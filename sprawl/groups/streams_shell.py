@@ -7,39 +7,19 @@ offsets. So an application changes its protocol while it is stopped.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from functools import partial
 
-from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.groups.classic import ClassicGroup
-from sprawl.groups.group_tasks import TargetAssignments
 from sprawl.groups.heartbeat_groups import HeartbeatGroups
 from sprawl.groups.records import GroupRecord, GroupsRecord
-from sprawl.groups.shard import Shard
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatAnswer
-from sprawl.quorum.image import MetadataImage
-from sprawl.runtime import Runtime
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 
 class StreamsGroupShell(HeartbeatGroups[StreamsGroup]):
     kind = StreamsGroup
-
-    def __init__(
-        self,
-        runtime: Runtime,
-        shard: Shard,
-        journal: CoordinatorJournal,
-        image: Callable[[], MetadataImage],
-        give_way: Callable[[str], None],
-    ) -> None:
-        super().__init__(runtime, shard, journal, image, give_way)
-        self._assignments = TargetAssignments(runtime, self._find, image, self._now, self._submit)
-
-    def end(self) -> None:
-        self._assignments.end()
-        super().end()
 
     async def heartbeat(self, group_id: str, beat: StreamsHeartbeat) -> StreamsHeartbeatAnswer:
         """Raises `ApiError`."""
@@ -47,7 +27,7 @@ class StreamsGroupShell(HeartbeatGroups[StreamsGroup]):
         answer = None if group is None else group.quiet_answer(beat, self._now(), self._image())
         if answer is None:
             answer = await self._submit(group_id, partial(self._decide, beat))
-        self._assignments.assign(group_id)
+        self._assign(group_id)
         return answer
 
     def _new_group(self, group_id: str) -> tuple[StreamsGroup, Iterable[GroupsRecord]]:
