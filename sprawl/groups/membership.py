@@ -11,36 +11,33 @@ Each decision is a list of records, which are applied to the state at once. Foll
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from copy import copy
 from dataclasses import replace
-from typing import Any, ClassVar, Final, Generic, Protocol, Self, TypeVar
+from typing import Any, ClassVar, Final, Generic, Self, TypeVar
 
 from sprawl.groups.consumer.members import JOINING, MemberState
 from sprawl.groups.deadlines import Alarm, DeadlineKind, Deadlines, session_of
 from sprawl.groups.requests import Instant
-from sprawl.groups.state_records import TargetEpoch
-from sprawl.quorum.image import CLUSTER_WIDE, NO_SETTINGS, ConfigKind, MetadataImage
+from sprawl.groups.state_records import GroupEpoch, TargetEpoch
+from sprawl.groups.subscribed_topics import hash_of
+from sprawl.quorum.image import CLUSTER_WIDE, NO_SETTINGS, ConfigKind, MetadataImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _PREFIX: Final = "group."
 """Prefix of a broker's settings for groups. The settings of a single group have no prefix."""
 
 
-class GroupDefaults(Protocol):
-    """The broker's settings for groups of one kind."""
-
-    def of_group(self, own: Mapping[str, str]) -> Self:
-        """Returns the settings of a group that has some of its own."""
+S = TypeVar("S", bound=Any)
+C = TypeVar("C", bound=Any)
+"""The broker's settings for groups of one kind. Their method `of_group` adds the settings of one group."""
 
 
-D = TypeVar("D", bound=GroupDefaults)
-
-
-class GroupConfig(Generic[D]):
+class GroupConfig(Generic[C]):
     """The settings of one group: its own ones, those that all brokers were given while running, and this broker's."""
 
     __slots__ = ("_defaults", "_group_id", "_own", "_wide", "current")
 
-    def __init__(self, group_id: str, defaults: D) -> None:
+    def __init__(self, group_id: str, defaults: C) -> None:
         self.current = defaults
         self._group_id = group_id
         self._defaults = defaults
@@ -56,31 +53,30 @@ class GroupConfig(Generic[D]):
             self.current = self._defaults.of_group({**of_all, **own})
 
 
-S = TypeVar("S", bound=Any)
-C = TypeVar("C", bound=Any)
-T = TypeVar("T", bound=Any)
-
-
 def is_recent(assigned_ms: int, interval_ms: int, now: Instant) -> bool:
     """Returns whether a target assignment is younger than the least time between two of them."""
     return assigned_ms <= now.wall_ms < assigned_ms + interval_ms
 
 
-class GroupMembership(Generic[S, C, T]):
+class GroupMembership(Generic[S, C]):
     no_target: ClassVar[Any] = frozenset()
+    max_size_name: ClassVar[str]
 
-    def __init__(self, state: S, config: GroupConfig[C], deadlines: Deadlines, topics: T) -> None:
-        """`topics` notices changes of the topics that the group reads."""
-        self.state: Final = state
-        self.config: Final = config
-        self.deadlines: Final = deadlines
-        """Sessions and timeouts of members. Drafts share them, because they are not replicated."""
-        self.topics: Final = topics
-        self.records: Final[list[Any]] = []
+    def __init__(self, state: S, defaults: C) -> None:
+        self.state = state
+        self.config: Final = GroupConfig(state.group_id, defaults)
+        self.deadlines: Final = Deadlines()
+        """Sessions and timeouts of members."""
+        self.records: list[Any] = []
         """The records decided on, in their order."""
+        self._seen: Mapping[str, TopicImage] | None = None
+        """The cluster's topics when the group last looked for changes."""
 
     def draft(self) -> Self:
-        return type(self)(self.state.copy(), self.config, self.deadlines, self.topics.copy())
+        """Returns a copy with a state of its own. It shares the objects that are not replicated, such as deadlines."""
+        found = copy(self)
+        found.state, found.records = self.state.copy(), []
+        return found
 
     @property
     def settings(self) -> C:
@@ -98,7 +94,15 @@ class GroupMembership(Generic[S, C, T]):
 
     def has_seen(self, image: MetadataImage) -> bool:
         """Returns whether `follow_topics` has had the topics of this image."""
-        return bool(self.topics.has_seen(image))
+        return image.topics is self._seen
+
+    def next_epoch(self, image: MetadataImage, *, changed: bool) -> GroupEpoch | None:
+        """Returns the next epoch if `changed`, or if the subscribed topics have changed in the cluster."""
+        if not changed and self.has_seen(image):
+            return None
+        self._seen = image.topics
+        found = hash_of(self.state.subscribed_topics(), image)
+        return GroupEpoch(self.state.epoch + 1, found) if changed or found != self.state.metadata_hash else None
 
     def is_large(self, image: MetadataImage) -> bool:
         """Returns whether a target assignment would hold the event loop for too long."""
@@ -108,6 +112,16 @@ class GroupMembership(Generic[S, C, T]):
         raise NotImplementedError
 
     # Members
+
+    def must_have_room(self, member_id: str, instance_id: str | None = None) -> None:
+        """Raises `ApiError` if the group is full and the member is new."""
+        state = self.state
+        known = member_id in state.members or state.member_of_instance(instance_id) is not None
+        if len(state.members) >= self.settings.max_size and not known:
+            raise ApiError(
+                ErrorCode.GROUP_MAX_SIZE_REACHED,
+                f"group {state.group_id!r} has {len(state.members)} members, which is {self.max_size_name}",
+            )
 
     def must_have(self, member_id: str, instance_id: str | None = None) -> Any:
         """Returns the details of a member. Raises `ApiError` if it is unknown, or another one has its instance id."""
@@ -244,9 +258,3 @@ def check_commit_epoch(
         return
     if epoch > current or any(since is None or epoch < since for since in held_since):
         raise ApiError(stale, f"member {member_id} is at epoch {current}, but the commit has epoch {epoch}")
-
-
-def check_fetch_epoch(member_id: str, epoch: int, current: int, stale: ErrorCode) -> None:
-    """Raises `ApiError` if a member asks for offsets with another epoch than its own."""
-    if epoch != current:
-        raise ApiError(stale, f"member {member_id} is at epoch {current}, not {epoch}")

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from copy import copy
 from dataclasses import replace
+from enum import StrEnum
 from typing import Any, ClassVar, Final, Generic, Self, TypeVar
 
+from sprawl.groups.consumer.members import MemberState
 from sprawl.groups.deadlines import Deadlines
 from sprawl.groups.membership import GroupMembership
 from sprawl.groups.requests import Instant
@@ -17,6 +19,17 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 D = TypeVar("D")
 A = TypeVar("A")
 T = TypeVar("T")
+
+
+class ModernGroupStatus(StrEnum):
+    """The group's state as clients see it."""
+
+    EMPTY = "Empty"
+    NOT_READY = "NotReady"
+    """Topics of a streams group are missing, or do not fit together."""
+    ASSIGNING = "Assigning"
+    RECONCILING = "Reconciling"
+    STABLE = "Stable"
 
 
 class ModernGroupState(Generic[D, A, T]):
@@ -59,9 +72,15 @@ class ModernGroupState(Generic[D, A, T]):
         return self.epoch > 0
 
     @property
-    def status(self) -> str:
-        """The group's state as clients see it."""
-        raise NotImplementedError
+    def status(self) -> ModernGroupStatus:
+        if not self.members:
+            return ModernGroupStatus.EMPTY
+        if self.epoch > self.target_epoch:
+            return ModernGroupStatus.ASSIGNING
+        current: Iterator[Any] = map(self.current_of, self.members)
+        if all(each.state is MemberState.STABLE and each.epoch == self.target_epoch for each in current):
+            return ModernGroupStatus.STABLE
+        return ModernGroupStatus.RECONCILING
 
     def subscribed_topics(self) -> frozenset[str]:
         raise NotImplementedError
@@ -126,7 +145,7 @@ class ModernGroupState(Generic[D, A, T]):
 
 
 S = TypeVar("S", bound=ModernGroupState[Any, Any, Any])
-M = TypeVar("M", bound=GroupMembership[Any, Any, Any])
+M = TypeVar("M", bound=GroupMembership[Any, Any])
 
 
 class ModernGroup(Generic[S, M]):
@@ -136,6 +155,7 @@ class ModernGroup(Generic[S, M]):
     """Only classic groups have them."""
 
     state_type: ClassVar[type[Any]]
+    membership_type: ClassVar[type[Any]]
 
     def __init__(self, membership: M) -> None:
         self.state: Final[S] = membership.state
@@ -144,7 +164,10 @@ class ModernGroup(Generic[S, M]):
     @classmethod
     def of(cls, state: S, settings: Any) -> Self:
         """Returns a group with the broker's settings for groups of this kind."""
-        raise NotImplementedError
+        return cls(cls.membership_type(state, settings))
+
+    def draft(self) -> Self:
+        return type(self)(self.membership.draft())
 
     def restored(self, now: Instant, image: MetadataImage) -> None:
         """Begins the sessions of all members, because this node has just become the group's coordinator."""
@@ -187,3 +210,14 @@ class ModernGroup(Generic[S, M]):
 
     def is_subscribed_to(self, topic: str) -> bool:
         return topic in self.state.subscribed_topics()
+
+    def check_fetch(self, member_id: str | None, epoch: int) -> None:
+        """Raises `ApiError` if a member asks for offsets with another epoch than its own."""
+        if member_id is None and epoch < 0:
+            return
+        details, current = self.membership.must_have(member_id or ""), self.state.current_of(member_id or "").epoch
+        if epoch != current:
+            raise ApiError(self._stale_epoch(details), f"member {member_id} is at epoch {current}, not {epoch}")
+
+    def _stale_epoch(self, member: Any) -> ErrorCode:
+        return ErrorCode.STALE_MEMBER_EPOCH

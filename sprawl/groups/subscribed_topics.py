@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from functools import cache, partial
 from hashlib import blake2b
-from typing import Any, Protocol, Self
+from typing import Any
 from uuid import UUID
 
 from sprawl.config.definitions import compile_pattern
-from sprawl.groups.state_records import GroupEpoch
-from sprawl.quorum.image import MetadataImage, TopicImage
+from sprawl.quorum.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 
@@ -29,44 +28,6 @@ def hash_of(topics: Iterable[str], image: MetadataImage) -> int:
     known = ((name, image.topics[name]) for name in sorted(topics) if name in image.topics)
     text = "\n".join(f"{name} {topic.id} {len(topic.partitions)}" for name, topic in known)
     return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), signed=True) if text else 0
-
-
-class SubscribedState(Protocol):
-    """The replicated state of a group, as far as its epoch depends on topics."""
-
-    epoch: int
-    metadata_hash: int
-
-    def subscribed_topics(self) -> frozenset[str]: ...
-
-
-class TopicChanges:
-    """Raises a group's epoch when its members need another assignment."""
-
-    __slots__ = ("_seen",)
-
-    def __init__(self, seen: Mapping[str, TopicImage] | None = None) -> None:
-        self._seen = seen
-        """The cluster's topics when the group last looked for changes."""
-
-    def copy(self) -> Self:
-        return type(self)(self._seen)
-
-    def has_seen(self, image: MetadataImage) -> bool:
-        return image.topics is self._seen
-
-    def next_epoch(self, state: SubscribedState, image: MetadataImage, *, changed: bool) -> GroupEpoch | None:
-        """Returns the next epoch if `changed`, or if the subscribed topics have changed in the cluster."""
-        if not changed and self.has_seen(image):
-            return None
-        self._seen = image.topics
-        found = hash_of(state.subscribed_topics(), image)
-        return GroupEpoch(state.epoch + 1, found) if changed or found != state.metadata_hash else None
-
-
-def check_regex(regex: str) -> None:
-    """Raises `ApiError` if the expression is not valid."""
-    compile_regex(regex)
 
 
 def match_topics(regexes: Iterable[str], names: Iterable[str]) -> dict[str, frozenset[str]]:

@@ -9,14 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from typing import Final, Self
+from typing import Final
 
 from sprawl.groups.consumer.classic_members import ClassicMembers
 from sprawl.groups.consumer.members import (
     JOINING,
     LEAVING,
     LEAVING_FOR_A_WHILE,
-    ConsumerGroupSettings,
     ConsumerHeartbeat,
     CurrentAssignment,
     HeartbeatAnswer,
@@ -27,13 +26,13 @@ from sprawl.groups.consumer.members import (
 from sprawl.groups.consumer.membership import ConsumerMembership
 from sprawl.groups.consumer.records import CurrentRecord, RegexRecord
 from sprawl.groups.consumer.state import ConsumerGroupState
-from sprawl.groups.deadlines import Alarm, DeadlineKind, Deadlines
-from sprawl.groups.membership import GroupConfig, check_commit_epoch, check_fetch_epoch, is_for_members
+from sprawl.groups.deadlines import Alarm, DeadlineKind
+from sprawl.groups.membership import check_commit_epoch, is_for_members
 from sprawl.groups.migration import ClassicSuccessor
 from sprawl.groups.modern_group import ModernGroup
 from sprawl.groups.requests import Instant
-from sprawl.groups.subscribed_topics import TopicChanges, check_regex
-from sprawl.quorum.image import MetadataImage, TopicIdPartition, TopicImage
+from sprawl.groups.subscribed_topics import compile_regex
+from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _WAITING_INTERVAL_MS: Final = 1_000
@@ -44,7 +43,7 @@ _REGEX_PAUSE_MS: Final = 10_000
 
 class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
     group_type = "consumer"
-    state_type = ConsumerGroupState
+    state_type, membership_type = ConsumerGroupState, ConsumerMembership
 
     def __init__(self, membership: ConsumerMembership) -> None:
         super().__init__(membership)
@@ -52,17 +51,6 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
         """Serves the members that use the classic protocol."""
         self.successor: ClassicSuccessor | None = None
         """The classic group that a draft of this one becomes once its records are written."""
-        self._matched_topics: Mapping[str, TopicImage] | None = None
-        """The cluster's topics when the regular expressions were matched last."""
-
-    @classmethod
-    def of(cls, state: ConsumerGroupState, settings: ConsumerGroupSettings) -> Self:
-        return cls(ConsumerMembership(state, GroupConfig(state.group_id, settings), Deadlines(), TopicChanges()))
-
-    def draft(self) -> ConsumerGroup:
-        found = ConsumerGroup(self.membership.draft())
-        found._matched_topics = self._matched_topics
-        return found
 
     def restored(self, now: Instant, image: MetadataImage) -> None:
         super().restored(now, image)
@@ -106,7 +94,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
         membership.must_have_room(member_id, beat.instance_id)
         self._check_member(beat)
         if beat.regex and beat.regex not in state.subscribed_regexes():
-            check_regex(beat.regex)
+            compile_regex(beat.regex)
         membership.replace_static(beat.instance_id, member_id)
         before = state.current_of(member_id)
         details = _merged(state.members.get(member_id, MemberDetails()), beat)
@@ -178,14 +166,14 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
         last_ms = max((each.resolved_ms for each in state.regexes.values()), default=-_REGEX_PAUSE_MS)
         if now.wall_ms < last_ms + _REGEX_PAUSE_MS:
             return frozenset()
-        known = subscribed <= state.regexes.keys() and image.topics is self._matched_topics
+        known = subscribed <= state.regexes.keys() and image.topics is self.membership.matched_topics
         fresh = now.wall_ms < last_ms + self.membership.settings.regex_refresh_interval_ms
         return frozenset() if known and fresh else subscribed
 
     def regexes_resolved(self, found: Mapping[str, frozenset[str]], now: Instant, image: MetadataImage) -> None:
         """Takes the topics that each regular expression matches in `image`."""
         state = self.state
-        self._matched_topics = image.topics
+        self.membership.matched_topics = image.topics
         changed = False
         for regex in found.keys() & state.subscribed_regexes():
             former = state.regexes.get(regex)
@@ -221,19 +209,10 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
                 ErrorCode.UNSUPPORTED_VERSION, "members of the consumer protocol need OffsetCommit version 9"
             )
         held = {**current.revoking, **current.assigned}
-        check_commit_epoch(member_id, epoch, current.epoch, map(held.get, partitions), _stale_epoch(details))
+        check_commit_epoch(member_id, epoch, current.epoch, map(held.get, partitions), self._stale_epoch(details))
 
-    def check_fetch(self, member_id: str | None, epoch: int) -> None:
-        """Raises `ApiError` if a member asks for offsets with another epoch than its own."""
-        if member_id is None and epoch < 0:
-            return
-        member_id = member_id or ""
-        details = self.membership.must_have(member_id)
-        check_fetch_epoch(member_id, epoch, self.state.current_of(member_id).epoch, _stale_epoch(details))
-
-
-def _stale_epoch(member: MemberDetails) -> ErrorCode:
-    return ErrorCode.STALE_MEMBER_EPOCH if member.classic is None else ErrorCode.ILLEGAL_GENERATION
+    def _stale_epoch(self, member: MemberDetails) -> ErrorCode:
+        return ErrorCode.STALE_MEMBER_EPOCH if member.classic is None else ErrorCode.ILLEGAL_GENERATION
 
 
 def _merged(known: MemberDetails, beat: ConsumerHeartbeat) -> MemberDetails:

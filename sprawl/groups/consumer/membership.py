@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Final, Self
+from typing import Final
 from uuid import UUID
 
 from sprawl.groups.consumer.assignors import ASSIGNORS, AssignorMember, AssignorMembers
@@ -25,10 +25,9 @@ from sprawl.groups.deadlines import Alarm, DeadlineKind
 from sprawl.groups.membership import GroupMembership
 from sprawl.groups.records import encode
 from sprawl.groups.requests import Instant
-from sprawl.groups.subscribed_topics import TopicChanges, ids_of, ids_of_many
-from sprawl.quorum.image import MetadataImage
+from sprawl.groups.subscribed_topics import ids_of, ids_of_many
+from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl_protocol.dataclass import dataclass
-from sprawl_protocol.errors import ApiError, ErrorCode
 
 _SMALL: Final = 300
 """Members and partitions that are assigned in less than 2 ms, whatever the members subscribe to."""
@@ -47,19 +46,6 @@ class AssignmentPlan:
     partitions: Mapping[UUID, int]
     """Number of partitions by topic."""
 
-    @classmethod
-    def of(cls, state: ConsumerGroupState, assignor: str, image: MetadataImage) -> Self:
-        topic_ids = ids_of_many(image)
-        members = {
-            member_id: AssignorMember(
-                details.instance_id, topic_ids(state.topics_of(details)), state.target.get(member_id, frozenset())
-            )
-            for member_id, details in state.members.items()
-        }
-        topics = frozenset[UUID]().union(*{member.topics for member in members.values()})
-        partitions = {topic: len(image.topics_by_id[topic].partitions) for topic in topics}
-        return cls(state.group_id, state.epoch, assignor, members, partitions)
-
     def make(self) -> Sequence[TargetRecord]:
         """Returns the target assignments that change, ready for the log."""
         found = ASSIGNORS[self.assignor](self.members, self.partitions)
@@ -71,16 +57,10 @@ class AssignmentPlan:
         return [replace(record, encoded=encode(record)) for record in records]
 
 
-class ConsumerMembership(GroupMembership[ConsumerGroupState, ConsumerGroupSettings, TopicChanges]):
-    def must_have_room(self, member_id: str, instance_id: str | None) -> None:
-        """Raises `ApiError` if a new member would exceed `group.consumer.max.size`."""
-        state, limit = self.state, self.settings.max_size
-        known = member_id in state.members or state.member_of_instance(instance_id) is not None
-        if len(state.members) >= limit and not known:
-            raise ApiError(
-                ErrorCode.GROUP_MAX_SIZE_REACHED,
-                f"group {state.group_id!r} has {len(state.members)} members, which is group.consumer.max.size",
-            )
+class ConsumerMembership(GroupMembership[ConsumerGroupState, ConsumerGroupSettings]):
+    max_size_name = "group.consumer.max.size"
+    matched_topics: Mapping[str, TopicImage] | None = None
+    """The cluster's topics when the regular expressions were matched last."""
 
     # Members
 
@@ -116,11 +96,10 @@ class ConsumerMembership(GroupMembership[ConsumerGroupState, ConsumerGroupSettin
     # Target assignments
 
     def follow_topics(self, image: MetadataImage, *, changed: bool) -> None:
-        """Raises the group's epoch if `changed`, or if the subscribed topics have changed in the cluster."""
         group_id = self.state.group_id
         for regex in self.state.regexes.keys() - self.state.subscribed_regexes():
             self.write(RegexRecord(group_id, regex, None))
-        epoch = self.topics.next_epoch(self.state, image, changed=changed)
+        epoch = self.next_epoch(image, changed=changed)
         if epoch is not None:
             self.write(GroupEpochRecord(group_id, epoch))
 
@@ -129,7 +108,16 @@ class ConsumerMembership(GroupMembership[ConsumerGroupState, ConsumerGroupSettin
         return len(self.state.members) + sum(len(each.partitions) for each in topics if each is not None) > _SMALL
 
     def new_plan(self, image: MetadataImage) -> AssignmentPlan:
-        return AssignmentPlan.of(self.state, self.assignor(), image)
+        state, topic_ids = self.state, ids_of_many(image)
+        members = {
+            member_id: AssignorMember(
+                details.instance_id, topic_ids(state.topics_of(details)), state.target.get(member_id, frozenset())
+            )
+            for member_id, details in state.members.items()
+        }
+        topics = frozenset[UUID]().union(*{member.topics for member in members.values()})
+        partitions = {topic: len(image.topics_by_id[topic].partitions) for topic in topics}
+        return AssignmentPlan(state.group_id, state.epoch, self.assignor(), members, partitions)
 
     def assignor(self) -> str:
         """Returns the assignor that most members ask for."""

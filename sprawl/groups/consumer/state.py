@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from enum import StrEnum
 from typing import TypeVar
 
-from sprawl.groups.consumer.members import CurrentAssignment, MemberDetails, MemberState, Partitions, ResolvedRegex
+from sprawl.groups.consumer.members import CurrentAssignment, MemberDetails, Partitions, ResolvedRegex
 from sprawl.groups.consumer.records import (
     ConsumerGroupRecord,
     CurrentRecord,
@@ -33,15 +32,6 @@ def _add(counts: Counter[K], key: K, by: int) -> None:
     counts[key] += by
     if not counts[key]:
         del counts[key]
-
-
-class ConsumerGroupStatus(StrEnum):
-    """The group's state as clients see it."""
-
-    EMPTY = "Empty"
-    ASSIGNING = "Assigning"
-    RECONCILING = "Reconciling"
-    STABLE = "Stable"
 
 
 class ConsumerGroupState(ModernGroupState[MemberDetails, CurrentAssignment, Partitions]):
@@ -119,20 +109,6 @@ class ConsumerGroupState(ModernGroupState[MemberDetails, CurrentAssignment, Part
                 self._owners[each] = member_id
 
     # Questions
-
-    @property
-    def status(self) -> ConsumerGroupStatus:
-        if not self.members:
-            return ConsumerGroupStatus.EMPTY
-        if self.epoch > self.target_epoch:
-            return ConsumerGroupStatus.ASSIGNING
-        if all(map(self.is_reconciled, self.members)):
-            return ConsumerGroupStatus.STABLE
-        return ConsumerGroupStatus.RECONCILING
-
-    def is_reconciled(self, member_id: str) -> bool:
-        current = self.current_of(member_id)
-        return current.state is MemberState.STABLE and current.epoch == self.target_epoch
 
     def member_of_instance(self, instance_id: str | None) -> str | None:
         return None if instance_id is None else self._instances.get(instance_id)

@@ -15,15 +15,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from typing import Final, Self
+from typing import Final
 from uuid import UUID
 
 from sprawl.groups.consumer.assignors import AssignorMember
 from sprawl.groups.consumer.members import JOINING, LEAVING, Partitions
 from sprawl.groups.consumer.records import by_topic
-from sprawl.groups.deadlines import Deadlines
-from sprawl.groups.membership import GroupConfig, GroupMembership, is_recent
-from sprawl.groups.modern_group import ModernGroup, ModernGroupState
+from sprawl.groups.membership import GroupMembership, is_recent
+from sprawl.groups.modern_group import ModernGroup, ModernGroupState, ModernGroupStatus
 from sprawl.groups.requests import Instant
 from sprawl.groups.share.assignor import assign_shared
 from sprawl.groups.share.members import (
@@ -44,7 +43,7 @@ from sprawl.groups.share.records import (
     ShareTargetRecord,
 )
 from sprawl.groups.state_records import GroupEpoch, TargetEpoch
-from sprawl.groups.subscribed_topics import TopicChanges, ids_of, ids_of_many
+from sprawl.groups.subscribed_topics import ids_of, ids_of_many
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -73,8 +72,8 @@ class ShareGroupState(ModernGroupState[ShareMemberDetails, ShareAssignment, Part
     # Questions
 
     @property
-    def status(self) -> str:
-        return "Stable" if self.members else "Empty"
+    def status(self) -> ModernGroupStatus:
+        return ModernGroupStatus.STABLE if self.members else ModernGroupStatus.EMPTY
 
     def subscribed_topics(self) -> frozenset[str]:
         return frozenset().union(*(member.topics for member in self.members.values()))
@@ -88,10 +87,16 @@ _FROM_SETTINGS: Final = -1
 """Start offset of a share partition that begins where `share.auto.offset.reset` says."""
 
 
-class ShareMembership(GroupMembership[ShareGroupState, ShareGroupSettings, TopicChanges]):
+class ShareMembership(GroupMembership[ShareGroupState, ShareGroupSettings]):
+    max_size_name = "group.share.max.size"
+
+    def __init__(self, state: ShareGroupState, defaults: ShareGroupSettings) -> None:
+        super().__init__(state, defaults)
+        self.asked: Final[dict[TopicIdPartition, tuple[float, int]]] = {}
+        """Time of the last request for a state, and its start offset."""
+
     def follow_topics(self, image: MetadataImage, *, changed: bool) -> None:
-        """Raises the group's epoch if `changed`, or if the subscribed topics have changed in the cluster."""
-        epoch = self.topics.next_epoch(self.state, image, changed=changed)
+        epoch = self.next_epoch(image, changed=changed)
         if epoch is not None:
             self.write(ShareEpochRecord(self.state.group_id, epoch))
 
@@ -119,19 +124,7 @@ class ShareMembership(GroupMembership[ShareGroupState, ShareGroupSettings, Topic
 
 class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
     group_type = "share"
-    state_type = ShareGroupState
-
-    def __init__(self, membership: ShareMembership, asked: dict[TopicIdPartition, tuple[float, int]]) -> None:
-        super().__init__(membership)
-        self._asked = asked
-        """Time of the last request for a state, and its start offset. Drafts share them."""
-
-    @classmethod
-    def of(cls, state: ShareGroupState, settings: ShareGroupSettings) -> Self:
-        return cls(ShareMembership(state, GroupConfig(state.group_id, settings), Deadlines(), TopicChanges()), {})
-
-    def draft(self) -> ShareGroup:
-        return ShareGroup(self.membership.draft(), self._asked)
+    state_type, membership_type = ShareGroupState, ShareMembership
 
     # Heartbeats
 
@@ -183,11 +176,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
     def _check_member(self, beat: ShareHeartbeat) -> None:
         """Raises `ApiError` if the group is full, or the member is fenced or unknown."""
         state, member_id = self.state, beat.member_id
-        if len(state.members) >= self.membership.settings.max_size and member_id not in state.members:
-            raise ApiError(
-                ErrorCode.GROUP_MAX_SIZE_REACHED,
-                f"group {state.group_id!r} has {len(state.members)} members, which is group.share.max.size",
-            )
+        self.membership.must_have_room(member_id)
         if beat.epoch == JOINING:
             return
         self.membership.must_have(member_id)
@@ -223,7 +212,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         for topic_id in ids_of(self.state.subscribed_topics(), image):
             known, begun = frozenset(all_known.get(topic_id, ())), frozenset(all_begun.get(topic_id, ()))
             for index in range(len(image.topics_by_id[topic_id].partitions)):
-                asked_ms, offset = self._asked.get((topic_id, index), (None, None))
+                asked_ms, offset = self.membership.asked.get((topic_id, index), (None, None))
                 recent = asked_ms is not None and now.monotonic_ms < asked_ms + retry_ms
                 if index in known or recent:
                     continue
@@ -235,7 +224,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
     def initializing(self, wanted: Mapping[TopicIdPartition, int], now: Instant, image: MetadataImage) -> None:
         """The share coordinator is about to be asked for these states."""
         stored = self.state.states
-        self._asked.update({each: (now.monotonic_ms, offset) for each, offset in wanted.items()})
+        self.membership.asked.update({each: (now.monotonic_ms, offset) for each, offset in wanted.items()})
         begun = stored.initializing | wanted.keys() - stored.initialized
         self._write_states(
             replace(stored, initializing=begun, deleting=stored.deleting - {each[0] for each in begun}), image
@@ -245,7 +234,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         """The share coordinator has these states, so the partitions can be assigned."""
         stored = self.state.states
         for each in partitions:
-            self._asked.pop(each, None)
+            self.membership.asked.pop(each, None)
         found = replace(
             stored, initializing=stored.initializing - partitions, initialized=stored.initialized | partitions
         )
@@ -256,8 +245,11 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
     def not_initialized(self, partitions: Iterable[TopicIdPartition]) -> None:
         """Lets the next heartbeat ask again, with the same start offsets."""
         for each in partitions:
-            if each in self._asked:
-                self._asked[each] = (-float(self.membership.settings.initialize_retry_ms), self._asked[each][1])
+            if each in self.membership.asked:
+                self.membership.asked[each] = (
+                    -float(self.membership.settings.initialize_retry_ms),
+                    self.membership.asked[each][1],
+                )
 
     def reset_offsets(self, offsets: Mapping[TopicIdPartition, int], now: Instant, image: MetadataImage) -> int:
         """An administrator sets start offsets. Returns the epoch for the new states. Raises `ApiError`."""

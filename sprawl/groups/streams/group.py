@@ -10,24 +10,19 @@ keep the draft once its records are written.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final, Self
+from typing import Final
 
 from sprawl.groups.consumer.members import JOINING, LEAVING, LEAVING_FOR_A_WHILE, MemberState
 from sprawl.groups.deadlines import Alarm, DeadlineKind
-from sprawl.groups.membership import GroupConfig, check_commit_epoch, check_fetch_epoch, is_for_members
+from sprawl.groups.membership import check_commit_epoch, is_for_members
 from sprawl.groups.modern_group import ModernGroup
 from sprawl.groups.offsets import TopicNamePartition
 from sprawl.groups.requests import Instant
-from sprawl.groups.streams.members import (
-    StreamsGroupSettings,
-    StreamsHeartbeat,
-    StreamsHeartbeatAnswer,
-    StreamsMemberDetails,
-)
-from sprawl.groups.streams.membership import StreamsMembership, StreamsSessions
+from sprawl.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatAnswer, StreamsMemberDetails
+from sprawl.groups.streams.membership import StreamsMembership
 from sprawl.groups.streams.records import StreamsCurrentRecord, StreamsTopologyRecord
 from sprawl.groups.streams.state import StreamsGroupState
-from sprawl.groups.streams.topic_plan import StatusDetail, StreamsStatus, TopicPlanner, check_topology
+from sprawl.groups.streams.topic_plan import StatusDetail, StreamsStatus, check_topology
 from sprawl.groups.streams.topology import CurrentTasks
 from sprawl.quorum.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -38,15 +33,7 @@ _WAITING_INTERVAL_MS: Final = 1_000
 
 class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
     group_type = "streams"
-    state_type = StreamsGroupState
-
-    @classmethod
-    def of(cls, state: StreamsGroupState, settings: StreamsGroupSettings) -> Self:
-        config = GroupConfig(state.group_id, settings)
-        return cls(StreamsMembership(state, config, StreamsSessions(), TopicPlanner()))
-
-    def draft(self) -> StreamsGroup:
-        return StreamsGroup(self.membership.draft())
+    state_type, membership_type = StreamsGroupState, StreamsMembership
 
     def restored(self, now: Instant, image: MetadataImage) -> None:
         super().restored(now, image)
@@ -66,8 +53,8 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
         settled = (
             beat.epoch == current.epoch == state.target_epoch == state.epoch
             and current.state is MemberState.STABLE
-            and membership.topics.has_seen(image)
-            and membership.topics.latest.problem is None
+            and membership.has_seen(image)
+            and membership.topic_plan.problem is None
             and membership.settings.of_assignments == state.stored_epoch.assignment_settings
         )
         if not settled or known is None or _merged(known, beat) != known or beat.shuts_down:
@@ -120,7 +107,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
             tasks=current.assigned if tells else None,
             endpoints_epoch=sessions.endpoints_epoch,
             endpoints=None if knows_endpoints else sessions.endpoints.of_group(self.state, image),
-            missing_topics=self.membership.topics.latest.missing,
+            missing_topics=self.membership.topic_plan.missing,
         )
 
     def _statuses(self, member: StreamsMemberDetails, now: Instant) -> Sequence[StatusDetail]:
@@ -133,8 +120,8 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
             first = now.monotonic_ms < sessions.first_assignment_ms
             detail = "The group waits for more members." if first else "The next assignment is not ready yet."
             found.append(StatusDetail(StreamsStatus.ASSIGNMENT_DELAYED, detail))
-        if membership.topics.latest.problem is not None:
-            found.append(membership.topics.latest.problem)
+        if membership.topic_plan.problem is not None:
+            found.append(membership.topic_plan.problem)
         if sessions.shut_down_by is not None:
             detail = f"Member {sessions.shut_down_by} requested a shutdown of the whole application."
             found.append(StatusDetail(StreamsStatus.SHUTDOWN_APPLICATION, detail))
@@ -157,14 +144,10 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
 
     def _check_member(self, beat: StreamsHeartbeat) -> None:
         """Raises `ApiError` if the group is full, or the member is fenced, or unknown and not joining."""
-        state, member_id, limit = self.state, beat.member_id, self.membership.settings.max_size
+        state, member_id = self.state, beat.member_id
         holder = state.member_of_instance(beat.instance_id)
         if beat.epoch == JOINING:
-            if holder is None and member_id not in state.members and len(state.members) >= limit:
-                raise ApiError(
-                    ErrorCode.GROUP_MAX_SIZE_REACHED,
-                    f"group {state.group_id!r} has {len(state.members)} members, which is group.streams.max.size",
-                )
+            self.membership.must_have_room(member_id, beat.instance_id)
             if holder not in (None, member_id) and state.current_of(holder or "").epoch != LEAVING_FOR_A_WHILE:
                 raise ApiError(
                     ErrorCode.UNRELEASED_INSTANCE_ID,
@@ -247,14 +230,6 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
         tasks, inputs = {**current.revoking, **current.active}, self.state.topology.subtopology_by_input
         held = (tasks.get((inputs.get(each.topic, ""), each.partition)) for each in partitions)
         check_commit_epoch(member_id, epoch, current.epoch, held, ErrorCode.STALE_MEMBER_EPOCH)
-
-    def check_fetch(self, member_id: str | None, epoch: int) -> None:
-        """Raises `ApiError` if a member asks for offsets with another epoch than its own."""
-        if member_id is None and epoch < 0:
-            return
-        member_id = member_id or ""
-        self.membership.must_have(member_id)
-        check_fetch_epoch(member_id, epoch, self.state.current_of(member_id).epoch, ErrorCode.STALE_MEMBER_EPOCH)
 
 
 def _merged(known: StreamsMemberDetails, beat: StreamsHeartbeat) -> StreamsMemberDetails:

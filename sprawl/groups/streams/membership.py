@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field, replace
-from typing import Final, NamedTuple, Self
+from typing import Final, NamedTuple
 
-from sprawl.groups.deadlines import Deadlines
-from sprawl.groups.membership import GroupConfig, GroupMembership
+from sprawl.groups.membership import GroupMembership
 from sprawl.groups.records import encode
 from sprawl.groups.requests import Instant
 from sprawl.groups.streams.assignor import StreamsAssignorMember, assign_tasks
@@ -24,7 +23,7 @@ from sprawl.groups.streams.records import (
     StreamsTargetRecord,
 )
 from sprawl.groups.streams.state import FIRST_EPOCH, StreamsGroupState
-from sprawl.groups.streams.topic_plan import TopicPlanner
+from sprawl.groups.streams.topic_plan import TopicPlan, plan_topics
 from sprawl.groups.streams.topology import NO_TASKS, AssignedTasks, CurrentTasks, TaskIds, by_subtopology
 from sprawl.groups.subscribed_topics import hash_of
 from sprawl.quorum.image import MetadataImage
@@ -51,19 +50,6 @@ class TaskAssignmentPlan:
     stateful: frozenset[str]
     """Subtopologies with states, whose tasks have standby copies."""
     standbys: int
-
-    @classmethod
-    def of(
-        cls, state: StreamsGroupState, tasks: Mapping[str, int], standbys: int, offsets: Mapping[str, TaskOffsets]
-    ) -> Self:
-        members = {}
-        for member_id, details in state.members.items():
-            held = state.current_of(member_id).assigned
-            members[member_id] = StreamsAssignorMember(
-                details.process_id, held.active, held.standby, offsets.get(member_id, {})
-            )
-        stateful = frozenset(each.name for each in state.topology.subtopologies if each.changelogs)
-        return cls(state.group_id, state.epoch, members, dict(state.target), tasks, stateful, standbys)
 
     def make(self) -> Sequence[StreamsTargetRecord]:
         """Returns the target assignments that change, ready for the log."""
@@ -125,7 +111,6 @@ def _partitions(state: StreamsGroupState, tasks: TaskIds, image: MetadataImage) 
 class StreamsSessions:
     """Facts about a group that are not in the log. They begin anew with each coordinator, and drafts share them."""
 
-    deadlines: Deadlines = field(default_factory=Deadlines)
     first_assignment_ms: float = 0.0
     """Earliest time of the first assignment, by the monotonic clock."""
     endpoints_epoch: int = 0
@@ -138,25 +123,24 @@ class StreamsSessions:
     end_offsets: dict[str, TaskOffsets] = field(default_factory=dict)
 
 
-class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings, TopicPlanner]):
+class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]):
     no_target = NO_TASKS
+    max_size_name = "group.streams.max.size"
 
-    def __init__(
-        self,
-        state: StreamsGroupState,
-        config: GroupConfig[StreamsGroupSettings],
-        sessions: StreamsSessions,
-        topics: TopicPlanner,
-    ) -> None:
-        super().__init__(state, config, sessions.deadlines, topics)
-        self.sessions: Final = sessions
+    def __init__(self, state: StreamsGroupState, defaults: StreamsGroupSettings) -> None:
+        super().__init__(state, defaults)
+        self.sessions: Final = StreamsSessions()
+        self.topic_plan = TopicPlan()
 
-    def draft(self) -> Self:
-        return type(self)(self.state.copy(), self.config, self.sessions, self.topics.copy())
+    def _plan_topics(self, image: MetadataImage) -> TopicPlan:
+        """Makes a new plan when topics of the cluster have changed."""
+        if not self.has_seen(image):
+            self.topic_plan, self._seen = plan_topics(self.state.topology, image), image.topics
+        return self.topic_plan
 
     def must_have_tasks(self, owned: AssignedTasks | None, image: MetadataImage) -> None:
         """Raises `ApiError` if a member reports tasks that the application does not have."""
-        plan = self.topics.plan(self.state.topology, image)
+        plan = self._plan_topics(image)
         if owned is None or plan.problem is not None:
             return
         for subtopology, partition in owned.active | owned.standby:
@@ -221,7 +205,7 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings,
     def follow_topics(self, image: MetadataImage, *, changed: bool) -> None:
         """Raises the group's epoch if `changed`, or if topics or settings of the application have changed."""
         state, known = self.state, self.state.stored_epoch
-        ready = self.topics.plan(self.state.topology, image).problem is None
+        ready = self._plan_topics(image).problem is None
         found = replace(
             known,
             metadata_hash=hash_of(state.topology.required_topics, image),
@@ -235,12 +219,17 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings,
         return now.monotonic_ms >= self.sessions.first_assignment_ms and super().is_outdated(now, image)
 
     def is_large(self, image: MetadataImage) -> bool:
-        tasks = sum(self.topics.plan(self.state.topology, image).tasks.values())
+        tasks = sum(self._plan_topics(image).tasks.values())
         return len(self.state.members) + tasks * (1 + self.settings.standby_replicas) > SMALL
 
     def new_plan(self, image: MetadataImage) -> TaskAssignmentPlan:
-        tasks = self.topics.plan(self.state.topology, image).tasks
-        return TaskAssignmentPlan.of(self.state, tasks, self.settings.standby_replicas, self.sessions.offsets)
+        state, members = self.state, {}
+        for member_id, details in state.members.items():
+            held, offsets = state.current_of(member_id).assigned, self.sessions.offsets.get(member_id, {})
+            members[member_id] = StreamsAssignorMember(details.process_id, held.active, held.standby, offsets)
+        stateful = frozenset(each.name for each in state.topology.subtopologies if each.changelogs)
+        tasks, standbys = self._plan_topics(image).tasks, self.settings.standby_replicas
+        return TaskAssignmentPlan(state.group_id, state.epoch, members, dict(state.target), tasks, stateful, standbys)
 
     def carry_out(self, plan: TaskAssignmentPlan, made: Iterable[StreamsTargetRecord], now: Instant) -> None:
         # The first tasks must not wait for the interval, because no member has any yet.

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
 from typing import Final
 
-from sprawl.groups.consumer.members import MemberState
-from sprawl.groups.modern_group import ModernGroupState
+from sprawl.groups.modern_group import ModernGroupState, ModernGroupStatus
 from sprawl.groups.state_records import TargetEpoch
 from sprawl.groups.streams.members import StreamsMemberDetails
 from sprawl.groups.streams.records import (
@@ -23,17 +21,6 @@ from sprawl.groups.streams.topology import AssignedTasks, CurrentTasks, StreamsT
 
 FIRST_EPOCH: Final = 1
 """Epoch of the target assignment of a new group, which has no tasks. Epoch 0 would tell members to join again."""
-
-
-class StreamsGroupStatus(StrEnum):
-    """The group's state as clients see it."""
-
-    EMPTY = "Empty"
-    NOT_READY = "NotReady"
-    """Topics are missing, or do not fit together."""
-    ASSIGNING = "Assigning"
-    RECONCILING = "Reconciling"
-    STABLE = "Stable"
 
 
 class StreamsGroupState(ModernGroupState[StreamsMemberDetails, CurrentTasks, AssignedTasks]):
@@ -61,20 +48,9 @@ class StreamsGroupState(ModernGroupState[StreamsMemberDetails, CurrentTasks, Ass
     # Questions
 
     @property
-    def status(self) -> StreamsGroupStatus:
-        if not self.members:
-            return StreamsGroupStatus.EMPTY
-        if self.stored_epoch.validated_topology != self.topology.epoch:
-            return StreamsGroupStatus.NOT_READY
-        if self.epoch > self.target_epoch:
-            return StreamsGroupStatus.ASSIGNING
-        if all(map(self._is_reconciled, self.members)):
-            return StreamsGroupStatus.STABLE
-        return StreamsGroupStatus.RECONCILING
-
-    def _is_reconciled(self, member_id: str) -> bool:
-        current = self.current_of(member_id)
-        return current.state is MemberState.STABLE and current.epoch == self.target_epoch
+    def status(self) -> ModernGroupStatus:
+        is_ready = self.stored_epoch.validated_topology == self.topology.epoch
+        return super().status if is_ready or not self.members else ModernGroupStatus.NOT_READY
 
     def member_of_instance(self, instance_id: str | None) -> str | None:
         if instance_id is None:

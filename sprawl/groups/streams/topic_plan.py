@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import field, replace
 from enum import IntEnum
-from typing import Final, Self
+from typing import Final
 
 from sprawl.groups.streams.topology import InternalTopic, StreamsTopology, invalid_topology
-from sprawl.quorum.image import MetadataImage, TopicImage
+from sprawl.quorum.image import MetadataImage
 from sprawl_protocol.dataclass import dataclass
 
 _NAMED: Final = 3
@@ -51,28 +51,6 @@ class TopicPlan:
     """Number of partitions of each internal topic, as far as it is known."""
     missing: tuple[InternalTopic, ...] = ()
     """Internal topics to create, with their numbers of partitions."""
-
-
-class TopicPlanner:
-    """Makes a new plan when topics of the cluster have changed."""
-
-    __slots__ = ("_seen", "latest")
-
-    def __init__(self, latest: TopicPlan | None = None, seen: Mapping[str, TopicImage] | None = None) -> None:
-        self.latest = latest or TopicPlan()
-        self._seen = seen
-        """The cluster's topics that the latest plan was made for."""
-
-    def copy(self) -> Self:
-        return type(self)(self.latest, self._seen)
-
-    def has_seen(self, image: MetadataImage) -> bool:
-        return image.topics is self._seen
-
-    def plan(self, topology: StreamsTopology, image: MetadataImage) -> TopicPlan:
-        if not self.has_seen(image):
-            self.latest, self._seen = plan_topics(topology, image), image.topics
-        return self.latest
 
 
 class _PartitioningError(Exception):
