@@ -14,7 +14,7 @@ from sprawl.groups.records import encode
 from sprawl.groups.requests import Instant
 from sprawl.groups.streams.assignor import StreamsAssignorMember, assign_tasks
 from sprawl.groups.streams.members import EndpointPartitions, StreamsGroupSettings, StreamsMemberDetails, TaskOffsets
-from sprawl.groups.streams.reconciliation import FreeTasks, reconcile_tasks
+from sprawl.groups.streams.reconciliation import reconcile_tasks
 from sprawl.groups.streams.records import (
     NO_TOPOLOGY,
     StreamsCurrentRecord,
@@ -172,13 +172,7 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]
         self.follow_topics(image, changed=former is None or not details.assigned_alike(former))
         self.assign(now, image)
         before = state.current_of(member_id)
-        current = reconcile_tasks(
-            before,
-            state.target.get(member_id, NO_TASKS),
-            state.target_epoch,
-            owned,
-            FreeTasks(lambda task: state.may_run(task, member_id), lambda task: state.may_copy(task, member_id)),
-        )
+        current = reconcile_tasks(state, member_id, owned)
         if current != state.current.get(member_id):
             self.write(StreamsCurrentRecord(state.group_id, member_id, current))
             self.expect_revocation(member_id, now)

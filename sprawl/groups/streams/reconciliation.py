@@ -14,27 +14,20 @@ runs the task. A member that must give up a task may keep a standby copy. Follow
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from sprawl.groups.consumer.members import MemberState
-from sprawl.groups.streams.topology import AssignedTasks, CurrentTasks, TaskId
-from sprawl_protocol.dataclass import dataclass
+from sprawl.groups.streams.state import StreamsGroupState
+from sprawl.groups.streams.topology import NO_TASKS, AssignedTasks, CurrentTasks
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 
-@dataclass(frozen=True, slots=True)
-class FreeTasks:
-    """Functions that return whether a member may take a task now."""
-
-    to_run: Callable[[TaskId], bool]
-    to_copy: Callable[[TaskId], bool]
-
-
-def reconcile_tasks(
-    current: CurrentTasks, target: AssignedTasks, target_epoch: int, owned: AssignedTasks | None, free: FreeTasks
-) -> CurrentTasks:
-    """Returns the member's next tasks. `owned` are those that it reports, or None if it reports none. Raises
+def reconcile_tasks(state: StreamsGroupState, member_id: str, owned: AssignedTasks | None) -> CurrentTasks:
+    """Returns the member's next tasks. `owned` are the tasks that it reports, or None if it reports none. Raises
     `ApiError`."""
+    current, target, target_epoch = (
+        state.current_of(member_id),
+        state.target.get(member_id, NO_TASKS),
+        state.target_epoch,
+    )
     match current.state:
         case MemberState.STABLE if current.epoch == target_epoch:
             return current
@@ -46,17 +39,11 @@ def reconcile_tasks(
             raise ApiError(
                 ErrorCode.FENCED_MEMBER_EPOCH, "the member's state is not known here: give up all tasks and rejoin"
             )
-    return _next_tasks(current, target, target_epoch, owned, free)
-
-
-def _next_tasks(
-    current: CurrentTasks, target: AssignedTasks, target_epoch: int, owned: AssignedTasks | None, free: FreeTasks
-) -> CurrentTasks:
     kept = {task: epoch for task, epoch in current.active.items() if task in target.active}
     revoking = {task: epoch for task, epoch in current.active.items() if task not in target.active}
     promoted = current.standby & target.active
     copies = current.standby & target.standby
-    demoted = frozenset(task for task in target.standby & revoking.keys() if free.to_copy(task))
+    demoted = frozenset(task for task in target.standby & revoking.keys() if state.may_copy(task, member_id))
     revoking_standby = current.standby - copies - promoted
     given_up = AssignedTasks(frozenset(revoking), revoking_standby)
     if given_up != AssignedTasks() and _still_owns(owned, given_up):
@@ -70,8 +57,8 @@ def _next_tasks(
             revoking_standby=revoking_standby,
         )
     missing, missing_copies = target.active - kept.keys(), target.standby - copies
-    taken = {task: target_epoch for task in missing if free.to_run(task)}
-    taken_copies = frozenset(task for task in missing_copies if free.to_copy(task))
+    taken = {task: target_epoch for task in missing if state.may_run(task, member_id)}
+    taken_copies = frozenset(task for task in missing_copies if state.may_copy(task, member_id))
     complete = len(taken) == len(missing) and len(taken_copies) == len(missing_copies)
     return CurrentTasks(
         epoch=target_epoch,
