@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from typing import Final, Protocol
 from uuid import UUID
 
-from sprawl.groups.coordinator import GroupListing
+from sprawl.groups.coordinator import GroupCoordinator, GroupListing
 from sprawl.groups.offsets import GroupOffsets
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.subscription import SUBSCRIBING
@@ -30,7 +30,7 @@ from sprawl.routing.topic_client import EARLIEST, LATEST, Leader, offsets_of
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ApiError
 
 _REQUEST_TIMEOUT_S: Final = 4.0
 """Seconds that another node has for its answer."""
@@ -39,14 +39,6 @@ _GROUPS_PER_TURN: Final = 50
 _TOPICS_PER_TURN: Final = 16
 
 PartitionKey = tuple[str, int]
-
-
-class OffsetSource(Protocol):
-    def each_group(self) -> tuple[Iterator[GroupListing], ErrorCode]: ...
-
-    async def offsets(self, group_id: str, *, stable: bool) -> GroupOffsets: ...
-
-    def subscribed_topics(self, group_id: str) -> frozenset[str]: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +79,7 @@ class LagMeasurement:
 class ConsumerLag:
     def __init__(
         self,
-        coordinator: OffsetSource,
+        coordinator: GroupCoordinator,
         shares: ShareProgressReader,
         find: Callable[[str, int], Partition | None],
         dependencies: TopicDependencies,

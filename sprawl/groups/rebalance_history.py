@@ -13,9 +13,10 @@ import enum
 from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import Final, Protocol
+from typing import Final
 
-from sprawl.groups.requests import Instant, StoredGroup
+from sprawl.groups.requests import Instant, StoredGroup, StoredMember
+from sprawl.groups.roster import GroupMember
 from sprawl_protocol.dataclass import dataclass
 
 KEPT: Final = 16
@@ -29,19 +30,6 @@ class RebalanceOutcome(enum.StrEnum):
     DONE = "done"
     INTERRUPTED = "interrupted"
     """The next rebalance began before all members had their assignment."""
-
-
-class AnyMember(Protocol):
-    """A member, from the roster or from the log."""
-
-    @property
-    def member_id(self) -> str: ...
-    @property
-    def instance_id(self) -> str | None: ...
-    @property
-    def client_id(self) -> str: ...
-    @property
-    def client_host(self) -> str: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +75,7 @@ class RebalanceHistory:
         self._began = now.monotonic_ms
         self._past.append(Rebalance(generation, now.wall_ms, reason[:_REASON]))
 
-    def formed(self, generation: int, members: Iterable[AnyMember]) -> None:
+    def formed(self, generation: int, members: Iterable[GroupMember | StoredMember]) -> None:
         """Records the members of the new generation."""
         assert self._is_open, "a generation without a rebalance"
         self._past[-1] = self._counted(replace(self._past[-1], generation=generation), members)
@@ -114,14 +102,14 @@ class RebalanceHistory:
             took = round(now.monotonic_ms - self._began)
             self._past[-1] = replace(self._past[-1], outcome=outcome, took_ms=took)
 
-    def _count(self, members: Iterable[AnyMember]) -> dict[str, RebalanceMember]:
+    def _count(self, members: Iterable[GroupMember | StoredMember]) -> dict[str, RebalanceMember]:
         self._members = {
             each.instance_id or each.member_id: RebalanceMember(each.member_id, each.client_id, each.client_host)
             for each in members
         }
         return self._members
 
-    def _counted(self, rebalance: Rebalance, members: Iterable[AnyMember]) -> Rebalance:
+    def _counted(self, rebalance: Rebalance, members: Iterable[GroupMember | StoredMember]) -> Rebalance:
         before, now = self._members, self._count(members)
         joined = [who for name, who in now.items() if name not in before]
         left = [who for name, who in before.items() if name not in now]

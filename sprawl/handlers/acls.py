@@ -7,7 +7,7 @@ SECURITY_DISABLED.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, Final, Protocol, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from sprawl.handlers.api import AdministrativeAct, ApiHandlers, api, refused
 from sprawl.handlers.served_by import ActiveController
@@ -25,6 +25,7 @@ from sprawl_protocol.messages import (
     AclDescription,
     CreateAclsRequest,
     CreateAclsResponse,
+    DeleteAclsFilter,
     DeleteAclsFilterResult,
     DeleteAclsMatchingAcl,
     DeleteAclsRequest,
@@ -37,18 +38,6 @@ from sprawl_protocol.messages import (
 _ENTRIES_AT_ONCE: Final = 1000
 """Number of entries that are compared in one turn of the event loop."""
 T = TypeVar("T")
-
-
-class _FilterFields(Protocol):
-    """The fields that DescribeAcls and DeleteAcls have in common."""
-
-    resource_type_filter: int
-    resource_name_filter: str | None
-    pattern_type_filter: int
-    principal_filter: str | None
-    host_filter: str | None
-    operation: int
-    permission_type: int
 
 
 def _made_acls(request: Any, answer: Any) -> Iterator[str]:
@@ -149,7 +138,7 @@ class AclHandlers(ApiHandlers):
             )
 
 
-def _filter_of(asked: _FilterFields) -> AclFilter:
+def _filter_of(asked: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
     """Raises `ApiError`."""
     return AclFilter(
         _member(ResourceType, asked.resource_type_filter),

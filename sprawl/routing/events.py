@@ -20,7 +20,7 @@ import logging
 from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from sprawl.observability.logs import LogLimiter
 from sprawl.quorum.history import Step
@@ -54,17 +54,6 @@ _NAMED_MOST: Final = 1000
 """Limit of names listed in one event."""
 
 
-class Topic(Protocol):
-    @property
-    def exists(self) -> bool: ...
-
-    async def make(self) -> None: ...
-
-    async def write(self, events: list[tuple[str, bytes]]) -> None: ...
-
-    async def last(self, count: int) -> list[dict[str, Any]]: ...
-
-
 @dataclass(frozen=True, slots=True)
 class _Event:
     id: str
@@ -86,7 +75,7 @@ LOSSES: Final = frozenset({RECORDS_DELETED, OFFSETS_MOVED, OFFSETS_DELETED, GROU
 
 class EventLog:
     def __init__(
-        self, runtime: Runtime, quorum: MetadataQuorum, topic: Topic, weight: float = 1.0, *, audits: bool = False
+        self, runtime: Runtime, quorum: MetadataQuorum, topic: EventTopic, weight: float = 1.0, *, audits: bool = False
     ) -> None:
         """`weight`: default weight of nodes without a setting. `audits`: a node that is alone needs the topic too."""
         self._runtime = runtime

@@ -14,13 +14,13 @@ import logging
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
-from typing import Final, Protocol
+from typing import Final
 
 from sprawl.coordinators.journal import CoordinatorJournal, settle
 from sprawl.coordinators.shard import in_chunks
 from sprawl.routing.keyed_log import KeyedRecord, KeyValue
 from sprawl.runtime.turns import in_turns
-from sprawl.transactions.markers import PendingMarkers
+from sprawl.transactions.markers import MarkerSender, PendingMarkers
 from sprawl.transactions.metadata import (
     ProducerIdentity,
     TransactionMetadata,
@@ -45,17 +45,13 @@ _SCANNED_AT_ONCE: Final = 1000
 _WRITTEN_AT_ONCE: Final = 100
 
 
-class SendMarkers(Protocol):
-    def send(self, markers: PendingMarkers) -> None: ...
-
-
 class TransactionShard:
     def __init__(
         self,
         journal: CoordinatorJournal,
         now_ms: Callable[[], int],
         take_producer_id: TakeProducerId,
-        sender: SendMarkers,
+        sender: MarkerSender,
         retry_seconds: float,
         surely_leading: Callable[[], bool],
     ) -> None:

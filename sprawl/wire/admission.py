@@ -21,10 +21,13 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from itertools import islice
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from sprawl.observability.logs import LogLimiter
 from sprawl_protocol.dataclass import dataclass
+
+if TYPE_CHECKING:
+    from sprawl.wire.connection import Connection
 
 log = logging.getLogger(__name__)
 
@@ -37,31 +40,6 @@ milliseconds, so the oldest connections are the slow ones."""
 _MAKING_ROOM: Final = 20
 """Connections that are closed together, because it takes 0.1 ms to find out which clients have logged in. To close one
 takes 0.05 ms."""
-
-
-class Admissible(Protocol):
-    """A connection, as far as its admission is concerned."""
-
-    client_host: str
-    listener: str
-    refused: str
-    """Reason why only another node may use the connection; empty if a client may."""
-    queued: bool
-    """True while a client gets no answers."""
-
-    @property
-    def is_node(self) -> bool: ...
-
-    @property
-    def awaits_login(self) -> bool: ...
-
-    def admit(self) -> None:
-        """Carries out the requests that have waited."""
-        ...
-
-    def hang_up(self, reason: str) -> None: ...
-
-    def abort(self) -> None: ...
 
 
 class AdmissionRules(Protocol):
@@ -119,11 +97,11 @@ class Admission:
         """Connections that are served, those of nodes included."""
         self._by_listener: Counter[str] = Counter()
         """The same by listener."""
-        self._outside: dict[Admissible, bool] = {}
+        self._outside: dict[Connection, bool] = {}
         """Connections that wait (True) or are refused, oldest first."""
-        self._without_login: dict[Admissible, None] = {}
+        self._without_login: dict[Connection, None] = {}
         """Oldest first. Those that have logged in since leave when there are too many."""
-        self._slowed: dict[Admissible, asyncio.TimerHandle] = {}
+        self._slowed: dict[Connection, asyncio.TimerHandle] = {}
         """Connections that came too fast, and the end of their time."""
         self._pace: object = None
         """The limits by which that time was found."""
@@ -140,7 +118,7 @@ class Admission:
         """Returns the reason why clients wait for a place; empty if none does."""
         return self._full if self.waiting else ""
 
-    def enter(self, connection: Admissible) -> bool:
+    def enter(self, connection: Connection) -> bool:
         """Counts a new connection. Returns False if it must be closed at once."""
         rules, address = self._rules(), connection.client_host
         most = rules.of_address(address)
@@ -163,7 +141,7 @@ class Admission:
             self._slow_down(connection, rules)
         return True
 
-    def leave(self, connection: Admissible) -> None:
+    def leave(self, connection: Connection) -> None:
         self._without_login.pop(connection, None)
         if (slowed := self._slowed.pop(connection, None)) is not None:
             slowed.cancel()
@@ -189,11 +167,11 @@ class Admission:
                 self._take(connection)
                 _admit(connection)
 
-    def _has_place(self, connection: Admissible, rules: AdmissionRules) -> bool:
+    def _has_place(self, connection: Connection, rules: AdmissionRules) -> bool:
         listener = connection.listener
         return self._taken < rules.total and self._by_listener[listener] < rules.of_listener(listener)
 
-    def _note_full(self, connection: Admissible, rules: AdmissionRules) -> None:
+    def _note_full(self, connection: Connection, rules: AdmissionRules) -> None:
         if self._taken >= rules.total:
             limit = f"{self._taken} connections are open, which is the limit of this node: {rules.total_source}"
         else:
@@ -203,11 +181,11 @@ class Admission:
         if self._log_limiter.due(connection.listener, asyncio.get_running_loop().time()):
             log.warning("%s; raise it, or close connections", self._full)
 
-    def _take(self, connection: Admissible) -> None:
+    def _take(self, connection: Connection) -> None:
         self._taken += 1
         self._by_listener[connection.listener] += 1
 
-    def _enter_without_login(self, connection: Admissible) -> None:
+    def _enter_without_login(self, connection: Connection) -> None:
         if len(self._without_login) >= _WITHOUT_LOGIN:
             self._without_login = {each: None for each in self._without_login if each.awaits_login}
         if len(self._without_login) >= _WITHOUT_LOGIN:
@@ -216,7 +194,7 @@ class Admission:
                 oldest.hang_up(f"is the oldest of more than {_WITHOUT_LOGIN} connections without a login")
         self._without_login[connection] = None
 
-    def _slow_down(self, connection: Admissible, rules: AdmissionRules) -> None:
+    def _slow_down(self, connection: Connection, rules: AdmissionRules) -> None:
         """A connection that waits for a place does not wait for its turn as well."""
         if excess := rules.excess_of_address(connection.client_host):
             end = _end
@@ -228,19 +206,19 @@ class Admission:
         self._pace = rules.pace
         self._slowed[connection] = asyncio.get_running_loop().call_later(excess, self._continue, connection, end)
 
-    def _continue(self, connection: Admissible, end: Callable[[Admissible], None]) -> None:
+    def _continue(self, connection: Connection, end: Callable[[Connection], None]) -> None:
         del self._slowed[connection]
         end(connection)
 
 
-def _end(connection: Admissible) -> None:
+def _end(connection: Connection) -> None:
     if connection.is_node:
         _admit(connection)
     else:
         connection.abort()
 
 
-def _admit(connection: Admissible) -> None:
+def _admit(connection: Connection) -> None:
     connection.queued = False
     connection.admit()
 
