@@ -7,11 +7,11 @@ that part, because its members compute the assignment. A consumer group needs th
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from struct import Struct
 from typing import Final
 
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.message import Struct, array, field, int16, string
 from sprawl_protocol.messages import (
     ConsumerProtocolAssignment,
     ConsumerProtocolSubscription,
@@ -28,8 +28,10 @@ CONSUMER_PROTOCOL_TYPE: Final = "consumer"
 SUBSCRIBING: Final = frozenset({CONSUMER_PROTOCOL_TYPE, "streams"})
 """Protocol types of groups that read all partitions of their topics."""
 
-_VERSION_AND_COUNT = Struct(">hi")
-_LENGTH = Struct(">h")
+
+class _SubscriptionStart(Struct, versions="0", flexible="none"):
+    version: int = field(int16, default=0)
+    topics: list[str] = field(array(string), default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,26 +52,12 @@ def read_subscription(metadata: bytes) -> ClassicSubscription:
 
 
 def topics_of(metadata: bytes) -> frozenset[str] | None:
-    if len(metadata) < _VERSION_AND_COUNT.size:
+    """Returns None if the metadata does not begin like a subscription."""
+    try:
+        found = _SubscriptionStart.parse(metadata, 0, tail=len(metadata))
+    except ProtocolError:
         return None
-    version, count = _VERSION_AND_COUNT.unpack_from(metadata, 0)
-    position = _VERSION_AND_COUNT.size
-    if version < 0 or count < 0 or count * _LENGTH.size > len(metadata) - position:
-        return None
-    topics = set()
-    for _ in range(count):
-        if position + _LENGTH.size > len(metadata):
-            return None
-        (length,) = _LENGTH.unpack_from(metadata, position)
-        position += _LENGTH.size
-        if length < 0 or position + length > len(metadata):
-            return None
-        try:
-            topics.add(metadata[position : position + length].decode())
-        except UnicodeDecodeError:
-            return None
-        position += length
-    return frozenset(topics)
+    return frozenset(found.topics) if found.version >= 0 else None
 
 
 def assigned_partitions(assignment: bytes) -> dict[str, list[int]]:
