@@ -132,6 +132,7 @@ class HeartbeatGroups(Generic[H]):
     def _build(self, group_id: str) -> Sequence[KeyValue]:
         """Decides on all requests that wait, and returns the records. Raises `ApiError` for all of them."""
         waiting, group = self._waiting.pop(group_id), self._find(group_id)
+        before: Iterable[GroupsRecord]
         draft, before = self._new_group(group_id) if group is None else (group.draft(), ())
         waiting.draft = draft
         for request in waiting.requests:
@@ -139,7 +140,7 @@ class HeartbeatGroups(Generic[H]):
                 request.outcome = request.decide(draft)
             except ApiError as refusal:
                 request.outcome = refusal
-        own = self._take_records(draft)
+        own: list[GroupsRecord] = self._take_records(draft)
         return [encode(record) for record in (*before, *own)] if own else []
 
     def _written(self, group_id: str, waiting: _Round[H], error: ApiError | None) -> None:

@@ -28,13 +28,8 @@ class GroupSettings:
     offsets_retention_ms: int
     retention_check_interval_ms: int
     commit_timeout_ms: int
-    partitions: int
-    """Partitions of `__consumer_offsets` when it is created."""
-    replication_factor: int
-    segment_bytes: int
-    snapshot_bytes: int = 16 * 1024 * 1024
-    """Compaction rewrites and trims a partition once it has grown by this much and by the size of its live state."""
-    load_retry_ms: int = 1_000
+    topic: CoordinatorTopicSettings
+    """`__consumer_offsets` as Kafka creates it. The journal compacts the topic, not the log cleaner."""
 
     @classmethod
     def of(cls, config: BrokerConfig) -> GroupSettings:
@@ -79,23 +74,14 @@ class GroupSettings:
             offsets_retention_ms=config.offsets_retention_minutes * _MINUTE_MS,
             retention_check_interval_ms=config.offsets_retention_check_interval_ms,
             commit_timeout_ms=config.offsets_commit_timeout_ms,
-            partitions=config.offsets_topic_num_partitions,
-            replication_factor=config.offsets_topic_replication_factor,
-            segment_bytes=config.offsets_topic_segment_bytes,
-        )
-
-    @property
-    def topic(self) -> CoordinatorTopicSettings:
-        """Describes `__consumer_offsets` as Kafka creates it. The journal compacts the topic, not the log cleaner."""
-        return CoordinatorTopicSettings(
-            topic=TOPIC,
-            partitions=self.partitions,
-            replication_factor=self.replication_factor,
-            config={
-                "cleanup.policy": "compact",
-                "compression.type": "producer",
-                "segment.bytes": str(self.segment_bytes),
-            },
-            snapshot_bytes=self.snapshot_bytes,
-            load_retry_ms=self.load_retry_ms,
+            topic=CoordinatorTopicSettings(
+                topic=TOPIC,
+                partitions=config.offsets_topic_num_partitions,
+                replication_factor=config.offsets_topic_replication_factor,
+                config={
+                    "cleanup.policy": "compact",
+                    "compression.type": "producer",
+                    "segment.bytes": str(config.offsets_topic_segment_bytes),
+                },
+            ),
         )

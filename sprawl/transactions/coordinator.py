@@ -191,11 +191,8 @@ class TransactionSettings:
     id_expiration_ms: int
     timeout_check_interval_ms: int
     expiration_check_interval_ms: int
-    partitions: int
-    """Partitions of `__transaction_state` when it is created."""
-    replication_factor: int
-    min_in_sync: int
-    segment_bytes: int
+    topic: CoordinatorTopicSettings
+    """`__transaction_state` as Kafka creates it. The journal compacts the topic, not the log cleaner."""
     marker_retry_ms: int = 50
     """Pause before a marker is sent again. It doubles with each attempt, up to a second."""
 
@@ -206,21 +203,16 @@ class TransactionSettings:
             id_expiration_ms=config.transactional_id_expiration_ms,
             timeout_check_interval_ms=config.transaction_abort_timed_out_transaction_cleanup_interval_ms,
             expiration_check_interval_ms=config.transaction_remove_expired_transaction_cleanup_interval_ms,
-            partitions=config.transaction_state_log_num_partitions,
-            replication_factor=config.transaction_state_log_replication_factor,
-            min_in_sync=config.transaction_state_log_min_isr,
-            segment_bytes=config.transaction_state_log_segment_bytes,
+            topic=CoordinatorTopicSettings(
+                topic=TOPIC,
+                partitions=config.transaction_state_log_num_partitions,
+                replication_factor=config.transaction_state_log_replication_factor,
+                config={
+                    "cleanup.policy": "compact",
+                    "compression.type": "uncompressed",
+                    "min.insync.replicas": str(config.transaction_state_log_min_isr),
+                    "segment.bytes": str(config.transaction_state_log_segment_bytes),
+                    "unclean.leader.election.enable": "false",
+                },
+            ),
         )
-
-    @property
-    def topic(self) -> CoordinatorTopicSettings:
-        """The settings of `__transaction_state` are those with which Kafka creates it. The journal compacts the topic,
-        not the log cleaner."""
-        config = {
-            "cleanup.policy": "compact",
-            "compression.type": "uncompressed",
-            "min.insync.replicas": str(self.min_in_sync),
-            "segment.bytes": str(self.segment_bytes),
-            "unclean.leader.election.enable": "false",
-        }
-        return CoordinatorTopicSettings(TOPIC, self.partitions, self.replication_factor, config)

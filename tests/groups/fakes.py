@@ -215,7 +215,7 @@ class FakeShareStates:
         return dict.fromkeys(asked, self.refusal)
 
 
-QUICK = replace(DEFAULTS, limits=AT_ONCE, partitions=1)
+QUICK = replace(DEFAULTS, limits=AT_ONCE, topic=replace(DEFAULTS.topic, partitions=1))
 
 
 class Coordinating:

@@ -503,7 +503,7 @@ async def test_an_expiry_that_the_log_refuses_is_tried_again() -> None:
 @on_virtual_time
 async def test_the_log_stays_small_and_keeps_everything() -> None:
     log = FakeLog()
-    settings: GroupSettings = replace(QUICK, snapshot_bytes=4_000)
+    settings: GroupSettings = replace(QUICK, topic=replace(QUICK.topic, snapshot_bytes=4_000))
     async with Coordinating(log, settings) as it:
         joined = await it.stable()
         await it.commit(7, group_id="simple", topic="quiet")

@@ -49,7 +49,7 @@ class Serving:
         self.refusal: ApiError | None = None
         self.service = GroupService(
             cast(Runtime, FakeRuntime()),
-            replace(DEFAULTS, limits=AT_ONCE, partitions=3),
+            replace(DEFAULTS, limits=AT_ONCE, topic=replace(DEFAULTS.topic, partitions=3)),
             CoordinatorNode(ME, lambda: cast(MetadataImage, self.image), self._settled, self._create),
             self.log,
             FakeShareStates(),

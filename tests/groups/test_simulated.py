@@ -33,7 +33,7 @@ GROUPS = ("orders", "stock", "search")
 STORAGE = StorageSettings(
     memory_bytes=1 << 20, disk_reserve_bytes=0, retention_check_ms=300_000, producer_expiration_ms=86_400_000
 )
-SETTINGS = replace(DEFAULTS, limits=AT_ONCE, snapshot_bytes=3_000, load_retry_ms=10)
+SETTINGS = replace(DEFAULTS, limits=AT_ONCE, topic=replace(DEFAULTS.topic, snapshot_bytes=3_000, load_retry_ms=10))
 
 
 def image(epoch: int) -> MetadataImage:

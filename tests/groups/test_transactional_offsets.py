@@ -179,7 +179,7 @@ async def test_marker_for_a_coordinator_elsewhere_is_sent_again() -> None:
 async def run_history(seed: int, steps: int = 60) -> None:
     """Commits, transactions, rebalances and restarts, with a snapshot every few records."""
     random, log = Random(seed), FakeLog()
-    settings = replace(QUICK, snapshot_bytes=600)
+    settings = replace(QUICK, topic=replace(QUICK.topic, snapshot_bytes=600))
     committed: dict[int, int] = {}
     pending: dict[int, dict[int, int]] = {}
     it = Coordinating(log, settings)

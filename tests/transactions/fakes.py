@@ -35,7 +35,8 @@ from tests.groups.fakes import FakeClock, FakeLog, settle
 
 ID = "id"
 V1, V2 = TransactionProtocol.V1, TransactionProtocol.V2
-QUICK = replace(TransactionSettings.of(BrokerConfig()), partitions=1, timeout_check_interval_ms=1000)
+_DEFAULTS = TransactionSettings.of(BrokerConfig())
+QUICK = replace(_DEFAULTS, topic=replace(_DEFAULTS.topic, partitions=1), timeout_check_interval_ms=1000)
 
 
 def topic_of(name: str, *leaders: int) -> TopicImage:
