@@ -154,21 +154,27 @@ def _move_up(runtime: Runtime, draft: str, directory: str) -> None:
 
 def _summary(plan: RestorePlan, groups: RestoredGroups, damages: list[str], nodes: int) -> dict[str, Any]:
     backup = plan.backup
+    partitions = [(each.topic, one) for each in plan.topics for one in each.partitions]
+    times = [backup.extents_ms.get((topic.id, one.index)) for topic, one in partitions]
     return {
         "cluster_id": backup.cluster_id,
         "new_cluster_id": None,
-        "backup_written": datetime.fromtimestamp(backup.time_ms / 1000, UTC).isoformat(timespec="seconds"),
+        "backup_written": _time_text(backup.time_ms),
+        "known_until": _time_text(min((each for each in times if each is not None), default=None)),
         "topics": len(plan.topics),
         "groups": len(groups.groups),
         "unreadable_group_records": groups.unreadable,
         "commits_drawn_back": [asdict(each) for each in groups.drawn_back],
         "damages": damages,
         "partitions": [
-            _row(topic.topic.name, min(topic.topic.replicas, nodes), topic.topic.replicas, one)
-            for topic in plan.topics
-            for one in topic.partitions
+            _row(topic.name, min(topic.replicas, nodes), topic.replicas, one) | {"known_until": _time_text(time_ms)}
+            for (topic, one), time_ms in zip(partitions, times, strict=True)
         ],
     }
+
+
+def _time_text(time_ms: int | None) -> str | None:
+    return None if time_ms is None else datetime.fromtimestamp(time_ms // 1000, UTC).isoformat()
 
 
 def _row(topic: str, replicas: int, replicas_before: int, partition: RestoredPartition) -> dict[str, Any]:

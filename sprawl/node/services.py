@@ -57,6 +57,7 @@ class Services(NodeParts):
             lambda: self.records.partitions,
             lambda: self.records.router,
             lambda: self.groups.service.records(),
+            lambda: self.records.lifecycle.surely_active,
         )
         records = self.records = RecordsFeature(self, metadata, tiers, unwritten)
         logins = self.logins = LoginsFeature(self, metadata)

@@ -29,6 +29,7 @@ class TiersFeature(NodeFeature):
         partitions: Callable[[], PartitionManager],
         router: Callable[[], Router],
         group_records: GroupRecords,
+        surely_leading: Callable[[], bool],
     ) -> None:
         self._open_store = node.open_store
         self.service: TierService | None = None
@@ -47,6 +48,7 @@ class TiersFeature(NodeFeature):
             lambda: KeyedLog(TIER_TOPIC, router(), node.runtime.clock),
             group_records,
             metadata.events.note,
+            surely_leading,
             unwritten.begin,
         )
 

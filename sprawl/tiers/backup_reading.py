@@ -6,6 +6,7 @@ In: an object store. Out: a `Backup`, or an error that names the object and the 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import field
 from typing import Any, TypeVar
 
 from sprawl.objects.errors import MALFORMED_JSON, Corrupt, NotFound
@@ -50,6 +51,8 @@ class Backup:
     """By partition of `__consumer_offsets`."""
     topics_ms: int = 0
     """Time at which the store got the list of topics, by the store's clock."""
+    extents_ms: Mapping[TopicIdPartition, int] = field(default_factory=dict)
+    """Time of each extent. Records that were committed later may be behind its end, also before `time_ms`."""
 
 
 async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
@@ -71,6 +74,7 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
     sections = {name: await _section(store, cluster_id, name) for name in names}
     tier: dict[TopicIdPartition, BackedPartition] = {}
     extents: dict[TopicIdPartition, LogExtent] = {}
+    extents_ms: dict[TopicIdPartition, int] = {}
     groups: dict[int, GroupsBody] = {}
     for name, section in sections.items():
         if name.startswith(TIER):
@@ -79,12 +83,12 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
             for each in body_of(section, NodeBody.from_json).extents:
                 known = extents.get(each.key)
                 if known is None or (each.leader_epoch, each.committed) > (known.leader_epoch, known.committed):
-                    extents[each.key] = each
+                    extents[each.key], extents_ms[each.key] = each, section.time_ms
         elif name.startswith(GROUPS):
             groups[int(name.removeprefix(GROUPS))] = body_of(section, GroupsBody.from_json)
     cluster = body_of(sections[CLUSTER], ClusterBody.from_json)
     time_ms = max(each.time_ms for each in sections.values())
-    return Backup(cluster_id, time_ms, cluster, tier, extents, groups, names[CLUSTER])
+    return Backup(cluster_id, time_ms, cluster, tier, extents, groups, names[CLUSTER], extents_ms)
 
 
 async def _names(store: ObjectStore, cluster_id: str) -> dict[str, int]:

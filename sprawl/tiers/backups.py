@@ -78,6 +78,8 @@ class _Due:
     """Makes its body, in a thread."""
     made_of: tuple[object, ...] = ()
     """The body is unchanged if all of these are. Empty: only the body itself shows a change."""
+    time_ms: int | None = None
+    """Time until which the body is known to be complete. None: the present."""
 
     def is_as(self, put: _Put) -> bool:
         before = put.made_of
@@ -99,8 +101,9 @@ class Backups:
         partitions: Callable[[], Iterable[Partition]],
         groups: GroupRecords,
         interval: float,
+        surely_leading: Callable[[], bool],
     ) -> None:
-        """`interval`: seconds between two rounds."""
+        """`interval`: seconds between two rounds. `surely_leading`: see `Replica`."""
         self._bucket = bucket
         self._cluster_id = bucket.cluster_id
         self._store = bucket.store
@@ -111,6 +114,9 @@ class Backups:
         self._partitions = partitions
         self._groups = groups
         self._interval = interval
+        self._surely_leading = surely_leading
+        self._sure_ms = self._runtime.clock.agreed_ms()
+        """Time of the last round in which no successor could have committed records without this node."""
         self._put: dict[str, _Put] = {}
         self._topics: frozenset[UUID] = frozenset()
         """Topics that the last round has seen."""
@@ -188,7 +194,9 @@ class Backups:
         yield from self._tier()
         me = image.brokers.get(self._bucket.node_id)
         if me is not None and me.active:
-            yield _Due(f"{NODE}{self._bucket.node_id}", me.epoch, self._node().to_json)
+            if self._surely_leading():
+                self._sure_ms = self._runtime.clock.agreed_ms()
+            yield _Due(f"{NODE}{self._bucket.node_id}", me.epoch, self._node().to_json, time_ms=self._sure_ms)
         for index, epoch, records in self._groups():
             name = f"{GROUPS}{index}"
             if records or section_key(self._cluster_id, name) in there:  # most partitions never had a group
@@ -240,9 +248,9 @@ class Backups:
         key, last = section_key(self._cluster_id, due.name), self._put.get(due.name)
         if last is not None and due.is_as(last):
             return
-        now_ms = self._runtime.clock.wall_ms()
+        time_ms = self._runtime.clock.agreed_ms() if due.time_ms is None else due.time_ms
         packed = await self._runtime.in_thread(
-            lambda: Section(due.name, self._cluster_id, due.epoch, now_ms, due.body()).pack()
+            lambda: Section(due.name, self._cluster_id, due.epoch, time_ms, due.body()).pack()
         )
         body = crc32c(packed[packed.index(b"\n") :])
         if last is not None and (last.epoch, last.crc32c) == (due.epoch, body):

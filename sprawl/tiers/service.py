@@ -76,12 +76,14 @@ class TierService:
         records: Callable[[], KeyedLog],
         group_records: GroupRecords,
         note_event: NoteEvent,
+        surely_leading: Callable[[], bool],
         unwritten: Callable[[Log], int | None] = lambda log: None,
     ) -> None:
         """`records` gives the leaders of the tier's topic access to it, once partitions are open.
 
         `group_records` returns the records of the groups that this node coordinates, for the backup. `note_event`
-        writes an event about a segment in the bucket. `unwritten`: see `RetentionLimits`.
+        writes an event about a segment in the bucket. `surely_leading`: see `Replica`. `unwritten`: see
+        `RetentionLimits`.
         """
         self._config = config
         self._identity = identity
@@ -105,6 +107,7 @@ class TierService:
         self._records = records
         self._group_records = group_records
         self.note_event = note_event
+        self._surely_leading = surely_leading
         self._unwritten = unwritten
         self.damages = DamagedSegments()
         self._elsewhere = ReplicaReader(identity.node_id, dependencies.peers, lambda: quorum.image)
@@ -322,9 +325,15 @@ class TierService:
         return Archivers(self._partitions, dependencies, config.remote_log_manager_task_interval_ms / 1000)
 
     def _backups(self, bucket: TierBucket, contents: BucketContents) -> Backups:
-        interval = self._config.sprawl_tier_backup_interval_ms / 1000
         return Backups(
-            bucket, self._owned_partitions, contents, self._quorum, self._partitions, self._group_records, interval
+            bucket,
+            self._owned_partitions,
+            contents,
+            self._quorum,
+            self._partitions,
+            self._group_records,
+            self._config.sprawl_tier_backup_interval_ms / 1000,
+            self._surely_leading,
         )
 
     def _described(self, topic_id: UUID) -> tuple[int, Mapping[str, str]]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,7 @@ from sprawl.operations.errors import CONFLICT, NOT_FOUND, REFUSED, UNHEALTHY, US
 from sprawl.runtime.real import RealRuntime
 from sprawl.testing import Cluster
 from sprawl.tiers import verify_bucket
-from sprawl.tiers.backup import BACKUP, NoBackup, Section, section_key
+from sprawl.tiers.backup import BACKUP, ClusterBody, LogExtent, NoBackup, NodeBody, Section, section_key
 from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.segments import LOG, MANIFEST
 from sprawl.tiers.verify import read_through
@@ -172,6 +173,25 @@ def test_restore_plan_lists_restorable_and_missing_offsets_without_changes(place
     ]
     assert sorted(each for each in place.path.rglob("*") if each.is_file()) == before
     assert not (place.path.parent / "data").exists()
+
+
+def test_restore_states_the_time_of_the_oldest_log_end_that_it_uses(place: Place) -> None:
+    def put(name: str, time_ms: int, body: ClusterBody | NodeBody) -> None:
+        place.put(section_key(CLUSTER, name), Section(name, CLUSTER, 3, time_ms, body.to_json()).pack())
+
+    cluster = place.do(read_backup).cluster
+    put("cluster", 1_700_000_050_000, replace(cluster, topics=(replace(cluster.topics[0], leader_epochs=(2, 2, 2)),)))
+    put("node-2", 1_700_000_020_900, NodeBody((LogExtent((KEY[0], 1), 2, 0, 0),)))
+    put("node-3", 1_600_000_000_000, NodeBody((LogExtent(KEY, 1, 0, 5),)))  # a former leader
+    code, told, said = restore(place)
+    assert code == 0, said
+    assert [(each["known_until"], each["missing"]) for each in told["partitions"]] == [
+        ("2023-11-14T22:13:20+00:00", ["20 to 24: was not uploaded yet"]),
+        ("2023-11-14T22:13:40+00:00", []),
+        (None, ["from 0 on: the backup does not tell how many records followed"]),
+    ]
+    assert (told["known_until"], told["backup_written"]) == ("2023-11-14T22:13:20+00:00", "2023-11-14T22:14:10+00:00")
+    assert "Records committed after 2023-11-14T22:13:20+00:00 may be missing without being listed" in said
 
 
 def test_the_bucket_passes_to_the_new_cluster_which_can_itself_be_restored(place: Place) -> None:

@@ -6,6 +6,8 @@ import asyncio
 from dataclasses import replace
 from unittest import mock
 
+import pytest
+
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.probe import MARKER, Marker
 from sprawl.objects.store import ObjectStore
@@ -28,6 +30,7 @@ from tools.simulate.clients import TOPIC
 from tools.simulate.objects import InMemory
 
 OFTEN = {"sprawl.tier.backup.interval.ms": "500"}
+CLOCKS_DIFFER_MS = 1000
 
 
 async def backup(world: TieredWorld) -> Backup:
@@ -100,6 +103,42 @@ def test_at_any_moment_of_a_bad_day_the_cluster_could_be_restored() -> None:
         ]
 
     tell(50, story, nodes=3, settings=OFTEN, limit=1000)
+
+
+@pytest.mark.parametrize("cut_off_from", ["bucket", "cluster"])
+def test_records_that_the_backup_does_not_know_are_newer_than_the_time_of_their_partition(cut_off_from: str) -> None:
+    """Other sections get newer meanwhile. A replaced leader even writes its own, with the end that it knew last."""
+
+    async def story(world: TieredWorld) -> None:
+        await world.start(3)
+        world.produce()
+        await world.acknowledged(100)
+        await asyncio.sleep(2)
+        leader = world.leader
+        assert leader is not None
+        (node_id,) = [node_id for node_id, each in world.replicas().items() if each is leader]
+        name, round_ = world.cluster.members[node_id].name, Backups.round
+
+        async def of_some(backups: Backups, *, topics_only: bool = False) -> None:
+            if (backups._bucket.node_id == node_id) == (cut_off_from == "cluster"):
+                backups._put.clear()  # as if some other partition had changed
+                await round_(backups, topics_only=topics_only)
+
+        with mock.patch.object(Backups, "round", of_some):
+            if cut_off_from == "cluster":
+                world.world.links.isolate(name)
+                await world.until(lambda: world.leader is not leader)
+            await world.acknowledged(len(world.seen.acknowledged) + 20)
+            await asyncio.sleep(5)
+            await world.stop_producing()
+            found, key = await backup(world), (leader.topic_id, 0)
+        clock = world.world.driver.runtime.clock
+        unknown = {value for value, offset in world.seen.acknowledged.items() if offset >= found.extents[key].committed}
+        first = min(each[1] for each in world.seen.journal if each[0] == "ack" and each[3] in unknown)
+        first_ms = clock.wall_ms() + (first - clock.monotonic()) * 1000
+        assert found.extents_ms[key] < first_ms + CLOCKS_DIFFER_MS
+
+    tell(48, story, nodes=3, settings=OFTEN)
 
 
 def test_objects_stay_as_long_as_the_backup_speaks_of_them() -> None:

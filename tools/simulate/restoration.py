@@ -7,6 +7,7 @@ This fault is the last one of its world, because committed offsets and open tran
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 from datetime import datetime
 from typing import Any, Final
@@ -36,9 +37,8 @@ async def has_backup(cluster: SimulatedCluster) -> bool:
     return any(each.name == TOPIC for each in backup.cluster.topics)
 
 
-async def lose_all_disks_and_restore(cluster: SimulatedCluster, rng: random.Random) -> tuple[list[dict[str, Any]], int]:
-    """Leaves the first node running. Returns what `cluster restore` reports: the partitions of `TOPIC`, and the time
-    of the backup in milliseconds.
+async def lose_all_disks_and_restore(cluster: SimulatedCluster, rng: random.Random) -> list[dict[str, Any]]:
+    """Leaves the first node running. Returns what `cluster restore` reports about the partitions of `TOPIC`.
 
     Raises `HistoryError` if it reports a damage of that topic or of the bucket."""
     tier = cluster.tier
@@ -61,18 +61,19 @@ async def lose_all_disks_and_restore(cluster: SimulatedCluster, rng: random.Rand
     if damages := [each for each in found["damages"] if each.startswith(("journal/", "topics/", f"{TOPIC}-"))]:
         raise HistoryError(f"the bucket lacks records: {damages}")
     first.start()
-    written = datetime.fromisoformat(found["backup_written"]).timestamp()
-    return [each for each in found["partitions"] if each["topic"] == TOPIC], int(written * 1000)
+    return [each for each in found["partitions"] if each["topic"] == TOPIC]
 
 
-def check_restored(partition: dict[str, Any], seen: Seen, found: list[tuple[int, int]], backed_up: float) -> None:
+def check_restored(partition: dict[str, Any], seen: Seen, found: list[tuple[int, int]], ahead: float) -> None:
     """`partition`: as `cluster restore` reports it. `found`: (offset, value) of the records that were read afterwards.
-    `backed_up`: time of the backup by the producer's clock. The command says that it knows no later records.
+    `ahead`: seconds by which a node's wall clock is ahead of the producer's monotonic clock, at most.
 
     Raises `HistoryError`."""
     start, end, there = partition["start"], partition["next_offset"], dict(found)
     named = [each for each in partition["missing"] if "transaction" not in each]  # aborted records are still there
-    later = {each[3] for each in seen.journal if each[0] == "ack" and each[1] > backed_up}
+    until = partition["known_until"]
+    known = math.inf if until is None else datetime.fromisoformat(until).timestamp() - ahead
+    later = {each[3] for each in seen.journal if each[0] == "ack" and each[1] > known}
     for value, offset in seen.acknowledged.items():
         if start <= offset < end and there.get(offset) != value:
             raise HistoryError(f"{partition['id']}: restored up to {end}, but record {value} is not at offset {offset}")

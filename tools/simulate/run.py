@@ -93,8 +93,8 @@ _ORDERED: Final = 0.5
 _PAUSING: Final = 0.5
 _DELETING: Final = 0.5
 _DELAYED: Final = 0.3
-_CLOCKS_DIFFER_MS: Final = 1000
 """Share of the worlds."""
+_CLOCKS_DIFFER_MS: Final = 1000
 _JITTERS: Final = (0.5, 0.5, 0.5, 5.0)
 _OF_DISKLESS: Final = 4
 """Faults of diskless topics in a world, on average."""
@@ -413,11 +413,11 @@ class _Course:
         self._deletions = [
             Deletions(self._runtime, self._names, plan.pause, self._topic_settings) for _ in range(plan.deleting)
         ]
-        wrong_ms = _CLOCKS_DIFFER_MS
+        self._wrong_ms = _CLOCKS_DIFFER_MS
         if any(each.kind is FaultKind.CLOCK for each in plan.faults):
-            wrong_ms += AGREEMENT_MS
+            self._wrong_ms += AGREEMENT_MS
         self._delays = [
-            SimulatedDelays(self._runtime, self._names, plan.pause, self._topic_settings, wrong_ms)
+            SimulatedDelays(self._runtime, self._names, plan.pause, self._topic_settings, self._wrong_ms)
             for _ in range(plan.delayed)
         ]
         self._groups: list[SimulatedGroup | SimulatedStreams] = [
@@ -544,9 +544,9 @@ class _Course:
                 await asyncio.sleep(0.25)
 
     async def _restore(self, fault: SimulatedFault) -> None:
-        partitions, backup_ms = await lose_all_disks_and_restore(self._cluster, random.Random(fault.salt))
+        partitions = await lose_all_disks_and_restore(self._cluster, random.Random(fault.salt))
         clock = self._runtime.clock
-        backed_up = clock.monotonic() - (clock.wall_ms() - backup_ms) / 1000
+        ahead = (clock.wall_ms() + self._wrong_ms) / 1000 - clock.monotonic()
         self._nemesis.fired[FaultKind.RESTORE] += 1
         self._names[:] = [next(iter(self._cluster.members.values())).name]
         if self._plan.diskless:
@@ -555,7 +555,7 @@ class _Course:
         for each in partitions:
             index, whole = each["partition"], each["start"] == 0  # without an uploaded segment, the log is empty
             found = await read_whole(self._links, index, each["next_offset"], topic=TOPIC) if whole else []
-            check_restored(each, self._seen[index], found, backed_up)
+            check_restored(each, self._seen[index], found, ahead)
 
     async def _judge(self) -> None:
         self._outcome.compared = await self._invariants.compare(self._nemesis.damaged)

@@ -133,17 +133,14 @@ def cluster_restore(
         posixpath.abspath(data_dir), node_id, _nodes(",".join(others or ()), node_id), cluster, accept_loss, yes
     )
     found: dict[str, Any] = in_store(from_, lambda store, runtime: restore(store, runtime, request))
-    show(_for_people(found) if for_people(output) else found, output, "partitions")
+    show(_for_people(found) if for_people(output) else found, output, "partitions", wide=["known_until"])
     said = (
         f"restored; start the node with remote.log.storage.system.enable=true and sprawl.tier.url={from_}"
         if yes
         else "nothing was changed; --yes does it"
     )
-    unknown = "each node writes its part at its own time, so even some earlier records may be missing and not listed"
-    typer.echo(
-        f"{said}. What came after the backup was last written ({found['backup_written']}) is not known; {unknown}",
-        err=True,
-    )
+    later = f"Records committed after {found['known_until']}" if found["known_until"] else "Records"
+    typer.echo(f"{said}. {later} may be missing without being listed, and so may new topics", err=True)
 
 
 def _nodes(text: str, first: int) -> tuple[int, ...]:
