@@ -7,7 +7,7 @@ Values of a partition come only from its leader, so that sums over all nodes are
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING
 from sprawl.observability.metrics import Registry, Rows
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import MetadataImage, PartitionImage
+from sprawl.runtime.turns import TURN, finish
 from sprawl.storage.cleaner import Cleaner
 from sprawl.storage.scrubber import Scrubber
+from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     from sprawl.delays.copier import DelayCopier
@@ -27,6 +29,14 @@ if TYPE_CHECKING:
 
 
 _LABELS = ("topic", "partition")
+
+
+@dataclass(slots=True)
+class ReplicaAilments:
+    under_replicated: int = 0
+    under_min_isr: int = 0
+    offline: int = 0
+    """Replicas that are damaged or cannot be opened."""
 
 
 class PartitionMetrics:
@@ -49,12 +59,12 @@ class PartitionMetrics:
         registry.gauge(
             f"{broker}underreplicatedpartitions",
             "Led partitions with replicas out of sync.",
-            lambda: sum(self.under_replicated()),
+            lambda: finish(self.counting_ailments()).under_replicated,
         )
         registry.gauge(
             f"{broker}underminisrpartitioncount",
             "Led partitions with fewer in-sync replicas than min.insync.replicas.",
-            lambda: sum(self.under_min_isr()),
+            lambda: finish(self.counting_ailments()).under_min_isr,
         )
         registry.gauge(
             f"{broker}atminisrpartitioncount",
@@ -64,7 +74,7 @@ class PartitionMetrics:
         registry.gauge(
             f"{broker}offlinereplicacount",
             "Replicas of this node that cannot be opened or are damaged.",
-            lambda: sum(self.offline()),
+            lambda: finish(self.counting_ailments()).offline,
         )
         for name, text, of in (
             ("kafka_cluster_partition_replicascount", "Replicas.", lambda each, kept: len(kept.replicas)),
@@ -100,18 +110,21 @@ class PartitionMetrics:
         ):
             registry.table(name, text, _LABELS, self._held(of_log))
 
-    def under_replicated(self) -> Iterator[bool]:
-        """Yields a flag per led partition: True if replicas are out of sync."""
-        return (_under_replicated(each, kept) for each, kept in self._led_here())
+    def counting_ailments(self) -> Generator[None, None, ReplicaAilments]:
+        """Yields after every few hundred partitions, so that the caller can pause.
 
-    def under_min_isr(self) -> Iterator[bool]:
-        """Yields a flag per partition: True if producers with acks=all are refused."""
-        return (each.leading and _spare(each) < 0 for each in self._partitions())
-
-    def offline(self) -> Iterator[int]:
-        """Yields numbers. Their sum is the number of replicas of this node that are damaged or cannot be opened."""
-        yield from (each.log.damaged is not None and not each.config.diskless_enable for each in self._partitions())
-        yield len(self._unopenable())
+        One pass counts all, because a look at an idle partition mostly waits for its memory."""
+        found, image = ReplicaAilments(offline=len(self._unopenable())), self._image()
+        for count, each in enumerate(self._partitions(), 1):
+            if count % TURN == 0:
+                yield
+            if each.log.damaged is not None and not each.config.diskless_enable:
+                found.offline += 1
+            if (insync := each.replica.insync) is not None and not insync.is_complete:
+                kept = image.partition(each.topic_id, each.index)
+                found.under_replicated += kept is not None and _under_replicated(each, kept)
+                found.under_min_isr += _spare(each) < 0
+        return found
 
     def _count(self, holds: Callable[[Partition], bool]) -> int:
         return sum(1 for each in self._partitions() if holds(each))

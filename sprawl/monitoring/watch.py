@@ -28,7 +28,7 @@ from sprawl.observability.conditions import built_in
 from sprawl.observability.metrics import Registry
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
-from sprawl.runtime.turns import finish_in_turns, sum_in_turns
+from sprawl.runtime.turns import finish_in_turns
 from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
 
@@ -207,6 +207,7 @@ class Watch:
         self._services.metadata.events.note(kind, subject, alert.text, alert=alert.name, severity=severity)
 
     async def _readings(self) -> Readings:
+        ailments = await finish_in_turns(self.partitions.counting_ailments())
         scaling, tables = self._services.balancer.scaling, self._services.tables.service
         mirrors, tiering = self._services.mirrors.service, self._services.tiers.service
         region, diskless = (None, None) if tiering is None else (tiering.second_region, tiering.diskless)
@@ -218,15 +219,15 @@ class Watch:
             records[(lag.group, lag.topic)] += lag.records
         return Readings(
             now=self._runtime.clock.monotonic(),
-            under_replicated=await sum_in_turns(self.partitions.under_replicated()),
-            under_min_isr=await sum_in_turns(self.partitions.under_min_isr()),
+            under_replicated=ailments.under_replicated,
+            under_min_isr=ailments.under_min_isr,
             leaderless=len(leaderless),
             homes_of_leaderless=tuple(
                 sorted(lost.intersection(chain.from_iterable(each.replicas for each in leaderless)))
             ),
             lost_brokers=tuple(sorted(lost)),
             too_few_replicas=self.cluster.too_few_replicas(),
-            offline_replicas=await sum_in_turns(self.partitions.offline()),
+            offline_replicas=ailments.offline,
             quorum_voters=len(self._services.quorum.voters),
             quorum_margin=self.cluster.margin(),
             without_controller=self._services.records.lifecycle.seconds_without_controller,

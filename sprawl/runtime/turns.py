@@ -57,10 +57,6 @@ async def in_turns(items: Iterable[T], size: int = TURN) -> AsyncIterator[T]:
             await asyncio.sleep(0)
 
 
-async def sum_in_turns(numbers: Iterable[int]) -> int:
-    return sum([number async for number in in_turns(numbers)])
-
-
 async def finish_in_turns(work: Generator[None, None, R]) -> R:
     """Runs a generator to its end and returns its result. Other tasks run wherever it yields."""
     while True:

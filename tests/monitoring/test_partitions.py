@@ -13,10 +13,11 @@ from sprawl.monitoring.partitions import PartitionMetrics
 from sprawl.monitoring.tiers import TierMetrics
 from sprawl.observability.metrics import Registry
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
-from sprawl.runtime.turns import TURN, sum_in_turns
+from sprawl.runtime.turns import TURN, finish, finish_in_turns
 from sprawl.tiers.counters import TierCounters
 
 TOPIC = UUID(int=7)
+SOUND, FOLLOWING = SimpleNamespace(damaged=None), SimpleNamespace(insync=None)
 
 
 @pytest.mark.parametrize(("isr", "adding", "expected"), [((1, 2), (3,), False), ((1,), (3,), True), ((1, 2), (), True)])
@@ -26,10 +27,11 @@ def test_a_replica_that_is_copied_for_a_move_is_not_missing(
     kept = PartitionImage(0, 1, 0, 0, (1, 2, 3), isr, adding_replicas=adding)
     topic = TopicImage("orders", TOPIC, (kept,), False)
     image = MetadataImage("cluster", topics={"orders": topic}, topics_by_id={TOPIC: topic})
-    replica = SimpleNamespace(insync=SimpleNamespace(isr=isr))
+    replica = SimpleNamespace(insync=SimpleNamespace(isr=isr, is_complete=False), min_isr=2)
     config = SimpleNamespace(diskless_enable=False)
-    led: Any = SimpleNamespace(leading=True, topic_id=TOPIC, index=0, replica=replica, config=config)
-    assert list(PartitionMetrics(Registry(), lambda: [led], list, lambda: image).under_replicated()) == [expected]
+    led: Any = SimpleNamespace(topic_id=TOPIC, index=0, replica=replica, config=config, log=SOUND)
+    found = finish(PartitionMetrics(Registry(), lambda: [led], list, lambda: image).counting_ailments())
+    assert (found.under_replicated, found.under_min_isr) == (expected, len(isr) < 2)
 
 
 @pytest.mark.parametrize(("disabled", "lag"), [(False, 100), (True, 0)])
@@ -53,17 +55,18 @@ def test_replicas_are_offline_if_damaged_or_unopenable_but_not_while_they_are_op
     image = MetadataImage("cluster", topics={"orders": topic}, topics_by_id={TOPIC: topic})
     config = SimpleNamespace(diskless_enable=False)
     opened: list[Any] = [
-        SimpleNamespace(topic_id=TOPIC, index=index, config=config, log=SimpleNamespace(damaged=damaged))
-        for index, damaged in enumerate((None, "torn"))
+        SimpleNamespace(config=config, replica=FOLLOWING, log=each) for each in (SOUND, SimpleNamespace(damaged="torn"))
     ]
-    assert sum(PartitionMetrics(Registry(), lambda: opened, lambda: [(TOPIC, 2)], lambda: image).offline()) == 2
+    metrics = PartitionMetrics(Registry(), lambda: opened, lambda: [(TOPIC, 2)], lambda: image)
+    assert finish(metrics.counting_ailments()).offline == 2
 
 
 async def test_replicas_may_fail_to_open_while_they_are_counted() -> None:
     image = MetadataImage("cluster", topics={}, topics_by_id={})
     unopenable = dict.fromkeys((TOPIC, index) for index in range(3 * TURN))
-    metrics = PartitionMetrics(Registry(), list, unopenable.keys, lambda: image)
-    counting = asyncio.create_task(sum_in_turns(metrics.offline()))
+    opened: list[Any] = [SimpleNamespace(replica=FOLLOWING, log=SOUND)] * 3 * TURN
+    metrics = PartitionMetrics(Registry(), lambda: opened, unopenable.keys, lambda: image)
+    counting = asyncio.create_task(finish_in_turns(metrics.counting_ailments()))
     await asyncio.sleep(0)
     unopenable.popitem()
-    assert await counting in (3 * TURN, 3 * TURN - 1)
+    assert (await counting).offline in (3 * TURN, 3 * TURN - 1)

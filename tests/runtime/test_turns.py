@@ -4,7 +4,7 @@ import asyncio
 import sys
 
 from sprawl.observability.metrics import Registry
-from sprawl.runtime.turns import TURN, finish, finish_in_turns, in_turns, interruptible, sum_in_turns
+from sprawl.runtime.turns import TURN, finish, finish_in_turns, in_turns, interruptible
 
 
 async def turns_of(work):
@@ -29,7 +29,6 @@ async def test_other_tasks_run_within_a_long_loop():
         return [each async for each in in_turns(range(10 * TURN))]
 
     assert await turns_of(items()) == (list(range(10 * TURN)), 10)
-    assert await turns_of(sum_in_turns([1] * 10 * TURN)) == (10 * TURN, 10)
 
 
 async def test_a_generator_pauses_where_it_yields():
