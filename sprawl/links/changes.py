@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 from uuid import UUID
 
+from sprawl.config.delays import target_of
 from sprawl.config.topics import TOPIC_DEFINITIONS
 from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.producer_ids import RANGE, first_producer_id, has_older_ids
@@ -197,7 +198,8 @@ def why_not_followed(image: MetadataImage, link: str, topic: SourceTopic) -> str
     if topic.id == NO_ID:
         return "the source has no id for this topic: it must run Apache Kafka 2.8 or newer, with its protocol"
     if topic.name not in image.topics:
-        return ""
+        target = target_of(topic.settings or {})
+        return target and f"it is a delay topic, whose records come here when the source delivers them to {target}"
     own = image.config(ConfigKind.TOPIC, topic.name)
     owner = own.get(LINK)
     if promoted_from(own)[0] == link:

@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from sprawl.config.delays import DELIVER_TO
 from sprawl.links.changes import SourceTopic, follow_topic, is_followed, leave_topics
 from sprawl.links.source import SourceCluster, settings_requests
 from sprawl.quorum.controller import Controller
@@ -171,7 +172,7 @@ class LinkWatcher:
         asks_all = self._looks % 2 == 1
         asked = topics if asks_all else [each for each in topics if each not in self._told]
         changed = False
-        for at, request in enumerate(settings_requests(asked, FOLLOWED)):
+        for at, request in enumerate(settings_requests(asked, {*FOLLOWED, DELIVER_TO})):
             found = await self._source.news(f"settings {asks_all} {at}", request, _read_settings)
             if found is not None:
                 self._told |= found

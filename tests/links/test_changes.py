@@ -90,6 +90,11 @@ def test_an_existing_topic_is_not_followed(cluster: Cluster) -> None:
         cluster.follow(ORDERS)
 
 
+def test_a_delay_topic_is_not_followed_because_its_copy_would_deliver_nothing(cluster: Cluster) -> None:
+    with pytest.raises(ApiError, match="delivers them to invoices"):
+        cluster.follow(replace(ORDERS, settings={"sprawl.deliver.to": "invoices"}))
+
+
 def test_a_topic_without_an_id_is_not_followed(cluster: Cluster) -> None:
     """Kafka before 2.8 has none."""
     with pytest.raises(ApiError, match=r"Apache Kafka 2\.8"):
