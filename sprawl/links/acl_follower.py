@@ -5,15 +5,13 @@ The id of a copied entry follows from the link's name and the entry. So the link
 
 from __future__ import annotations
 
-import asyncio
-import logging
 from collections.abc import Callable, Set
 from dataclasses import astuple
 from typing import Final
 from uuid import NAMESPACE_URL, UUID, uuid5
 
 from sprawl.links.settings import LinkSettings
-from sprawl.links.source import SourceCluster
+from sprawl.links.source import SourceCluster, keep_looking
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.records import MetadataRecord, RemoveAccessControlEntryRecord
@@ -21,11 +19,8 @@ from sprawl.quorum.security_changes import check_new_entry
 from sprawl.quorum.security_image import acl_record
 from sprawl.security.access import Operation, ResourceType
 from sprawl.security.acl import AclEntry, Pattern, Permission
-from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import DescribeAclsRequest, DescribeAclsResponse
-
-log = logging.getLogger(__name__)
 
 _EVERY: Final = 10.0
 _AT_ONCE: Final = 200
@@ -56,22 +51,14 @@ class AclFollower:
 
     async def run(self) -> None:
         """Copies until it is cancelled."""
-        while True:
-            try:
-                await self._look()
-                self.problem = ""
-            except (ApiError, ClientError) as problem:
-                if self.problem != str(problem):
-                    log.warning("link %s: ACLs not copied, retrying: %s", self._link, problem)
-                self.problem = str(problem)
-            await asyncio.sleep(_EVERY)
+        await keep_looking(self, _EVERY, f"link {self._link}: ACLs not copied")
 
     def without_login(self) -> list[str]:
         """Returns copied principals that have no SCRAM password here, because passwords cannot be copied."""
         users = {f"User:{name}" for name, _ in self._image().security.scram}
         return sorted({each.principal for each in self._wanted or ()} - users - {"User:*"})
 
-    async def _look(self) -> None:
+    async def look(self) -> None:
         """Raises `ApiError`, `ClientError`."""
         news = await self._source.news("acls", _ALL, self._read)
         if news is not None:

@@ -19,12 +19,11 @@ from sprawl.groups.coordinator_shard import Committer, GroupCoordinatorShard
 from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.links.group_offsets import Ends, GroupHere, SourceOffsets, offsets_seen, offsets_to_copy, offsets_to_send
 from sprawl.links.settings import FORWARD
-from sprawl.links.source import SourceCluster
+from sprawl.links.source import SourceCluster, keep_looking
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import EPOCHS, LINK, PROMOTED, STOPPED, has_failed_over, promoted_from
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
-from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -95,17 +94,9 @@ class GroupFollower:
 
     async def run(self) -> None:
         """Looks until it is cancelled."""
-        while True:
-            try:
-                await self._look()
-                self.problem = ""
-            except (ApiError, ClientError) as problem:
-                if self.problem != str(problem):
-                    log.warning("link %s: offsets of groups not copied, retrying: %s", self._link, problem)
-                self.problem = str(problem)
-            await asyncio.sleep(_EVERY)
+        await keep_looking(self, _EVERY, f"link {self._link}: offsets of groups not copied")
 
-    async def _look(self) -> None:
+    async def look(self) -> None:
         """Raises `ApiError`, `ClientError`."""
         topic, me = self._services.topic, self._services.node_id
         self._asked_again.clear()

@@ -54,4 +54,5 @@ def _missing(written: WrittenPartition) -> str:
         return written.stopped
     end = written.partition.log.log_end_offset
     lag = "an unknown number of" if written.end is None else end - written.end
-    return f"{lag} records are still missing at the former source. {written.problem}".rstrip()
+    why = written.problem or "if this number grows, raise linger.ms of the producers, or pause them"
+    return f"{lag} records are still missing at the former source: {why}"

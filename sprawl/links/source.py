@@ -7,12 +7,13 @@ because a fetch that waits holds up later requests on its connection.
 from __future__ import annotations
 
 import asyncio
+import logging
 import ssl
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from hashlib import blake2b
-from typing import Final, TypeVar, cast
+from typing import Final, Protocol, TypeVar, cast
 
 from sprawl.links.login import LinkLogin
 from sprawl.links.settings import LinkSettings
@@ -20,7 +21,7 @@ from sprawl.routing.topic_client import Leader, Place, fetch_of
 from sprawl.runtime import Runtime
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError
 from sprawl.wire.sasl import SaslError
-from sprawl_protocol.errors import ErrorCode, ProtocolError
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
     DescribeConfigsRequest,
@@ -31,6 +32,8 @@ from sprawl_protocol.messages import (
     MetadataRequestTopic,
     MetadataResponse,
 )
+
+log = logging.getLogger(__name__)
 
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")
@@ -54,6 +57,27 @@ def settings_requests(topics: Sequence[str], names: Iterable[str]) -> list[Descr
         )
         for start in range(0, len(topics), _DESCRIBED_AT_ONCE)
     ]
+
+
+class SourceObserver(Protocol):
+    problem: str
+    """Reason why the latest look failed."""
+
+    async def look(self) -> None:
+        """Raises `ApiError`, `ClientError`."""
+
+
+async def keep_looking(observer: SourceObserver, pause: float, consequence: str) -> None:
+    """Looks until it is cancelled. Logs each new problem once, with its consequence."""
+    while True:
+        try:
+            await observer.look()
+            observer.problem = ""
+        except (ApiError, ClientError) as problem:
+            if observer.problem != str(problem):
+                log.warning("%s, retrying: %s", consequence, problem)
+            observer.problem = str(problem)
+        await asyncio.sleep(pause)
 
 
 class SourceCluster:

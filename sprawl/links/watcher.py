@@ -7,7 +7,6 @@ The decisions are in `changes.py`. A look at the source costs one request for it
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -15,14 +14,13 @@ from typing import Final
 
 from sprawl.config.delays import DELIVER_TO
 from sprawl.links.changes import SourceTopic, follow_topic, is_followed, leave_topics
-from sprawl.links.source import SourceCluster, settings_requests
+from sprawl.links.source import SourceCluster, keep_looking, settings_requests
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import ConfigKind, MetadataImage, TopicImage
 from sprawl.quorum.mirrors import FOLLOWED
 from sprawl.quorum.records import MetadataRecord
 from sprawl.quorum.topic_changes import Ground
 from sprawl.runtime import Clock
-from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -31,8 +29,6 @@ from sprawl_protocol.messages import (
     MetadataResponse,
     MetadataResponseTopic,
 )
-
-log = logging.getLogger(__name__)
 
 _EVERY: Final = 5.0
 """Seconds between two looks."""
@@ -86,17 +82,9 @@ class LinkWatcher:
     async def run(self) -> None:
         """Looks until it is cancelled."""
         self._source.forget_answers()
-        while True:
-            try:
-                await self._look()
-                self.looked_at, self.problem = self._clock.wall_ms(), ""
-            except (ApiError, ClientError) as problem:
-                if self.problem != str(problem):
-                    log.warning("link %s: the source cannot be followed now, retrying: %s", self._name, problem)
-                self.problem = str(problem)
-            await asyncio.sleep(_EVERY)
+        await keep_looking(self, _EVERY, f"link {self._name}: the source cannot be followed now")
 
-    async def _look(self) -> None:
+    async def look(self) -> None:
         """Does nothing for topics that are as at the last look, because there may be thousands.
 
         Raises `ApiError`, `ClientError`."""
@@ -111,8 +99,12 @@ class LinkWatcher:
         check_source(seen.answer, self._image().cluster_id)
         if await self._ask_settings([each.name for each in seen.followed]) or news is not None:
             self._done = ()
-        if self._is_done(self._done):
-            return
+        if not self._is_done(self._done):
+            await self._follow_all(seen)
+        self.looked_at = self._clock.wall_ms()
+
+    async def _follow_all(self, seen: _SourceTopics) -> None:
+        """Raises `ApiError`."""
         self._done = ()
         left_out: dict[str, str] = {}
         for first in range(0, len(seen.followed), _COMMITTED_AT_ONCE):
