@@ -11,7 +11,6 @@ from sprawl.routing.endpoints import AdvertisedAddress
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Resource, ResourceType, check_access, group
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 
@@ -22,18 +21,6 @@ _SHARE_KEYS_SINCE: Final = 6
 
 
 Coordinators = Mapping[CoordinatorKind, CoordinatorTopic[Any]]
-
-
-@dataclass(frozen=True, slots=True)
-class NodeAddress:
-    """A node as the client sees it: its address is that of the listener through which the client connected."""
-
-    node_id: int
-    host: str
-    port: int
-
-
-_NO_NODE: Final = NodeAddress(-1, "", -1)
 
 
 class CoordinatorHandlers(ApiHandlers):
@@ -59,14 +46,11 @@ class CoordinatorHandlers(ApiHandlers):
         )
 
     async def _find(self, context: RequestContext, key_type: int, key: str) -> Coordinator:
-        node, error, message = _NO_NODE, ErrorCode.NONE, None
         try:
-            node = await self._node_of(context, self._locator(context, key_type, key), key)
+            node_id, at = await self._node_of(context, self._locator(context, key_type, key), key)
         except ApiError as refusal:
-            error, message = refusal.code, refusal.message
-        return Coordinator(
-            key=key, node_id=node.node_id, host=node.host, port=node.port, error_code=int(error), error_message=message
-        )
+            return Coordinator(key=key, node_id=-1, port=-1, error_code=refusal.code, error_message=refusal.message)
+        return Coordinator(key=key, node_id=node_id, host=at.host, port=at.port, error_message=None)
 
     def _locator(self, context: RequestContext, key_type: int, key: str) -> CoordinatorTopic[Any]:
         """Raises `ApiError` if the client may not look for this coordinator, or if there is none of its kind."""
@@ -85,7 +69,9 @@ class CoordinatorHandlers(ApiHandlers):
         check_access(self._authorizer, context, operation, resource)
         return self._coordinators[CoordinatorKind(key_type)]
 
-    async def _node_of(self, context: RequestContext, locator: CoordinatorTopic[Any], key: str) -> NodeAddress:
+    async def _node_of(
+        self, context: RequestContext, locator: CoordinatorTopic[Any], key: str
+    ) -> tuple[int, AdvertisedAddress]:
         leader = locator.leader_of(key)
         if leader is None:
             await locator.ensure_topic()
@@ -94,5 +80,4 @@ class CoordinatorHandlers(ApiHandlers):
         if found is None:
             message = f"the partition of {key!r} has no leader that this client can reach at present: retry"
             raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, message)
-        node_id, address = found
-        return NodeAddress(node_id, address.host, address.port)
+        return found
