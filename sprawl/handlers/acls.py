@@ -7,6 +7,7 @@ SECURITY_DISABLED.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from enum import IntEnum
 from typing import Any, Final, TypeVar, cast
 
 from sprawl.handlers.api import AdministrativeAct, ApiHandlers, api, refused
@@ -37,7 +38,7 @@ from sprawl_protocol.messages import (
 
 _ENTRIES_AT_ONCE: Final = 1000
 """Number of entries that are compared in one turn of the event loop."""
-T = TypeVar("T")
+T = TypeVar("T", bound=IntEnum)
 
 
 def _made_acls(request: Any, answer: Any) -> Iterator[str]:
@@ -65,11 +66,12 @@ class AclHandlers(ApiHandlers):
         resources: dict[tuple[ResourceType, str, Pattern], DescribeAclsResource] = {}
         async for entry in in_turns(self._image().security.acls.values(), _ENTRIES_AT_ONCE):
             if wanted.matches(entry):
-                resource = resources.get((entry.type, entry.name, entry.pattern))
-                if resource is None:
-                    resource = resources[entry.type, entry.name, entry.pattern] = DescribeAclsResource(
+                resource = resources.setdefault(
+                    (entry.type, entry.name, entry.pattern),
+                    DescribeAclsResource(
                         resource_type=entry.type, resource_name=entry.name, pattern_type=entry.pattern
-                    )
+                    ),
+                )
                 resource.acls.append(
                     AclDescription(
                         principal=entry.principal,
@@ -87,30 +89,23 @@ class AclHandlers(ApiHandlers):
         act=AdministrativeAct("acls-created", _made_acls),
     )
     async def create_acls(self, context: RequestContext, request: CreateAclsRequest) -> CreateAclsResponse:
-        refusals: dict[int, ApiError] = {}
-        wanted: dict[int, AclEntry] = {}
-        async for place, asked in in_turns(enumerate(request.creations)):
+        results = [AclCreationResult(error_message=None) for _ in request.creations]
+        wanted: list[tuple[AclEntry, AclCreationResult]] = []
+        async for asked, result in in_turns(zip(request.creations, results, strict=True)):
             try:
                 self._check_enabled()
                 entry = entry_of(asked)
                 check_new_entry(entry)
+                wanted.append((entry, result))
             except ApiError as refusal:
-                refusals[place] = refusal
-            else:
-                wanted[place] = entry
+                result.error_code, result.error_message = refusal.code, refusal.message
         if wanted:
             try:
-                await self._changes.create(list(wanted.values()))
+                await self._changes.create([entry for entry, _ in wanted])
             except ApiError as refusal:
-                refusals.update(dict.fromkeys(wanted, refusal))
-        return CreateAclsResponse(
-            results=[
-                AclCreationResult(error_code=refusals[place].code, error_message=refusals[place].message)
-                if place in refusals
-                else AclCreationResult(error_message=None)
-                for place in range(len(request.creations))
-            ]
-        )
+                for _, result in wanted:
+                    result.error_code, result.error_message = refusal.code, refusal.message
+        return CreateAclsResponse(results=results)
 
     @api(
         ApiKey.DELETE_ACLS,
@@ -164,12 +159,11 @@ def entry_of(asked: AclCreation | DeleteAclsMatchingAcl) -> AclEntry:
     )
 
 
-def _member(kind: Callable[[int], T], number: int) -> T:
+def _member(kind: type[T], number: int) -> T:
     try:
         return kind(number)
     except ValueError:
-        name: Any = getattr(kind, "__name__", "number")
-        raise ApiError(ErrorCode.INVALID_REQUEST, f"{number} is no {name}.") from None
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"{number} is no {kind.__name__}.") from None
 
 
 def _deleted(entry: AclEntry) -> DeleteAclsMatchingAcl:

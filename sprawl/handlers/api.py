@@ -12,7 +12,7 @@ example.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
@@ -72,6 +72,11 @@ class AdministrativeAct:
     kind: str
     names: Callable[[Any, Any], Iterable[str]]
     """Returns the names that a request, given its response, has changed. Passwords and values must not be in them."""
+
+
+def succeeded(items: str, name: str = "name") -> Callable[[Any, Any], Iterator[str]]:
+    """Returns `AdministrativeAct.names` for a response whose list `items` has a name and an error code for each."""
+    return lambda _, answer: (getattr(each, name) for each in getattr(answer, items) if not each.error_code)
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,7 @@ from sprawl.quorum.image import CLUSTER_WIDE, ConfigKind, MetadataImage
 from sprawl.quorum.settings import ClusterSettings
 from sprawl.quorum.topic_changes import check_topic_name
 from sprawl.runtime.turns import in_turns
-from sprawl.security.access import CLUSTER, Authorizer, Operation, Resource, check_access, group, topic
+from sprawl.security.access import CLUSTER, Authorizer, Operation, check_access, group, topic
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.compiler import put_varint
@@ -169,9 +169,7 @@ class ConfigHandlers(ApiHandlers):
         act=AdministrativeAct("settings-changed", _changed_settings),
     )
     async def alter_configs(self, context: RequestContext, request: AlterConfigsRequest) -> AlterConfigsResponse:
-        def alteration_of(place: int) -> tuple[ConfigTarget, dict[str, str]]:
-            asked = request.resources[place]
-            _check_once(each.name for each in asked.configs)
+        def alteration_of(asked: Any) -> tuple[ConfigTarget, dict[str, str]]:
             missing = sorted(each.name for each in asked.configs if each.value is None)
             if missing:
                 raise ApiError(ErrorCode.INVALID_REQUEST, f"Null value not supported for: {', '.join(missing)}.")
@@ -181,13 +179,12 @@ class ConfigHandlers(ApiHandlers):
             wanted = {each.name: each.value for each in asked.configs if each.value is not None}
             return ConfigTarget(kind, asked.resource_name), wanted
 
-        asked = [(each.resource_type, each.resource_name) for each in request.resources]
         refusals, alterations = self._judge(context, request, alteration_of)
         results = await self._controller.alter_configs(list(alterations.values()), validate_only=request.validate_only)
         refusals.update(_refused(alterations, results))
         if not request.validate_only:
             _warn_without_effect(alteration for place, alteration in alterations.items() if place not in refusals)
-        return AlterConfigsResponse(responses=_outcomes(asked, refusals))
+        return AlterConfigsResponse(responses=_outcomes(request.resources, refusals))
 
     @api(
         ApiKey.INCREMENTAL_ALTER_CONFIGS,
@@ -198,13 +195,10 @@ class ConfigHandlers(ApiHandlers):
     async def incremental_alter_configs(
         self, context: RequestContext, request: IncrementalAlterConfigsRequest
     ) -> IncrementalAlterConfigsResponse:
-        def alteration_of(place: int) -> tuple[ConfigTarget, list[ConfigChange]]:
-            asked = request.resources[place]
-            _check_once(each.name for each in asked.configs)
+        def alteration_of(asked: Any) -> tuple[ConfigTarget, list[ConfigChange]]:
             changes = [_change_of(each.name, each.config_operation, each.value) for each in asked.configs]
             return ConfigTarget(_kind_of(asked.resource_type), asked.resource_name), changes
 
-        asked = [(each.resource_type, each.resource_name) for each in request.resources]
         refusals, alterations = self._judge(context, request, alteration_of)
         for place in [place for place, (target, _) in alterations.items() if target.kind is ConfigKind.BROKER_LOGGER]:
             target, changes = alterations.pop(place)
@@ -222,28 +216,28 @@ class ConfigHandlers(ApiHandlers):
             _warn_without_effect(
                 (target, [each.name for each in changes if each.value is not None]) for target, changes in done
             )
-        return IncrementalAlterConfigsResponse(responses=_outcomes(asked, refusals))
+        return IncrementalAlterConfigsResponse(responses=_outcomes(request.resources, refusals))
 
     def _judge(
         self,
         context: RequestContext,
         request: AlterConfigsRequest | IncrementalAlterConfigsRequest,
-        alteration_of: Callable[[int], W],
+        alteration_of: Callable[[Any], W],
     ) -> tuple[dict[int, ApiError], dict[int, W]]:
         """Returns resources that are refused at once, and the alterations of the others, by their places in the
         request."""
-        asked = [(each.resource_type, each.resource_name) for each in request.resources]
-        targets = [target_of({one.name: one.value or "" for one in each.configs}) for each in request.resources]
-        times = Counter(asked)
+        resources: Sequence[Any] = request.resources
+        times = Counter((each.resource_type, each.resource_name) for each in resources)
         refusals: dict[int, ApiError] = {}
         alterations: dict[int, W] = {}
-        for place, (number, name) in enumerate(asked):
+        for place, asked in enumerate(resources):
             try:
-                if times[number, name] > 1:
+                if times[asked.resource_type, asked.resource_name] > 1:
                     raise ApiError(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once.")
-                alteration = alteration_of(place)
-                self._must(context, Operation.ALTER_CONFIGS, _kind_of(number), name)
-                if target := targets[place]:
+                _check_once(each.name for each in asked.configs)
+                alteration = alteration_of(asked)
+                self._must(context, Operation.ALTER_CONFIGS, _kind_of(asked.resource_type), asked.resource_name)
+                if target := target_of({each.name: each.value or "" for each in asked.configs}):
                     check_access(self._authorizer, context, Operation.WRITE, topic(target))
             except ApiError as refusal:
                 refusals[place] = refusal
@@ -281,17 +275,8 @@ class ConfigHandlers(ApiHandlers):
     # Access
 
     def _must(self, context: RequestContext, operation: Operation, kind: ConfigKind, name: str) -> None:
-        check_access(self._authorizer, context, operation, _resource_of(kind, name))
-
-
-def _resource_of(kind: ConfigKind, name: str) -> Resource:
-    match kind:
-        case ConfigKind.TOPIC:
-            return topic(name)
-        case ConfigKind.GROUP:
-            return group(name)
-        case _:
-            return CLUSTER
+        resource = {ConfigKind.TOPIC: topic(name), ConfigKind.GROUP: group(name)}.get(kind, CLUSTER)
+        check_access(self._authorizer, context, operation, resource)
 
 
 def _kind_of(number: int) -> ConfigKind:
@@ -320,16 +305,16 @@ def _refused(alterations: dict[int, W], results: Sequence[object]) -> dict[int, 
     return {place: result for place, result in zip(alterations, results, strict=True) if isinstance(result, ApiError)}
 
 
-def _outcomes(asked: Sequence[tuple[int, str]], refusals: Mapping[int, ApiError]) -> list[AlterConfigsResourceResponse]:
+def _outcomes(resources: Iterable[Any], refusals: Mapping[int, ApiError]) -> list[AlterConfigsResourceResponse]:
     """`refusals` has the refused resources by their places in the request."""
     return [
         AlterConfigsResourceResponse(
             error_code=refusals[place].code if place in refusals else ErrorCode.NONE,
             error_message=refusals[place].message if place in refusals else None,
-            resource_type=kind,
-            resource_name=name,
+            resource_type=asked.resource_type,
+            resource_name=asked.resource_name,
         )
-        for place, (kind, name) in enumerate(asked)
+        for place, asked in enumerate(resources)
     ]
 
 

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
+from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api, succeeded
 from sprawl.handlers.served_by import ActiveController
 from sprawl.quorum import security_changes
 from sprawl.quorum.controller import Controller
@@ -239,10 +239,6 @@ def _parts(principal: str) -> tuple[str, str]:
     return kind, name
 
 
-def _changed_users(_: Any, answer: Any) -> Iterator[str]:
-    return (each.user for each in answer.results if not each.error_code)
-
-
 class ScramUserHandlers(ApiHandlers):
     """Users with SCRAM passwords."""
 
@@ -270,7 +266,7 @@ class ScramUserHandlers(ApiHandlers):
         ApiKey.ALTER_USER_SCRAM_CREDENTIALS,
         served_by=ActiveController(),
         access=Operation.ALTER,
-        act=AdministrativeAct("users-changed", _changed_users),
+        act=AdministrativeAct("users-changed", succeeded("results", "user")),
     )
     async def alter(
         self, context: RequestContext, request: AlterUserScramCredentialsRequest

@@ -16,6 +16,7 @@ from typing import Final, Protocol, cast
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.security.access import EVERYWHERE, Scope
 from sprawl_protocol.api import ApiKey
+from sprawl_protocol.compiler import put_varint
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.framing import frame_parts
 from sprawl_protocol.message import Response, binary, field, int16, int32
@@ -103,11 +104,8 @@ class _Layout:
     def _count(self, items: int) -> bytes:
         if self.version < _FLEXIBLE_SINCE:
             return items.to_bytes(4, "big")
-        value, encoded = items + 1, bytearray()
-        while value >= 0x80:
-            encoded.append(value & 0x7F | 0x80)
-            value >>= 7
-        encoded.append(value)
+        encoded = bytearray()
+        put_varint(encoded, items + 1)
         return bytes(encoded)
 
 
@@ -122,18 +120,12 @@ class EncodedTopics:
     """The topics of one image after another, for clients of one kind."""
 
     def __init__(self, version: int) -> None:
-        self._layout = _Layout(version)
+        self.layout = _Layout(version)
         self._known: dict[tuple[str, int], tuple[TopicImage, bytes]] = {}
         """Encoded topics by name and by the operations shown to the client."""
         self._lists: dict[tuple[int, Scope], _TopicList] = {}
         """Lists of all topics that a client may see, by the operations shown to it. The last used are at the end."""
         self._joining = asyncio.Lock()
-
-    def answer(self, answer: MetadataResponse, topics: Sequence[Buffer], count: int) -> EncodedMetadata:
-        return self._layout.answer(answer, topics, count)
-
-    def refusal(self, topic: MetadataResponseTopic) -> bytes:
-        return self._layout.topic(topic)
 
     async def topic(self, shown: ShowsTopics, topic: TopicImage, operations: int) -> bytes:
         """Returns an encoded topic. Other tasks run while a large topic is encoded."""
@@ -147,8 +139,8 @@ class EncodedTopics:
             if start:
                 await asyncio.sleep(0)
             some = topic.partitions[start : start + _ENCODED_AT_ONCE]
-            parts.append(self._layout.partitions([shown.partition(each) for each in some]))
-        encoded = self._layout.with_partitions(self._layout.topic(bare), parts, len(topic.partitions))
+            parts.append(self.layout.partitions([shown.partition(each) for each in some]))
+        encoded = self.layout.with_partitions(self.layout.topic(bare), parts, len(topic.partitions))
         self._known[topic.name, operations] = topic, encoded
         return encoded
 

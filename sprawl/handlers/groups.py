@@ -4,13 +4,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.rebalance import GroupState
 from sprawl.groups.requests import NO_MEMBER, JoinRequest, Leaving, Strategy, SyncRequest
-from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
+from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api, succeeded
 from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups, EveryNode
 from sprawl.routing.events import GROUPS_DELETED
 from sprawl.runtime.turns import in_turns
@@ -77,10 +77,6 @@ def described_groups(
         if request.include_authorized_operations and not answer.error_code:
             answer.authorized_operations = authorized_operations(authorizer, context, group(answer.group_id))
     return answers
-
-
-def _deleted_groups(_: Any, answer: Any) -> Iterator[str]:
-    return (each.group_id for each in answer.results if not each.error_code)
 
 
 class GroupHandlers(ApiHandlers):
@@ -265,7 +261,7 @@ class GroupHandlers(ApiHandlers):
         ApiKey.DELETE_GROUPS,
         served_by=CoordinatorsOfGroups(),
         access=Access.PER_ITEM,
-        act=AdministrativeAct(GROUPS_DELETED, _deleted_groups),
+        act=AdministrativeAct(GROUPS_DELETED, succeeded("results", "group_id")),
     )
     async def delete_groups(self, context: RequestContext, request: DeleteGroupsRequest) -> DeleteGroupsResponse:
         results: dict[str, ApiError | None] = {}

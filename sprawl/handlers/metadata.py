@@ -10,6 +10,7 @@ import asyncio
 import logging
 from bisect import bisect_left
 from collections.abc import Hashable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
 from sprawl.config.broker import BrokerConfig
@@ -114,9 +115,10 @@ class MetadataHandlers(ApiHandlers):
         if asked is None or (not asked and context.api_version == 0):
             topics, count = await self._all(context, view, encodings, tells=tells)
         else:
-            found = (self._one(context, view, each, refused) for each in _unique(asked))
+            unique = {(each.name, each.topic_id): each for each in asked}
+            found = (self._one(context, view, each, refused) for each in unique.values())
             topics = [
-                encodings.refusal(each)
+                encodings.layout.topic(each)
                 if isinstance(each, MetadataResponseTopic)
                 else await encodings.topic(view, each, self._operations(context, each.name, tells=tells))
                 for each in found
@@ -133,7 +135,7 @@ class MetadataHandlers(ApiHandlers):
             cluster_authorized_operations=self._cluster_operations(context, request),
             throttle_time_ms=charges.throttle_ms if context.api_version >= _THROTTLED_SINCE else 0,
         )
-        return encodings.answer(answer, topics, count)
+        return encodings.layout.answer(answer, topics, count)
 
     async def _all(
         self, context: RequestContext, view: _View, encodings: EncodedTopics, *, tells: bool
@@ -177,8 +179,7 @@ class MetadataHandlers(ApiHandlers):
         return encodings
 
     def _view(self, context: RequestContext) -> _View:
-        image = self._quorum.image
-        return _View(image, self._endpoints.routes(context), context.api_version)
+        return _View(self._quorum.image, self._endpoints.routes(context), context.api_version)
 
     def _one(
         self, context: RequestContext, view: _View, asked: MetadataRequestTopic, refused: Mapping[str, ErrorCode]
@@ -254,7 +255,9 @@ class MetadataHandlers(ApiHandlers):
                     charges.charge(len(result.partitions))
                 elif not _may_come(result.code):
                     refused[name] = result.code
-            await self._settle()
+            with suppress(TimeoutError):  # if this node is slow to open the topics, the client asks again
+                async with asyncio.timeout(_AUTO_CREATION_SECONDS):
+                    await self._settled(self._quorum.image.offset)
         return refused
 
     def _wanted(self, name: str) -> WantedTopic:
@@ -278,14 +281,6 @@ class MetadataHandlers(ApiHandlers):
                     context.client_id or context.client_host,
                     name,
                 )
-
-    async def _settle(self) -> None:
-        """Waits for this node to open new topics. After a time limit it answers anyway, and the client retries."""
-        try:
-            async with asyncio.timeout(_AUTO_CREATION_SECONDS):
-                await self._settled(self._quorum.image.offset)
-        except TimeoutError:
-            return
 
     def _may(self, context: RequestContext, operation: Operation, name: str, *, quiet: bool = False) -> bool:
         return self._authorizer.authorize(context, operation, topic(name), quiet=quiet)
@@ -319,14 +314,15 @@ class MetadataHandlers(ApiHandlers):
                 await asyncio.sleep(0)
             if not self._may(context, Operation.DESCRIBE, name, quiet=not request.topics):
                 if request.topics:
-                    response.topics.append(_undescribed(ErrorCode.TOPIC_AUTHORIZATION_FAILED, name))
+                    denied = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+                    response.topics.append(DescribeTopicPartitionsResponseTopic(error_code=denied, name=name))
                 continue
             if left == 0:
                 response.next_cursor = Cursor(topic_name=name, partition_index=0)
                 break
             found = image.topics.get(name)
             if found is None:
-                response.topics.append(_undescribed(_missing(name), name))
+                response.topics.append(DescribeTopicPartitionsResponseTopic(error_code=_missing(name), name=name))
                 continue
             shown = found.partitions[start : start + left]
             response.topics.append(self._described(context, view, found, shown))
@@ -347,7 +343,7 @@ class MetadataHandlers(ApiHandlers):
             partitions=[
                 DescribeTopicPartitionsResponsePartition(
                     partition_index=each.index,
-                    leader_id=each.leader if each.leader in view.reachable else _NO_LEADER,
+                    leader_id=each.leader if each.leader in view.routes.reachable else _NO_LEADER,
                     leader_epoch=each.leader_epoch,
                     replica_nodes=list(each.replicas),
                     isr_nodes=list(each.isr),
@@ -370,23 +366,19 @@ class _View:
     version: int
 
     @property
-    def reachable(self) -> Mapping[int, AdvertisedAddress]:
-        return self.routes.reachable
-
-    @property
     def kind(self) -> Hashable:
         """Returns everything beside the topic that its part of the response depends on."""
         fenced = frozenset(each.id for each in self.image.brokers.values() if each.fenced)
         return (
             self.version,
-            frozenset(self.reachable),
+            frozenset(self.routes.reachable),
             self.routes.representative,
             frozenset(self.image.brokers),
             fenced,
         )
 
     def offline(self, partition: PartitionImage) -> list[int]:
-        return [each for each in partition.replicas if each not in self.reachable]
+        return [each for each in partition.replicas if each not in self.routes.reachable]
 
     def topic(self, found: TopicImage) -> MetadataResponseTopic:
         """Returns the topic without its partitions."""
@@ -427,10 +419,6 @@ def controller_for_clients(quorum: MetadataQuorum, reachable: Mapping[int, Adver
     return min(reachable, default=-1)
 
 
-def _unique(asked: Sequence[MetadataRequestTopic]) -> list[MetadataRequestTopic]:
-    return list({(each.name, each.topic_id): each for each in asked}.values())
-
-
 def _may_come(refusal: ErrorCode) -> bool:
     """Returns True if clients should wait for the topic. To librdkafka, any error but an unknown topic is final."""
     return refusal.retriable or refusal is ErrorCode.TOPIC_ALREADY_EXISTS
@@ -442,7 +430,3 @@ def _missing(name: str) -> ErrorCode:
 
 def _no_topic(code: ErrorCode, asked: MetadataRequestTopic) -> MetadataResponseTopic:
     return MetadataResponseTopic(error_code=code, name=asked.name or "", topic_id=asked.topic_id)
-
-
-def _undescribed(code: ErrorCode, name: str) -> DescribeTopicPartitionsResponseTopic:
-    return DescribeTopicPartitionsResponseTopic(error_code=code, name=name)

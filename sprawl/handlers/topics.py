@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
 from typing import Any, Final
 from uuid import UUID
 
 from sprawl.config.delays import target_of
 from sprawl.config.topics import TopicConfig
-from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
+from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api, succeeded
 from sprawl.handlers.served_by import ActiveController
 from sprawl.quorum.config_descriptions import TopicDescriptions
 from sprawl.quorum.controller import Controller
@@ -57,16 +58,8 @@ Settled = Callable[[int], Awaitable[None]]
 """Returns when the changes up to a metadata offset have taken effect on this node."""
 
 
-def _made_topics(_: Any, answer: Any) -> Iterator[str]:
-    return (each.name for each in answer.topics if not each.error_code)
-
-
 def _deleted_topics(_: Any, answer: Any) -> Iterator[str]:
     return (each.name or str(each.topic_id) for each in answer.responses if not each.error_code)
-
-
-def _grown_topics(_: Any, answer: Any) -> Iterator[str]:
-    return (each.name for each in answer.results if not each.error_code)
 
 
 class TopicHandlers(ApiHandlers):
@@ -93,7 +86,7 @@ class TopicHandlers(ApiHandlers):
         ApiKey.CREATE_TOPICS,
         served_by=ActiveController(),
         access=Access.PER_ITEM,
-        act=AdministrativeAct("topics-created", _made_topics),
+        act=AdministrativeAct("topics-created", succeeded("topics")),
     )
     async def create_topics(self, context: RequestContext, request: CreateTopicsRequest) -> CreateTopicsResponse:
         answers: dict[str, CreatableTopicResult] = {}
@@ -184,10 +177,8 @@ class TopicHandlers(ApiHandlers):
         answers, doomed = self._find_doomed(context, asked, charges)
         results = await self._controller.delete_topics(list(doomed))
         for (topic_id, name), result in zip(doomed.items(), results, strict=True):
-            answer = DeletableTopicResult(name=name, topic_id=topic_id)
-            if isinstance(result, ApiError):
-                answer = _not_deleted(name, topic_id, result)
-            answers.append(answer)
+            done = DeletableTopicResult(name=name, topic_id=topic_id)
+            answers.append(_not_deleted(name, topic_id, result) if isinstance(result, ApiError) else done)
         await self._settle(request.timeout_ms)
         return DeleteTopicsResponse(responses=answers, throttle_time_ms=charges.throttle_ms)
 
@@ -233,7 +224,7 @@ class TopicHandlers(ApiHandlers):
         ApiKey.CREATE_PARTITIONS,
         served_by=ActiveController(),
         access=Access.PER_ITEM,
-        act=AdministrativeAct("partitions-added", _grown_topics),
+        act=AdministrativeAct("partitions-added", succeeded("results")),
     )
     async def create_partitions(
         self, context: RequestContext, request: CreatePartitionsRequest
@@ -277,11 +268,9 @@ class TopicHandlers(ApiHandlers):
     async def _settle(self, timeout_ms: int) -> None:
         """Waits for this node to apply the change. After the time limit the response is sent all the same, because
         the change is committed."""
-        try:
+        with suppress(TimeoutError):
             async with asyncio.timeout(max(timeout_ms, 0) / 1000):
                 await self._settled(self._image().offset)
-        except TimeoutError:
-            return
 
 
 def _new_topic(asked: CreatableTopic) -> WantedTopic:

@@ -51,7 +51,7 @@ def test_cached_metadata_encoding_equals_plain_encoding(version: int) -> None:
         topics = [topic(0, 0), topic(1, 450), *(topic(number) for number in range(2, 140))]
         together, count = await encodings.all(Shown(), image(1, *topics), NO_OPERATIONS_ASKED)
         head = MetadataResponse(brokers=[MetadataResponseBroker(node_id=1, host="host", port=1)], controller_id=1)
-        encoded = encodings.answer(head, [together], count)
+        encoded = encodings.layout.answer(head, [together], count)
         plain = encoded.plain()
         assert [(each.name, len(each.partitions)) for each in plain.topics] == [
             (each.name, len(each.partitions)) for each in topics
