@@ -310,13 +310,6 @@ _MOVED: Final = frozenset(
 FENCED_LEADER_EPOCH is none of them: the metadata of the client is out of date, so the next answer would be the same."""
 
 
-@dataclass(slots=True)
-class RequestPart(Generic[P]):
-    what: P
-    repeatable: bool
-    """True if the part may be sent again after a failure with unknown outcome."""
-
-
 @dataclass(frozen=True, slots=True)
 class SplitRequest(Generic[P, A]):
     """Forwards the parts of one request to the nodes that can answer them, and merges the answers.
@@ -334,8 +327,10 @@ class SplitRequest(Generic[P, A]):
     error_of: Callable[[A], int]
     refusal: Callable[[P, ErrorCode], A]
     clock: Clock
+    repeatable: Callable[[P], bool] = lambda _: True
+    """Returns True if a part may be sent again after a failure with unknown outcome."""
 
-    async def ask(self, parts: Sequence[RequestPart[P]], timeout: float) -> list[A]:
+    async def ask(self, parts: Sequence[P], timeout: float) -> list[A]:
         """Returns the answers in the order of `parts`."""
         deadline = self.clock.monotonic() + timeout
         answers: dict[int, A] = {}
@@ -346,50 +341,34 @@ class SplitRequest(Generic[P, A]):
                 return [answers[number] for number in range(len(parts))]
             await asyncio.sleep(_RETRY_PAUSE)
 
-    async def _round(self, waiting: dict[int, RequestPart[P]], answers: dict[int, A]) -> None:
+    async def _round(self, waiting: dict[int, P], answers: dict[int, A]) -> None:
         """Sends everything in `waiting` once, and removes the parts that have their final answer."""
-        by_node: dict[int, list[int]] = {}
+        by_node: dict[int, dict[int, P]] = {}
         for number, part in waiting.items():
-            by_node.setdefault(self.node_of(part.what), []).append(number)
-        nodes = [node for node in by_node if node != NOBODY]
-        outcomes = await asyncio.gather(
-            *(self._send(node, [waiting[number].what for number in by_node[node]]) for node in nodes)
-        )
-        for number in by_node.get(NOBODY, ()):
-            answers[number] = self.refusal(waiting[number].what, ErrorCode.LEADER_NOT_AVAILABLE)
-        for node, outcome in zip(nodes, outcomes, strict=True):
-            numbers = by_node[node]
-            if isinstance(outcome, ClientError | ApiError):
-                self._failed(numbers, outcome, waiting, answers)
-                continue
-            for number, answer in zip(numbers, outcome, strict=True):
-                error = self.error_of(answer)
-                moved = error in _MOVED
-                if error == ErrorCode.BROKER_NOT_AVAILABLE:  # a starting node; clients do not retry this error
-                    answer = self.refusal(waiting[number].what, ErrorCode.LEADER_NOT_AVAILABLE)
+            by_node.setdefault(self.node_of(part), {})[number] = part
+        for number, part in by_node.pop(NOBODY, {}).items():
+            answers[number] = self.refusal(part, ErrorCode.LEADER_NOT_AVAILABLE)
+        outcomes = await asyncio.gather(*(self._ask_node(node, list(some.values())) for node, some in by_node.items()))
+        for some, found in zip(by_node.values(), outcomes, strict=True):
+            for number, (answer, again) in zip(some, found, strict=True):
                 answers[number] = answer
-                if not (moved and waiting[number].repeatable):
+                if not again:
                     del waiting[number]
 
-    async def _send(self, node: int, parts: Sequence[P]) -> Sequence[A] | ClientError | ApiError:
+    async def _ask_node(self, node: int, parts: Sequence[P]) -> list[tuple[A, bool]]:
+        """Returns the answer to each part, and whether the part may be sent again."""
         try:
-            return await self.send(node, parts)
-        except (ClientError, ApiError) as problem:
-            return problem
-
-    def _failed(
-        self,
-        numbers: Sequence[int],
-        problem: ClientError | ApiError,
-        waiting: dict[int, RequestPart[P]],
-        answers: dict[int, A],
-    ) -> None:
-        not_done = isinstance(problem, ClientError) and problem.not_done
-        refused = isinstance(problem, ApiError) and problem.code not in _MOVED
-        for number in numbers:
-            code = problem.code if isinstance(problem, ApiError) else ErrorCode.REQUEST_TIMED_OUT
-            if not_done or code == ErrorCode.BROKER_NOT_AVAILABLE:  # clients do not retry this error
-                code = ErrorCode.LEADER_NOT_AVAILABLE
-            answers[number] = self.refusal(waiting[number].what, code)
-            if refused or not (not_done or waiting[number].repeatable):
-                del waiting[number]
+            answers = await self.send(node, parts)
+        except ClientError as problem:
+            code = ErrorCode.LEADER_NOT_AVAILABLE if problem.not_done else ErrorCode.REQUEST_TIMED_OUT
+            return [(self.refusal(part, code), problem.not_done or self.repeatable(part)) for part in parts]
+        except ApiError as refusal:
+            code = ErrorCode.LEADER_NOT_AVAILABLE if refusal.code is ErrorCode.BROKER_NOT_AVAILABLE else refusal.code
+            return [(self.refusal(part, code), code in _MOVED and self.repeatable(part)) for part in parts]
+        found = []
+        for part, answer in zip(parts, answers, strict=True):
+            error = self.error_of(answer)
+            if error == ErrorCode.BROKER_NOT_AVAILABLE:  # a starting node; clients do not retry this error
+                answer = self.refusal(part, ErrorCode.LEADER_NOT_AVAILABLE)
+            found.append((answer, error in _MOVED and self.repeatable(part)))
+        return found

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from sprawl.handlers.api import ApiHandlers, api
 from sprawl.handlers.forwarder import Forwarder
+from sprawl.handlers.served_by import for_all_nodes
 from sprawl.quorum.image import METADATA_TOPIC, MetadataImage
 from sprawl.runtime import FileSystem
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Authorizer, Operation
-from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext
@@ -25,7 +25,6 @@ from sprawl_protocol.messages import (
     AlterReplicaLogDir,
     AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
-    AlterReplicaLogDirTopic,
     AlterReplicaLogDirTopicResult,
     DescribeLogDirsPartition,
     DescribeLogDirsRequest,
@@ -68,10 +67,7 @@ class AllLogDirs:
                 return DescribeLogDirsResponse(error_code=refused)
             return DescribeLogDirsResponse(results=[each for answer in answers for each in answer.results])
 
-        def handle(context: RequestContext, request: Any) -> Any:
-            return handler(context, request) if context.passed_on else gather(context, request)
-
-        return handle if forwarder.any_node else handler
+        return for_all_nodes(handler, gather, forwarder)
 
 
 class LogDirOwners:
@@ -84,7 +80,7 @@ class LogDirOwners:
             try:
                 answer = await forwarder.ask(node, handler, context, request, _TIMEOUT)
             except (ClientError, ApiError):
-                return [_moves_nothing(topic) for each in request.dirs for topic in each.topics]
+                answer = request.error_response(context.api_version, ErrorCode.BROKER_NOT_AVAILABLE)
             assert isinstance(answer, AlterReplicaLogDirsResponse), "a request is answered by its response"
             return answer.results
 
@@ -101,20 +97,11 @@ class LogDirOwners:
             answers = await asyncio.gather(*(of_node(node, context, share) for node, share in shares.items()))
             return AlterReplicaLogDirsResponse(results=[each for answer in answers for each in answer])
 
-        def handle(context: RequestContext, request: Any) -> Any:
-            return handler(context, request) if context.passed_on else spread(context, request)
-
-        return handle if forwarder.any_node else handler
+        return for_all_nodes(handler, spread, forwarder)
 
 
 def _prefix(node: int) -> str:
     return f"node {node}:"
-
-
-def _moves_nothing(topic: AlterReplicaLogDirTopic) -> AlterReplicaLogDirTopicResult:
-    error = int(ErrorCode.BROKER_NOT_AVAILABLE)
-    partitions = [PartitionErrorCode(partition_index=each, error_code=error) for each in topic.partitions]
-    return AlterReplicaLogDirTopicResult(topic_name=topic.name, partitions=partitions)
 
 
 class LogDirHandlers(ApiHandlers):
@@ -137,12 +124,11 @@ class LogDirHandlers(ApiHandlers):
         if self._logs.failed.done():
             result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
             return DescribeLogDirsResponse(results=[result])
-        wanted: Callable[[Log], bool] = _everything
         if request.topics is not None:
             asked = {(each.topic, index) for each in request.topics for index in each.partitions}
-            wanted = lambda log: (log.topic, log.partition) in asked  # noqa: E731
+            logs = [each for each in logs if (each.topic, each.partition) in asked]
         by_topic: dict[str, DescribeLogDirsTopic] = {}
-        async for each in in_turns(sorted(filter(wanted, logs), key=lambda log: (log.topic, log.partition))):
+        async for each in in_turns(sorted(logs, key=lambda log: (log.topic, log.partition))):
             answer = by_topic.setdefault(each.topic, DescribeLogDirsTopic(name=each.topic))
             answer.partitions.append(
                 DescribeLogDirsPartition(partition_index=each.partition, partition_size=each.size_bytes)
@@ -190,7 +176,3 @@ class LogDirHandlers(ApiHandlers):
         exists = known is not None and 0 <= index < len(known.partitions)
         # kafka-reassign-partitions names directories for replicas that are yet to come, and stops at any other error.
         return ErrorCode.REPLICA_NOT_AVAILABLE if exists else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-
-
-def _everything(log: Log) -> bool:
-    return True

@@ -22,28 +22,23 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import Any, Final, TypeVar
-from uuid import UUID
 
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.handlers.api import refused
-from sprawl.handlers.forwarder import NOBODY, Forwarder, RequestPart, SplitRequest
+from sprawl.handlers.forwarder import NOBODY, Forwarder, SplitRequest
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext, answer_of
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.items import Items
 from sprawl_protocol.message import Request, Response, Struct
+from sprawl_protocol.primitives import NO_ID
 
 _TIMEOUT: Final = 5.0
 """Seconds for requests that bring no timeout of their own."""
 _REBALANCE_TIMEOUT: Final = 1800.0
-_NO_TOPIC_ID: Final = UUID(int=0)
 K = TypeVar("K")
 T = TypeVar("T")
-
-
-def _always(_: Any) -> bool:
-    return True
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +73,7 @@ class ActiveController:
 
 @dataclass(frozen=True, slots=True)
 class PartitionLeaders:
-    repeatable: Callable[[Any], bool] = _always
+    repeatable: Callable[[Any], bool] = lambda _: True
     """Returns True if a request may be sent again after a failure with unknown outcome."""
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
@@ -113,7 +108,7 @@ class _PartitionSpread:
     def _node_of(self, item: tuple[Any, Any]) -> int:
         topic, partition = item
         name = str(getattr(topic, "name", "") or getattr(topic, "topic", ""))
-        return self._forwarder.leader_of(name, getattr(topic, "topic_id", _NO_TOPIC_ID), _index(partition))
+        return self._forwarder.leader_of(name, getattr(topic, "topic_id", NO_ID), _index(partition))
 
     async def _spread(self, context: RequestContext, request: Any) -> Response | None:
         topics, partitions = _levels(request)
@@ -138,15 +133,15 @@ class _PartitionSpread:
             error_of=lambda answer: int(answer.error_code),
             refusal=refusal,
             clock=self._forwarder.clock,
+            repeatable=lambda item: self._repeatable(item[1]),
         )
-        parts = [RequestPart(item, self._repeatable(item[1])) for item in _partitions(request)]
+        parts = list(_partitions(request))
         answers = await spread.ask(parts, timeout)
         if getattr(request, "acks", 1) == 0:
             return None
         response: Any = kind()
         made: dict[int, Any] = {}
-        for part, answer in zip(parts, answers, strict=True):
-            topic = part.what[0]
+        for (topic, _), answer in zip(parts, answers, strict=True):
             if id(topic) not in made:
                 made[id(topic)] = topics.answer(kind, topic)
                 getattr(response, topics.answered).append(made[id(topic)])
@@ -287,9 +282,8 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
             ),
             clock=forwarder.clock,
         )
-        parts = [RequestPart(item, repeatable=True) for item in groups.of(request)]
         response: Any = response_type()
-        setattr(response, groups.answered, await asked.ask(parts, _TIMEOUT))
+        setattr(response, groups.answered, await asked.ask(list(groups.of(request)), _TIMEOUT))
         return response
 
     single = _to_coordinator(handler, forwarder, kind, field, _TIMEOUT)
@@ -423,10 +417,14 @@ class EveryNode:
                     getattr(response, answers).extend(getattr(outcome, answers))
             return response
 
-        def handle(context: RequestContext, request: Any) -> Any:
-            return handler(context, request) if context.passed_on else gather(context, request)
+        return for_all_nodes(handler, gather, forwarder)
 
-        return handle if forwarder.any_node else handler
+
+def for_all_nodes(own: Handler, of_all: Handler, forwarder: Forwarder) -> Handler:
+    """Lets `of_all` answer clients where every node answers for all. `own` answers requests that were passed on."""
+    if not forwarder.any_node:
+        return own
+    return lambda context, request: (own if context.passed_on else of_all)(context, request)
 
 
 def _as_many(answers: Sequence[T], asked: Sequence[Any]) -> Sequence[T]:
@@ -439,12 +437,8 @@ def did_nothing(answer: Response) -> bool:
     """Recognizes the response of a node that is no longer the controller, so that the next controller is asked: items
     were refused with NOT_CONTROLLER, and none was carried out.
     """
-    refused = False
-    for code in _codes(answer):
-        if code == ErrorCode.NONE:
-            return False
-        refused = refused or code == ErrorCode.NOT_CONTROLLER
-    return refused
+    codes = set(_codes(answer))
+    return ErrorCode.NOT_CONTROLLER in codes and ErrorCode.NONE not in codes
 
 
 def _codes(answer: Struct) -> Iterator[int]:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from sprawl.handlers.forwarder import RequestPart, SplitRequest
+from sprawl.handlers.forwarder import SplitRequest
 from sprawl_protocol.errors import ErrorCode
 from tools.simulated_runtime import Simulation
 
@@ -30,8 +30,9 @@ def ask(answers: Sequence[ErrorCode], *, repeatable: bool) -> tuple[Answer, int]
             error_of=lambda answer: answer[1],
             refusal=lambda part, error: (part, int(error)),
             clock=world.driver.runtime.clock,
+            repeatable=lambda part: repeatable,
         )
-        (told,) = world.run(spread.ask([RequestPart("a", repeatable)], 1.0))
+        (told,) = world.run(spread.ask(["a"], 1.0))
     return told, asked
 
 
