@@ -17,7 +17,7 @@ from itertools import count
 from typing import Any, Final
 
 from sprawl.handlers.forwarder import NOBODY, Forwarder
-from sprawl.handlers.share_fetch import ShareFetchHandlers, acknowledged_in, by_topic
+from sprawl.handlers.share_fetch import ShareFetchHandlers, acknowledged_as, acknowledged_in, by_topic
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.share.share_sessions import CLOSING, ShareSession
 from sprawl.wire.client import ClientError
@@ -178,7 +178,7 @@ class AnyNodeShares:
             try:
                 return await self._ask(node, context, part)
             except ApiError as refusal:
-                return [(each, _not_acknowledged(each, refusal)) for each in asked]
+                return [(each, acknowledged_as(each, refusal)) for each in asked]
 
         answers = await asyncio.gather(*(ask(node, partitions) for node, partitions in leaders.items()))
         found = dict(each for share in answers for each in share)
@@ -259,9 +259,3 @@ def _refused(partition: TopicIdPartition, refusal: ApiError, acknowledged: bool)
     if acknowledged:
         found.acknowledge_error_code, found.acknowledge_error_message = found.error_code, found.error_message
     return found
-
-
-def _not_acknowledged(partition: TopicIdPartition, refusal: ApiError) -> ShareAcknowledgeResponsePartitionData:
-    return ShareAcknowledgeResponsePartitionData(
-        partition_index=partition[1], error_code=int(refusal.code), error_message=refusal.message
-    )

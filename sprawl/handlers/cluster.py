@@ -8,7 +8,7 @@ makes changes. Between nodes: the quorum's own requests, and UpdateRaftVoter (82
 from __future__ import annotations
 
 from collections.abc import Awaitable, Iterable, Sequence
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 from sprawl.handlers.api import Access, ApiHandlers, Callers, api
@@ -164,19 +164,16 @@ class ClusterHandlers(ApiHandlers):
         has_directories = context.api_version >= _QUORUM_NODES_SINCE
 
         def states(replicas: Iterable[ReplicaProgress]) -> list[DescribeQuorumResponseReplicaState]:
-            answers = [
+            return [
                 DescribeQuorumResponseReplicaState(
                     replica_id=each.node_id,
+                    replica_directory_id=each.directory_id if has_directories else NO_ID,
                     log_end_offset=each.log_end_offset,
                     last_fetch_timestamp=each.last_fetch_ms,
                     last_caught_up_timestamp=each.last_caught_up_ms,
                 )
                 for each in replicas
             ]
-            if has_directories:
-                for answer, each in zip(answers, replicas, strict=True):
-                    answer.replica_directory_id = each.directory_id
-            return answers
 
         return DescribeQuorumResponsePartitionData(
             partition_index=index,
@@ -302,13 +299,7 @@ def _change(version: int, update: FeatureUpdateKey) -> FeatureChange:
     return FeatureChange(update.feature, update.max_version_level, downgrade)
 
 
-class _Listener(Protocol):
-    name: str
-    host: str
-    port: int
-
-
-def _address_in(listeners: Sequence[_Listener]) -> Address | None:
+def _address_in(listeners: Sequence[Listener]) -> Address | None:
     """Returns the address of the listener for other nodes, or else of the first listener."""
     found = [each for each in listeners if each.name == LISTENER] or list(listeners[:1])
     return Address(found[0].host, found[0].port) if found and found[0].host and found[0].port else None

@@ -27,8 +27,8 @@ _PRODUCE_SINCE: Final = 10
 _FETCH_SINCE: Final = 16
 _WRONG_LEADER: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH})
 
-AnsweredPartition = tuple[str, UUID, int, Any]
-"""Topic name, topic id, partition, and its part of the response, to which the leader is added."""
+AnsweredTopic = tuple[str, UUID, Iterable[Any]]
+"""Name and id of a topic, and the answers for its partitions."""
 
 
 class LeaderHints:
@@ -38,51 +38,37 @@ class LeaderHints:
 
     def add_to_produce(self, context: RequestContext, response: ProduceResponse) -> None:
         if context.api_version >= _PRODUCE_SINCE:
-            response.node_endpoints = self._add(
-                context,
-                (
-                    (topic.name, topic.topic_id, each.index, each)
-                    for topic in response.responses
-                    for each in topic.partition_responses
-                ),
-            )
+            topics = ((each.name, each.topic_id, each.partition_responses) for each in response.responses)
+            response.node_endpoints = self._add(context, topics, "index")
 
     def add_to_fetch(self, context: RequestContext, response: FetchResponse) -> None:
         if context.api_version >= _FETCH_SINCE:
-            response.node_endpoints = self._add(
-                context,
-                (
-                    (topic.topic, topic.topic_id, each.partition_index, each)
-                    for topic in response.responses
-                    for each in topic.partitions
-                ),
-            )
+            topics = ((each.topic, each.topic_id, each.partitions) for each in response.responses)
+            response.node_endpoints = self._add(context, topics, "partition_index")
 
     def add_to_share(self, context: RequestContext, response: ShareFetchResponse | ShareAcknowledgeResponse) -> None:
-        response.node_endpoints = self._add(
-            context,
-            (
-                ("", topic.topic_id, each.partition_index, each)
-                for topic in response.responses
-                for each in topic.partitions
-            ),
-        )
+        topics = (("", each.topic_id, each.partitions) for each in response.responses)
+        response.node_endpoints = self._add(context, topics, "partition_index")
 
-    def _add(self, context: RequestContext, answers: Iterable[AnsweredPartition]) -> list[NodeEndpoint]:
-        """Adds the leaders of partitions that were asked elsewhere. Returns the addresses of these leaders."""
+    def _add(self, context: RequestContext, topics: Iterable[AnsweredTopic], index: str) -> list[NodeEndpoint]:
+        """Adds the leaders of partitions that were asked elsewhere. Returns the addresses of these leaders.
+
+        `index` names the field of an answer with the number of its partition.
+        """
         found: dict[int, NodeEndpoint] = {}
-        for name, topic_id, index, answer in answers:
-            if answer.error_code not in _WRONG_LEADER:
-                continue
-            leader, epoch, routes = self._leader(context, name, topic_id, index)
-            answer.current_leader = LeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch)
-            if leader in routes.shown:
-                at, rack = routes.shown[leader], routes.rack_of(leader, self._image())
-                found[leader] = NodeEndpoint(node_id=leader, host=at.host, port=at.port, rack=rack)
+        for name, topic_id, answers in topics:
+            for answer in answers:
+                if answer.error_code not in _WRONG_LEADER:
+                    continue
+                leader, epoch, routes = self._leader(context, name, topic_id, getattr(answer, index))
+                answer.current_leader = LeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch)
+                if leader in routes.shown:
+                    at, rack = routes.shown[leader], routes.rack_of(leader, self._image())
+                    found[leader] = NodeEndpoint(node_id=leader, host=at.host, port=at.port, rack=rack)
         return list(found.values())
 
     def _leader(self, context: RequestContext, name: str, topic_id: UUID, index: int) -> tuple[int, int, Routes]:
-        """-1, -1 if there is none, or none that the client could reach."""
+        """Returns -1 for leader and epoch if the partition has no leader that the client can reach."""
         image, routes = self._image(), self._endpoints.routes(context)
         topic = image.topics.get(name) if name else image.topics_by_id.get(topic_id)
         if topic is None or not 0 <= index < len(topic.partitions):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Iterator
 from typing import Any, Final
-from uuid import UUID
 
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
 from sprawl.handlers.served_by import PartitionLeaders
@@ -34,11 +33,11 @@ from sprawl_protocol.messages import (
     OffsetForLeaderTopicResult,
 )
 from sprawl_protocol.messages import OffsetForLeaderEpochResponseEpochEndOffset as EpochEnd
+from sprawl_protocol.primitives import NO_ID
 
 _REPARTITION: Final = "-repartition"
 _OPENING_SECONDS: Final = 5.0
 """Time for which a search for offsets waits for partitions that are being opened."""
-_NO_ID: Final = UUID(int=0)
 _LEADER_EPOCH_SINCE: Final = 4
 _OFFSET_NOT_AVAILABLE_SINCE: Final = 5
 
@@ -70,7 +69,7 @@ class LogOffsetHandlers(ApiHandlers):
                 try:
                     check_access(self._authorizer, context, Operation.DESCRIBE, topic(asked.name))
                     partition = await self._router.find_once_open(
-                        asked.name, _NO_ID, wanted.partition_index, began, _OPENING_SECONDS
+                        asked.name, NO_ID, wanted.partition_index, began, _OPENING_SECONDS
                     )
                     partition.check_epoch(wanted.current_leader_epoch)
                     await _find_offset(partition, wanted, request.isolation_level, answer)
@@ -113,9 +112,7 @@ class LogOffsetHandlers(ApiHandlers):
         began = asyncio.get_running_loop().time()
         try:
             check_access(self._authorizer, context, Operation.DELETE, topic(name))
-            partition = await self._router.find_once_open(
-                name, _NO_ID, result.partition_index, began, timeout_ms / 2000
-            )
+            partition = await self._router.find_once_open(name, NO_ID, result.partition_index, began, timeout_ms / 2000)
             check_client_may_write(name)
             if partition.config.compacts and not partition.config.deletes:
                 raise ApiError(ErrorCode.POLICY_VIOLATION, f"{partition}: cleanup.policy is compact, without delete")
@@ -142,11 +139,9 @@ class LogOffsetHandlers(ApiHandlers):
     def _epoch_end(self, context: RequestContext, name: str, wanted: OffsetForLeaderPartition) -> EpochEnd:
         result = EpochEnd(partition=wanted.partition, leader_epoch=-1, end_offset=-1)
         try:
-            if self._authorizer.authorize(context, Operation.CLUSTER_ACTION, CLUSTER, quiet=True):
-                partition = self._router.find(name, _NO_ID, wanted.partition)
-            else:
+            if not self._authorizer.authorize(context, Operation.CLUSTER_ACTION, CLUSTER, quiet=True):
                 check_access(self._authorizer, context, Operation.DESCRIBE, topic(name))
-                partition = self._router.find(name, _NO_ID, wanted.partition)
+            partition = self._router.find(name, NO_ID, wanted.partition)
             partition.check_epoch(wanted.current_leader_epoch)
             result.leader_epoch, result.end_offset = partition.whole_log.epoch_end(wanted.leader_epoch)
         except ApiError as error:
@@ -158,10 +153,16 @@ async def _find_offset(
     partition: Partition, wanted: ListOffsetsPartition, isolation_level: int, answer: ListOffsetsPartitionResponse
 ) -> None:
     log = partition.log
-    readable, lagging = (
-        partition.readable_until(isolation_level),
-        partition.leading and not partition.replica.established,
-    )
+    readable = partition.readable_until(isolation_level)
+    lagging = partition.leading and not partition.replica.established
+
+    def answer_with(found: tuple[int, int, int] | None) -> None:
+        """A record beyond what the client may read does not exist for it, unless the leader cannot know that yet."""
+        if found is not None and found[0] < readable:
+            answer.offset, answer.timestamp, answer.leader_epoch = found
+        elif lagging:
+            raise _not_available(partition)
+
     match wanted.timestamp:
         case -1:  # latest
             if lagging:
@@ -175,39 +176,22 @@ async def _find_offset(
             answer.offset = log.local_start_offset
             answer.leader_epoch = partition.epoch_at(log.local_start_offset)
         case -3:  # the record with the largest timestamp
-            found = await partition.whole_log.max_timestamp_offset()
-            _answer_with(answer, found, readable, partition, lagging=lagging)
+            answer_with(await partition.whole_log.max_timestamp_offset())
         case -5 | -6:  # the last one in the cloud tier, and the first one that is not there yet
             answer.offset = _seam(partition, after=wanted.timestamp == -6)
             answer.leader_epoch = partition.epoch_at(answer.offset) if answer.offset >= 0 else -1
         case timestamp if timestamp >= 0:
-            found = await partition.whole_log.offset_for_timestamp(timestamp)
-            _answer_with(answer, found, readable, partition, lagging=lagging)
+            answer_with(await partition.whole_log.offset_for_timestamp(timestamp))
         case timestamp:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"timestamp {timestamp} is invalid")
 
 
 def _seam(partition: Partition, *, after: bool) -> int:
-    """-1 where nothing is tiered."""
+    """Returns the last offset in the cloud tier, or the one `after` it; -1 if the partition is not tiered."""
     if partition.whole_log.cold is None or not partition.config.remote_storage_enable:
         return -1
     end = partition.whole_log.cold.end_offset
     return max(end, partition.log.log_start_offset) if after else max(end - 1, -1)
-
-
-def _answer_with(
-    answer: ListOffsetsPartitionResponse,
-    found: tuple[int, int, int] | None,
-    readable: int,
-    partition: Partition,
-    *,
-    lagging: bool,
-) -> None:
-    """A record beyond what the client may read does not exist for it, unless the leader cannot know that yet."""
-    if found is not None and found[0] < readable:
-        answer.offset, answer.timestamp, answer.leader_epoch = found
-    elif lagging:
-        raise _not_available(partition)
 
 
 def _not_available(partition: Partition) -> ApiError:

@@ -36,7 +36,7 @@ class NodeLogins:
         runtime: Runtime,
         listener: str,
         encryption: NodeEncryption | None = None,
-        push_pull: Callable[[str], IncomingPushPull | None] | None = None,
+        push_pull: Callable[[str], IncomingPushPull | None] = lambda _: None,
     ) -> None:
         """`listener` is the name of the listener that other nodes connect to. Without `encryption`, they do so in plain
         text. `push_pull` begins a push-pull with a node at this host; it returns None while this node does not
@@ -46,7 +46,7 @@ class NodeLogins:
         self._secret = secret
         self._runtime = runtime
         self._listener = listener
-        self._push_pull = push_pull or _no_gossip
+        self._push_pull = push_pull
 
     def enabled_on(self, listener: str) -> list[str]:
         """Returns nothing, because clients cannot use these mechanisms."""
@@ -114,7 +114,3 @@ class GossipExchange:
 
 def _node(peer: PeerIdentity) -> AuthenticatedClient:
     return AuthenticatedClient(Principal("Node", str(peer.node_id)), peer)
-
-
-def _no_gossip(_: str) -> IncomingPushPull | None:
-    return None

@@ -35,6 +35,7 @@ from sprawl.partitions.waiting import Appended
 from sprawl.quorum.image import INTERNAL_TOPICS
 from sprawl.quorum.settings import check_client_may_write
 from sprawl.routing.router import NotYetServed, Router
+from sprawl.runtime.turns import InThread, without_thread
 from sprawl.security.access import CLUSTER, AllowAll, Authorizer, Operation, topic
 from sprawl.wire.dispatch import Hangup, Later, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
@@ -93,10 +94,6 @@ def _producer_of(connection: RequestContext) -> _Producer:
     return producer
 
 
-async def _at_once(work: Work) -> Any:
-    return work()
-
-
 def _is_idempotent(data: PartitionProduceData) -> bool:
     """Returns whether every batch has a producer id and sequence, so that sending it twice does no harm."""
     try:
@@ -114,7 +111,7 @@ class ProduceHandlers(ApiHandlers):
         hints: LeaderHints | None = None,
         certain: Callable[[], bool] = lambda: True,
         read_scheduler: ReadScheduler | None = None,
-        in_thread: InThread = _at_once,
+        in_thread: InThread = without_thread,
         guard: TransactionGuard | None = None,
         pass_on: PassOn = lambda *_: None,
     ) -> None:
@@ -369,7 +366,6 @@ class _Answer(Later):
 
 Work = Callable[[], Any]
 """Part of a check that would hold up the event loop."""
-InThread = Callable[[Work], Awaitable[Any]]
 
 
 class Wait(NamedTuple):
@@ -432,9 +428,8 @@ class AppendQueue:
             except Exception as failure:  # noqa: BLE001 - the connection logs it, and answers the client
                 if not waiting.done.done():
                     waiting.done.set_exception(failure)
-            else:
-                if not waiting.done.done():
-                    waiting.done.set_result(None)
+            if not waiting.done.done():
+                waiting.done.set_result(None)
 
     async def _append(self, waiting: _Waiting) -> None:
         appending, step, done = waiting

@@ -6,7 +6,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Final
-from uuid import UUID
 
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.served_by import CoordinatorOfTransaction, PartitionLeaders
@@ -29,8 +28,8 @@ from sprawl_protocol.messages import (
     ProducerState,
     TopicResponse,
 )
+from sprawl_protocol.primitives import NO_ID
 
-_NO_ID: Final = UUID(int=0)
 _FENCED_SINCE: Final = 4
 """Older clients know INVALID_PRODUCER_EPOCH and not PRODUCER_FENCED."""
 
@@ -101,7 +100,7 @@ class ProducerHandlers(ApiHandlers):
         answer = PartitionResponse(partition_index=index)
         try:
             check_access(self._authorizer, context, Operation.READ, topic(name))
-            partition = self._router.replica(name, _NO_ID, index, whole=False)
+            partition = self._router.replica(name, NO_ID, index, whole=False)
             answer.active_producers = await _described(partition.log.producers, self._expired_before_ms())
         except ApiError as error:
             answer.error_code, answer.error_message = int(error.code), error.message

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from itertools import groupby
-from typing import Any, Final
+from typing import Any, Final, cast
 from uuid import UUID
 
 from sprawl.handlers.api import ApiHandlers, api
@@ -38,8 +38,6 @@ from sprawl_protocol.messages import (
     ReplicaElectionResult,
 )
 
-_WHOLE_ERROR_SINCE: Final = 1
-"""ElectLeaders has a field for what holds for all of it."""
 HANDOVER: Final = "hand-over"
 
 
@@ -104,7 +102,7 @@ class ReassignmentHandlers(ApiHandlers):
         try:
             kind = ElectionType(request.election_type)
         except ValueError:
-            return self._all_refused(context, request, ErrorCode.INVALID_REQUEST)
+            return cast(ElectLeadersResponse, request.error_response(context.api_version, ErrorCode.INVALID_REQUEST))
         if request.topic_partitions is None:
             requested = elections(self._image(), kind)
         else:
@@ -123,24 +121,6 @@ class ReassignmentHandlers(ApiHandlers):
                 )
             )
         return ElectLeadersResponse(replica_election_results=list(results.values()))
-
-    def _all_refused(
-        self, context: RequestContext, request: ElectLeadersRequest, code: ErrorCode
-    ) -> ElectLeadersResponse:
-        if context.api_version >= _WHOLE_ERROR_SINCE:
-            return ElectLeadersResponse(error_code=code)
-        return ElectLeadersResponse(
-            replica_election_results=[
-                ReplicaElectionResult(
-                    topic=topic.topic,
-                    partition_result=[
-                        ElectLeadersResponsePartitionResult(partition_id=index, error_code=code, error_message=None)
-                        for index in topic.partitions
-                    ],
-                )
-                for topic in request.topic_partitions or ()
-            ]
-        )
 
 
 def _said(outcome: ApiError | None) -> tuple[int, str | None]:

@@ -313,8 +313,10 @@ class ShareFetchHandlers(ApiHandlers):
                 self._shares.release(member)
         except ApiError as refusal:
             return ShareAcknowledgeResponse(error_code=int(refusal.code), error_message=refusal.message)
+        answers = ((partition, acknowledged_as(partition, refusal)) for partition, refusal in outcomes.items())
         response = ShareAcknowledgeResponse(
-            acquisition_lock_timeout_ms=self.lock_timeout_ms(member), responses=_acknowledged(outcomes)
+            acquisition_lock_timeout_ms=self.lock_timeout_ms(member),
+            responses=by_topic(ShareAcknowledgeTopicResponse, answers),
         )
         self._hints.add_to_share(context, response)
         return response
@@ -411,14 +413,11 @@ def _fetched(
     return by_topic(ShareFetchableTopicResponse, answers.items())
 
 
-def _acknowledged(outcomes: Outcomes) -> list[ShareAcknowledgeTopicResponse]:
-    answers: dict[TopicIdPartition, ShareAcknowledgeResponsePartitionData] = {}
-    for (topic_id, index), refusal in outcomes.items():
-        answer = ShareAcknowledgeResponsePartitionData(partition_index=index)
-        if refusal is not None:
-            answer.error_code, answer.error_message = int(refusal.code), refusal.message
-        answers[topic_id, index] = answer
-    return by_topic(ShareAcknowledgeTopicResponse, answers.items())
+def acknowledged_as(partition: TopicIdPartition, refusal: ApiError | None) -> ShareAcknowledgeResponsePartitionData:
+    answer = ShareAcknowledgeResponsePartitionData(partition_index=partition[1])
+    if refusal is not None:
+        answer.error_code, answer.error_message = int(refusal.code), refusal.message
+    return answer
 
 
 def by_topic(kind: Any, partitions: Iterable[tuple[TopicIdPartition, Any]]) -> list[Any]:
