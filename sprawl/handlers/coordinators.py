@@ -8,7 +8,7 @@ from typing import Any, Final
 from sprawl.coordinators.topic import CoordinatorKind, CoordinatorTopic
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.routing.endpoints import AdvertisedAddress
-from sprawl.security.access import CLUSTER, Authorizer, Operation, Resource, ResourceType, check_access, group
+from sprawl.security.access import CLUSTER, Authorizer, Operation, check_access, group, transaction
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -62,7 +62,7 @@ class CoordinatorHandlers(ApiHandlers):
         elif key_type == CoordinatorKind.GROUP:
             resource = group(key)
         elif key_type == CoordinatorKind.TRANSACTION:
-            resource = Resource(ResourceType.TRANSACTIONAL_ID, key)
+            resource = transaction(key)
         else:
             message = f"{key_type} is an invalid type of coordinator key: use 0 for a group or 1 for a transactional id"
             raise ApiError(ErrorCode.INVALID_REQUEST, message)

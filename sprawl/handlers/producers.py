@@ -11,7 +11,7 @@ from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.served_by import CoordinatorOfTransaction, PartitionLeaders
 from sprawl.routing.router import Router
 from sprawl.runtime.turns import in_turns
-from sprawl.security.access import CLUSTER, Authorizer, Operation, Resource, ResourceType, check_access, topic
+from sprawl.security.access import CLUSTER, Authorizer, Operation, ResourceType, check_access, topic, transaction
 from sprawl.storage.producers import ProducerStates
 from sprawl.transactions.coordinator import TransactionCoordinator
 from sprawl.transactions.metadata import NO_EPOCH, NO_PRODUCER_ID, ProducerIdentity
@@ -65,8 +65,7 @@ class ProducerHandlers(ApiHandlers):
     async def _init_transactional(
         self, context: RequestContext, request: InitProducerIdRequest, transactional_id: str
     ) -> InitProducerIdResponse:
-        resource = Resource(ResourceType.TRANSACTIONAL_ID, transactional_id)
-        check_access(self._authorizer, context, Operation.WRITE, resource)
+        check_access(self._authorizer, context, Operation.WRITE, transaction(transactional_id))
         if request.enable2_pc:
             raise ApiError(
                 ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "this broker does not allow two-phase commit (KIP-939)"

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import copy
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from sprawl.coordinators.topic import CoordinatorTopic
@@ -24,7 +25,7 @@ from sprawl.quorum.image import INTERNAL_TOPICS, MetadataImage
 from sprawl.routing.keyed_log import TransactionalProducer, TransactionEnd
 from sprawl.routing.router import Router
 from sprawl.runtime.turns import in_turns
-from sprawl.security.access import CLUSTER, Authorizer, Operation, Resource, ResourceType, group, topic
+from sprawl.security.access import CLUSTER, Authorizer, Operation, check_access, group, topic, transaction
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionFilter, unknown_states
 from sprawl.transactions.metadata import (
     ProducerIdentity,
@@ -103,13 +104,13 @@ class TransactionHandlers(ApiHandlers):
         self, context: RequestContext, request: AddPartitionsToTxnRequest
     ) -> AddPartitionsToTxnResponse:
         if context.api_version < _FROM_NODES_SINCE:
-            transaction = AddPartitionsToTxnTransaction(
+            asked = AddPartitionsToTxnTransaction(
                 transactional_id=request.v3_and_below_transactional_id,
                 producer_id=request.v3_and_below_producer_id,
                 producer_epoch=request.v3_and_below_producer_epoch,
                 topics=request.v3_and_below_topics,
             )
-            outcome = await self._add_for_client(context, transaction)
+            outcome = await self._add_for_client(context, asked)
             return AddPartitionsToTxnResponse(results_by_topic_v3_and_below=_results(outcome))
         if context.peer is None and not self._authorizer.authorize(context, Operation.CLUSTER_ACTION, CLUSTER):
             return AddPartitionsToTxnResponse(error_code=int(ErrorCode.CLUSTER_AUTHORIZATION_FAILED))
@@ -122,9 +123,9 @@ class TransactionHandlers(ApiHandlers):
             ]
         )
 
-    async def _add_for_client(self, context: RequestContext, transaction: AddPartitionsToTxnTransaction) -> Outcome:
-        partitions = _partitions(transaction.topics)
-        if not self._may(context, Operation.WRITE, transaction.transactional_id):
+    async def _add_for_client(self, context: RequestContext, asked: AddPartitionsToTxnTransaction) -> Outcome:
+        partitions = _partitions(asked.topics)
+        if not self._authorizer.authorize(context, Operation.WRITE, transaction(asked.transactional_id)):
             return dict.fromkeys(partitions, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
         writable = {
             name
@@ -132,22 +133,22 @@ class TransactionHandlers(ApiHandlers):
             if name not in INTERNAL_TOPICS and self._authorizer.authorize(context, Operation.WRITE, topic(name))
         }
         refused = {each: ErrorCode.TOPIC_AUTHORIZATION_FAILED for each in partitions if each.topic not in writable}
-        outcome = await self._add(transaction, partitions, refused, TransactionProtocol.V1)
+        outcome = await self._add(asked, partitions, refused, TransactionProtocol.V1)
         return {each: _known_to(context.api_version, code) for each, code in outcome.items()}
 
-    async def _add_for_node(self, transaction: AddPartitionsToTxnTransaction, *, may_wait: bool) -> Outcome:
-        partitions = _partitions(transaction.topics)
-        if not transaction.verify_only:
-            return await self._add(transaction, partitions, {}, TransactionProtocol.V2, may_wait=may_wait)
+    async def _add_for_node(self, asked: AddPartitionsToTxnTransaction, *, may_wait: bool) -> Outcome:
+        partitions = _partitions(asked.topics)
+        if not asked.verify_only:
+            return await self._add(asked, partitions, {}, TransactionProtocol.V2, may_wait=may_wait)
         try:
-            missing = self._coordinator.missing(transaction.transactional_id, _identity(transaction), partitions)
+            missing = self._coordinator.missing(asked.transactional_id, _identity(asked), partitions)
         except ApiError as refusal:
             return dict.fromkeys(partitions, refusal.code)
         return {each: ErrorCode.TRANSACTION_ABORTABLE if each in missing else ErrorCode.NONE for each in partitions}
 
     async def _add(
         self,
-        transaction: AddPartitionsToTxnTransaction,
+        asked: AddPartitionsToTxnTransaction,
         partitions: frozenset[TransactionPartition],
         refused: dict[TransactionPartition, ErrorCode],
         protocol: TransactionProtocol,
@@ -164,7 +165,7 @@ class TransactionHandlers(ApiHandlers):
             return {each: refused.get(each, ErrorCode.OPERATION_NOT_ATTEMPTED) for each in partitions}
         try:
             await self._coordinator.add_partitions(
-                transaction.transactional_id, _identity(transaction), partitions, protocol, may_wait=may_wait
+                asked.transactional_id, _identity(asked), partitions, protocol, may_wait=may_wait
             )
         except ApiError as refusal:
             return dict.fromkeys(partitions, refusal.code)
@@ -174,11 +175,9 @@ class TransactionHandlers(ApiHandlers):
     async def add_offsets_to_txn(
         self, context: RequestContext, request: AddOffsetsToTxnRequest
     ) -> AddOffsetsToTxnResponse:
-        if not self._may(context, Operation.WRITE, request.transactional_id):
-            return AddOffsetsToTxnResponse(error_code=int(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED))
-        if not self._authorizer.authorize(context, Operation.READ, group(request.group_id)):
-            return AddOffsetsToTxnResponse(error_code=int(ErrorCode.GROUP_AUTHORIZATION_FAILED))
         try:
+            check_access(self._authorizer, context, Operation.WRITE, transaction(request.transactional_id))
+            check_access(self._authorizer, context, Operation.READ, group(request.group_id))
             partition = TransactionPartition(OFFSETS_TOPIC, await self._offsets.partition_for(request.group_id))
             identity = ProducerIdentity(request.producer_id, request.producer_epoch)
             await self._coordinator.add_partitions(
@@ -192,10 +191,9 @@ class TransactionHandlers(ApiHandlers):
 
     @api(ApiKey.END_TXN, served_by=CoordinatorOfTransaction(), access=Access.PER_ITEM)
     async def end_txn(self, context: RequestContext, request: EndTxnRequest) -> EndTxnResponse:
-        if not self._may(context, Operation.WRITE, request.transactional_id):
-            return EndTxnResponse(error_code=int(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED))
         protocol = TransactionProtocol.V2 if context.api_version >= _V2_ENDS_SINCE else TransactionProtocol.V1
         try:
+            check_access(self._authorizer, context, Operation.WRITE, transaction(request.transactional_id))
             following = await self._coordinator.end_transaction(
                 request.transactional_id,
                 ProducerIdentity(request.producer_id, request.producer_epoch),
@@ -217,10 +215,8 @@ class TransactionHandlers(ApiHandlers):
         )
 
     def _described(self, context: RequestContext, transactional_id: str) -> TransactionState:
-        if not self._may(context, Operation.DESCRIBE, transactional_id):
-            code = int(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-            return TransactionState(transactional_id=transactional_id, error_code=code)
         try:
+            check_access(self._authorizer, context, Operation.DESCRIBE, transaction(transactional_id))
             found = self._coordinator.describe(transactional_id)
         except ApiError as refusal:
             return TransactionState(transactional_id=transactional_id, error_code=int(refusal.code))
@@ -254,23 +250,17 @@ class TransactionHandlers(ApiHandlers):
             transaction_states=[
                 _listed(transactional_id, metadata)
                 async for transactional_id, metadata in in_turns(await self._coordinator.list_transactions(wanted))
-                if self._may(context, Operation.DESCRIBE, transactional_id, quiet=True)
+                if self._authorizer.authorize(context, Operation.DESCRIBE, transaction(transactional_id), quiet=True)
             ],
         )
-
-    def _may(
-        self, context: RequestContext, operation: Operation, transactional_id: str, *, quiet: bool = False
-    ) -> bool:
-        resource = Resource(ResourceType.TRANSACTIONAL_ID, transactional_id)
-        return self._authorizer.authorize(context, operation, resource, quiet=quiet)
 
 
 def _partitions(topics: Iterable[AddPartitionsToTxnTopic]) -> frozenset[TransactionPartition]:
     return frozenset(TransactionPartition(each.name, index) for each in topics for index in each.partitions)
 
 
-def _identity(transaction: AddPartitionsToTxnTransaction) -> ProducerIdentity:
-    return ProducerIdentity(transaction.producer_id, transaction.producer_epoch)
+def _identity(asked: AddPartitionsToTxnTransaction) -> ProducerIdentity:
+    return ProducerIdentity(asked.producer_id, asked.producer_epoch)
 
 
 def _results(outcome: Outcome) -> list[AddPartitionsToTxnTopicResult]:
@@ -406,11 +396,9 @@ class TransactionMarkerHandlers(ApiHandlers):
 async def _replicated(commits: list[tuple[PartitionErrorCode, Commit]]) -> None:
     """Waits until the markers are on all in-sync replicas, and notes the errors of those that are not."""
     waiting = asyncio.gather(*(commit.wait() for _, commit in commits), return_exceptions=True)
-    try:
+    with suppress(TimeoutError):  # told below, for each partition
         async with asyncio.timeout(_REPLICATION_SECONDS):
             await waiting
-    except TimeoutError:
-        pass  # told below, for each partition
     for result, commit in commits:
         if not commit.settled:
             result.error_code = int(ErrorCode.REQUEST_TIMED_OUT)

@@ -132,6 +132,10 @@ def group(group_id: str) -> Resource:
     return Resource(ResourceType.GROUP, group_id)
 
 
+def transaction(transactional_id: str) -> Resource:
+    return Resource(ResourceType.TRANSACTIONAL_ID, transactional_id)
+
+
 @dataclass(frozen=True, slots=True)
 class NameSet:
     """Resource names, given one by one and by their prefixes. The empty prefix stands for all names."""
@@ -227,7 +231,4 @@ def authorized_operations(authorizer: Authorizer, requester: Requester, resource
 
 
 def bits(operations: Iterable[Operation]) -> int:
-    field = 0
-    for operation in operations:
-        field |= 1 << operation
-    return field
+    return sum(1 << operation for operation in set(operations))

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
-from collections.abc import Set as AbstractSet
 from itertools import zip_longest
 from typing import Final
 
@@ -18,6 +17,7 @@ from sprawl.runtime.pauses import pause_after
 from sprawl.transactions.metadata import ProducerIdentity, TransactionPartition, TransactionProtocol, indexes_by_topic
 from sprawl.transactions.node_batches import NodeBatches
 from sprawl.wire.client import ClientError
+from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     TopicPartitionIndexes,
@@ -36,36 +36,23 @@ _ENDED: Final = frozenset(
 """Answers after which a partition needs no marker. All others are answered by another attempt."""
 
 
+@dataclass(eq=False, slots=True)
 class PendingMarkers:
-    """The partitions of one decided transaction that have no marker yet."""
+    """The markers of one decided transaction."""
 
-    def __init__(
-        self,
-        transactional_id: str,
-        identity: ProducerIdentity,
-        *,
-        commit: bool,
-        protocol: TransactionProtocol,
-        coordinator_epoch: int,
-        partitions: Iterable[TransactionPartition],
-        all_written: Callable[[], None],
-    ) -> None:
-        """Calls `all_written` once no partition is left, unless the markers are cancelled."""
-        self.transactional_id: Final = transactional_id
-        self.identity: Final = identity
-        self.commit: Final = commit
-        self.protocol: Final = protocol
-        self.coordinator_epoch: Final = coordinator_epoch
-        self.attempts = 0
-        """Number of times that markers had to be sent again."""
-        self.settled = False
-        """True if no marker is to be sent any more."""
-        self._remaining = set(partitions)
-        self._all_written = all_written
-
-    @property
-    def remaining(self) -> AbstractSet[TransactionPartition]:
-        return self._remaining
+    transactional_id: str
+    identity: ProducerIdentity
+    commit: bool
+    protocol: TransactionProtocol
+    coordinator_epoch: int
+    remaining: set[TransactionPartition]
+    """The partitions that have no marker yet."""
+    all_written: Callable[[], None]
+    """Is called once no partition remains, unless the markers are cancelled."""
+    attempts: int = 0
+    """Number of times that markers had to be sent again."""
+    settled: bool = False
+    """True if no marker is to be sent any more."""
 
     def cancel(self) -> None:
         """This node no longer coordinates the transaction. The next coordinator sends all markers again."""
@@ -73,10 +60,10 @@ class PendingMarkers:
 
     def written(self, partitions: Iterable[TransactionPartition]) -> None:
         """These partitions need no marker any more."""
-        self._remaining.difference_update(partitions)
-        if not self._remaining and not self.settled:
+        self.remaining.difference_update(partitions)
+        if not self.remaining and not self.settled:
             self.settled = True
-            self._all_written()
+            self.all_written()
 
 
 LeaderMarkers = tuple[PendingMarkers, Collection[TransactionPartition]]

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from enum import IntEnum
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from sprawl_protocol.dataclass import dataclass
@@ -48,24 +47,19 @@ class TransactionStatus(IntEnum):
 _FINISHED: Final = frozenset(
     {TransactionStatus.EMPTY, TransactionStatus.COMPLETE_COMMIT, TransactionStatus.COMPLETE_ABORT}
 )
-TRANSITIONS: Final[Mapping[TransactionStatus, frozenset[TransactionStatus]]] = MappingProxyType(
-    {
-        TransactionStatus.EMPTY: frozenset(
-            {TransactionStatus.EMPTY, TransactionStatus.ONGOING, TransactionStatus.PREPARE_ABORT}
-        ),
-        TransactionStatus.ONGOING: frozenset(
-            {TransactionStatus.ONGOING, TransactionStatus.PREPARE_COMMIT, TransactionStatus.PREPARE_ABORT}
-        ),
-        TransactionStatus.PREPARE_COMMIT: frozenset({TransactionStatus.COMPLETE_COMMIT}),
-        TransactionStatus.PREPARE_ABORT: frozenset({TransactionStatus.COMPLETE_ABORT}),
-        TransactionStatus.COMPLETE_COMMIT: frozenset(
-            {TransactionStatus.EMPTY, TransactionStatus.ONGOING, TransactionStatus.PREPARE_ABORT}
-        ),
-        TransactionStatus.COMPLETE_ABORT: frozenset(
-            {TransactionStatus.EMPTY, TransactionStatus.ONGOING, TransactionStatus.PREPARE_ABORT}
-        ),
-    }
+_AFTER_FINISHED: Final = frozenset(
+    {TransactionStatus.EMPTY, TransactionStatus.ONGOING, TransactionStatus.PREPARE_ABORT}
 )
+TRANSITIONS: Final[Mapping[TransactionStatus, frozenset[TransactionStatus]]] = {
+    TransactionStatus.EMPTY: _AFTER_FINISHED,
+    TransactionStatus.ONGOING: frozenset(
+        {TransactionStatus.ONGOING, TransactionStatus.PREPARE_COMMIT, TransactionStatus.PREPARE_ABORT}
+    ),
+    TransactionStatus.PREPARE_COMMIT: frozenset({TransactionStatus.COMPLETE_COMMIT}),
+    TransactionStatus.PREPARE_ABORT: frozenset({TransactionStatus.COMPLETE_ABORT}),
+    TransactionStatus.COMPLETE_COMMIT: _AFTER_FINISHED,
+    TransactionStatus.COMPLETE_ABORT: _AFTER_FINISHED,
+}
 """Maps each state to the states that may directly follow it."""
 
 

@@ -225,7 +225,7 @@ class TransactionShard:
                     transactional_id,
                     metadata.timeout_ms,
                 )
-                writes.append(self._begin_write(transactional_id, machine, metadata))
+                writes.append(self._write(transactional_id, machine, metadata))
         await asyncio.gather(*writes)
 
     async def expire(self, expiration_ms: int) -> None:
@@ -236,19 +236,14 @@ class TransactionShard:
                 await asyncio.sleep(0)
             if machine.expire(self._now_ms() - expiration_ms):
                 log.info("%s: transactional id expired, not used for %d ms", transactional_id, expiration_ms)
-                writes.append(self._begin_write(transactional_id, machine, None))
+                writes.append(self._write(transactional_id, machine, None))
                 if len(writes) % _WRITTEN_AT_ONCE == 0:
                     await asyncio.sleep(0)
         await asyncio.gather(*writes)
 
     # Writes
 
-    async def _write(
-        self, transactional_id: str, machine: TransactionStateMachine, metadata: TransactionMetadata
-    ) -> None:
-        await self._begin_write(transactional_id, machine, metadata)
-
-    def _begin_write(
+    def _write(
         self, transactional_id: str, machine: TransactionStateMachine, metadata: TransactionMetadata | None
     ) -> asyncio.Future[None]:
         """The write goes on if the caller is cancelled."""
@@ -280,7 +275,7 @@ class TransactionShard:
                 commit=metadata.status is TransactionStatus.PREPARE_COMMIT,
                 protocol=metadata.protocol,
                 coordinator_epoch=self._journal.epoch,
-                partitions=metadata.partitions,
+                remaining=set(metadata.partitions),
                 all_written=lambda: self._complete(transactional_id),
             )
             self._sender.send(markers)
@@ -306,7 +301,7 @@ class TransactionShard:
         self._markers.pop(transactional_id, None)
         self._retries.pop(transactional_id, None)
         machine = self._machines[transactional_id]
-        completed = self._begin_write(transactional_id, machine, machine.complete(self._now_ms()))
+        completed = self._write(transactional_id, machine, machine.complete(self._now_ms()))
         completed.add_done_callback(lambda written: self._check_completed(transactional_id, written.exception()))
 
     def _check_completed(self, transactional_id: str, problem: BaseException | None) -> None:
