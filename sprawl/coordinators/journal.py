@@ -65,10 +65,6 @@ class _JournalAppend:
     commit: Commit | None = None
     error: ApiError | None = None
 
-    @property
-    def is_plain(self) -> bool:
-        return self.entries[0].is_plain
-
 
 class CoordinatorJournal:
     """Queues entries. Either the task in `run` works, or at most one entry is under way without it."""
@@ -261,7 +257,7 @@ class CoordinatorJournal:
         """Appends plain entries together, and transactional ones alone, because the log may refuse each of them."""
         appends: list[_JournalAppend] = []
         for entry in entries:
-            if entry.is_plain and appends and appends[-1].is_plain:
+            if entry.is_plain and appends and appends[-1].entries[0].is_plain:
                 appends[-1].entries.append(entry)
             else:
                 appends.append(_JournalAppend([entry]))
@@ -284,7 +280,7 @@ class CoordinatorJournal:
         if append.error is None:
             self._grown += sum(entry.size for entry in append.entries)
             return None
-        level = logging.WARNING if append.is_plain else logging.INFO
+        level = logging.WARNING if append.entries[0].is_plain else logging.INFO
         log.log(level, "%s: write of %d entries failed: %s", self.name, len(append.entries), append.error.message)
         return client_error(append.error)
 

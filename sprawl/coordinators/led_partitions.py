@@ -195,9 +195,6 @@ def _partition_of(key: str, partitions: int) -> int:
 _remembered: Final = lru_cache(maxsize=_REMEMBERED)(_partition_of)
 
 
-_SNAPSHOT_BYTES = 16 * 1024 * 1024
-
-
 @dataclass(frozen=True, slots=True)
 class CoordinatorTopicSettings:
     """The settings of an internal topic whose partition leaders are coordinators."""
@@ -208,7 +205,7 @@ class CoordinatorTopicSettings:
     replication_factor: int
     config: Mapping[str, str]
     """Settings of the topic when it is created."""
-    snapshot_bytes: int = _SNAPSHOT_BYTES
+    snapshot_bytes: int = 16 * 1024 * 1024
     """Compaction rewrites and trims a partition once it has grown by this much and by the size of its live state."""
     load_retry_ms: int = 1_000
 
@@ -238,12 +235,8 @@ class LedPartition(Generic[ShardT]):
         self._settings = settings
         self._log = log
         self._make_shard = make_shard
-        self._shard: ShardT | None = None
-
-    @property
-    def shard(self) -> ShardT | None:
-        """Returns None while the partition is loading."""
-        return self._shard
+        self.shard: ShardT | None = None
+        """None while the partition is loading."""
 
     async def run(self) -> None:
         """Loads the partition, then serves it until cancelled."""
@@ -254,10 +247,10 @@ class LedPartition(Generic[ShardT]):
         try:
             shard, size = await self._load(journal)
             await shard.loaded()
-            self._shard = shard
+            self.shard = shard
             await journal.run(shard.snapshot, size)
         finally:
-            self._shard = None
+            self.shard = None
             error = ApiError(
                 ErrorCode.NOT_COORDINATOR, f"{self.name} is no longer led by this node: find the coordinator again"
             )

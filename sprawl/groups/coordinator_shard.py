@@ -325,9 +325,8 @@ class GroupCoordinatorShard:
     ) -> dict[TopicNamePartition, ErrorCode]:
         """Raises `ApiError` if no offset may be deleted."""
         results: dict[TopicNamePartition, ErrorCode] = {}
-        found: list[GroupsRecord] = []
 
-        def build() -> list[KeyValue]:
+        def find() -> Iterator[GroupsRecord]:
             group = self._shard.that_commits(group_id)
             if group is None:
                 raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.")
@@ -339,10 +338,9 @@ class GroupCoordinatorShard:
                 results[at] = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC if subscribed else ErrorCode.NONE
                 known = offsets.get(at.topic, at.partition) is not None or at in self.pending_offsets(group_id)
                 if known and not subscribed:
-                    found.append(OffsetRecord(group_id, at.topic, at.partition, None))
-            return [encode(record) for record in found]
+                    yield OffsetRecord(group_id, at.topic, at.partition, None)
 
-        await self._write_built(build, found)
+        await self._write_found(find)
         return results
 
     # Administration
@@ -444,10 +442,6 @@ class GroupCoordinatorShard:
             records.extend(find())
             return [encode(record) for record in records]
 
-        await self._write_built(build, records)
-
-    async def _write_built(self, build: Callable[[], list[KeyValue]], records: list[GroupsRecord]) -> None:
-        """`build` fills `records`, which are applied once they are written."""
         await self.in_time(self._journal.commit_built(build, partial(self._apply, records)))
 
     def _apply(self, records: Sequence[GroupsRecord], producer: TransactionalProducer | None = None) -> None:

@@ -37,24 +37,20 @@ def session_of(member_id: str) -> Alarm:
 class Deadlines:
     """All times are milliseconds of the monotonic clock."""
 
-    __slots__ = ("_at", "_due", "_wake_at")
+    __slots__ = ("_at", "_due", "wake_at")
 
     def __init__(self) -> None:
         self._at: dict[Alarm, float] = {}
         self._due: list[Alarm] = []
         """Alarms that `take_due` has found and not returned yet, the earliest last. They may be cancelled or set again.
         """
-        self._wake_at = inf
-
-    @property
-    def wake_at(self) -> float:
-        """Returns a time before which no alarm is due; infinity if no alarm is set."""
-        return self._wake_at
+        self.wake_at = inf
+        """A time before which no alarm is due; infinity if no alarm is set."""
 
     def set(self, alarm: Alarm, at: float) -> None:
         self._at[alarm] = at
-        if at < self._wake_at:
-            self._wake_at = at
+        if at < self.wake_at:
+            self.wake_at = at
 
     def expect_revocation(self, member_id: str, at: float | None) -> None:
         """Limits the time in which a member gives up partitions or tasks. None: it has none to give up."""
@@ -76,7 +72,7 @@ class Deadlines:
     def clear(self) -> None:
         self._at.clear()
         self._due.clear()
-        self._wake_at = inf
+        self.wake_at = inf
 
     def is_set(self, alarm: Alarm) -> bool:
         return alarm in self._at
@@ -105,14 +101,11 @@ class Deadlines:
         return [member_id for member_id in late if member_id in members]
 
     def earliest_due(self, now: float) -> Alarm | None:
-        if now < self._wake_at:
+        if now < self.wake_at:
             return None
         earliest = min(self._at, key=self._at.__getitem__, default=None)
-        if earliest is None:
-            self._wake_at = inf
-            return None
-        at = self._at[earliest]
+        at = inf if earliest is None else self._at[earliest]
         if at > now:
-            self._wake_at = at
+            self.wake_at = at
             return None
         return earliest

@@ -105,14 +105,9 @@ class GroupOffsets:
         for topic, partitions in self._topics.items():
             if not is_subscribed_to(topic):
                 for partition, committed in partitions.items():
-                    if _is_expired(committed, since, now_ms, retention_ms):
+                    kept_until = (committed.committed_ms if since is None else since) + retention_ms
+                    if now_ms >= (kept_until if committed.expires_ms is None else committed.expires_ms):
                         yield TopicNamePartition(topic, partition)
-
-
-def _is_expired(committed: CommittedOffset, since: int | None, now_ms: int, retention_ms: int) -> bool:
-    if committed.expires_ms is not None:
-        return now_ms >= committed.expires_ms
-    return now_ms - (committed.committed_ms if since is None else since) >= retention_ms
 
 
 NO_PARTITIONS: Final[Set[TopicNamePartition]] = frozenset()

@@ -53,7 +53,7 @@ class GroupMember:
 
 
 class GroupRoster:
-    __slots__ = ("_awaiting_join", "_members", "_static", "_support", "leader", "pending")
+    __slots__ = ("_members", "_static", "_support", "awaiting_join", "leader", "pending")
 
     def __init__(self) -> None:
         self.leader: str | None = None
@@ -62,7 +62,7 @@ class GroupRoster:
         self._members: dict[str, GroupMember] = {}
         self._static: dict[str, str] = {}
         self._support: Counter[str] = Counter()
-        self._awaiting_join = 0
+        self.awaiting_join = 0
 
     def __len__(self) -> int:
         return len(self._members)
@@ -103,12 +103,8 @@ class GroupRoster:
         return member
 
     @property
-    def awaiting_join(self) -> int:
-        return self._awaiting_join
-
-    @property
     def all_joined(self) -> bool:
-        return self._awaiting_join == len(self._members) and not self.pending
+        return self.awaiting_join == len(self._members) and not self.pending
 
     @property
     def rebalance_timeout_ms(self) -> int:
@@ -125,7 +121,7 @@ class GroupRoster:
         self._members[member.member_id] = member
         self._support.update(strategy.name for strategy in member.strategies)
         if member.join_ticket is not None:
-            self._awaiting_join += 1
+            self.awaiting_join += 1
         self.pending.discard(member.member_id)
 
     def remove(self, member_id: str) -> None:
@@ -166,13 +162,13 @@ class GroupRoster:
     def park_join(self, member: GroupMember, ticket: Ticket) -> None:
         assert member.join_ticket is None, f"{member.member_id} has a JoinGroup open already"
         member.join_ticket = ticket
-        self._awaiting_join += 1
+        self.awaiting_join += 1
 
     def take_join(self, member: GroupMember) -> Ticket | None:
         ticket = member.join_ticket
         if ticket is not None:
             member.join_ticket = None
-            self._awaiting_join -= 1
+            self.awaiting_join -= 1
         return ticket
 
     def elect_joined_leader(self) -> bool:

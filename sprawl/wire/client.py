@@ -237,7 +237,7 @@ class KafkaClient:
     ) -> R:
         """Send and await the answer; `expect` is the answer's type, for the type checker. Raises `ClientError`."""
         chosen = self.version_for(type(message)) if version is None else version
-        body = await self._exchange(message, chosen, timeout)
+        body = await self.request_bytes(message, chosen, timeout)
         try:
             response = type(message).RESPONSE.parse(body, chosen)
         except ProtocolError as problem:
@@ -245,10 +245,6 @@ class KafkaClient:
             raise ConnectionLostError(f"{self._peer} sent an answer that cannot be read: {problem}") from problem
         assert expect is None or isinstance(response, expect)
         return cast("R", response)
-
-    async def request_bytes(self, message: Request, version: int, timeout: float) -> memoryview:
-        """Sends, and returns the answer as it came. Raises `ClientError`."""
-        return await self._exchange(message, version, timeout)
 
     async def send(self, message: Request, version: int | None = None) -> None:
         """Send what has no answer: Produce with acks=0. Raises `ClientError`."""
@@ -263,7 +259,8 @@ class KafkaClient:
         self._latest = message, version
         self._latest_frame = b"".join(frame_request(0, self._client_id, message, version))
 
-    async def _exchange(self, message: Request, version: int, timeout: float | None) -> memoryview:
+    async def request_bytes(self, message: Request, version: int, timeout: float | None) -> memoryview:
+        """Sends, and returns the answer as it came. Raises `ClientError`."""
         loop, seconds = asyncio.get_running_loop(), self._timeout if timeout is None else timeout
         due, link = loop.time() + seconds, self._link
         if link is None or not link.writable or self._queued or not self._in_flight.free:
@@ -331,10 +328,10 @@ class KafkaClient:
     async def _ask_versions(self) -> Mapping[int, VersionRange]:
         request = ApiVersionsRequest(client_software_name="sprawl", client_software_version=__version__)
         version = 3
-        body = await self._exchange(request, version, None)
+        body = await self.request_bytes(request, version, None)
         if len(body) >= 2 and int.from_bytes(body[:2], "big") == ErrorCode.UNSUPPORTED_VERSION:
             version = 0  # the answer of a broker without the newer versions
-            body = await self._exchange(request, version, None)
+            body = await self.request_bytes(request, version, None)
         try:
             error_code, versions = _offered_versions(bytes(body), version)
         except ProtocolError as problem:

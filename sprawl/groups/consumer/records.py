@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import field as dataclass_field
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeVar
 from uuid import UUID
 
 from sprawl.groups.consumer.members import (
@@ -34,6 +34,8 @@ from sprawl.quorum.image import TopicIdPartition
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.message import StoredRecord, Struct, array, binary, field, int8, int32, int64, string, struct, uuid
 from sprawl_protocol.primitives import NO_ID, Buffer
+
+K = TypeVar("K", UUID, str)
 
 
 class GroupEpochRecord(GroupPart[GroupEpoch]):
@@ -169,12 +171,13 @@ def _read_classic(found: ClassicMemberMetadata) -> ClassicMember:
     return ClassicMember(found.session_timeout_ms, strategies)
 
 
-def by_topic(partitions: Iterable[tuple[UUID, int]]) -> Mapping[UUID, list[int]]:
-    """Returns sorted partitions by sorted topic. Compares no partitions of different topics, because ids are slow."""
-    found: defaultdict[UUID, list[int]] = defaultdict(list)
-    for topic_id, index in partitions:
-        found[topic_id].append(index)
-    return {topic_id: sorted(found[topic_id]) for topic_id in sorted(found)}
+def by_topic(partitions: Iterable[tuple[K, int]]) -> Mapping[K, list[int]]:
+    """Returns sorted partitions by sorted topic, or tasks by subtopology. Compares no partitions of different topics,
+    because ids are slow."""
+    found: defaultdict[K, list[int]] = defaultdict(list)
+    for topic, index in partitions:
+        found[topic].append(index)
+    return {topic: sorted(found[topic]) for topic in sorted(found)}
 
 
 def write_target(partitions: Partitions) -> ConsumerGroupTargetAssignmentMemberValue:

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field, replace
 from typing import Final, NamedTuple
 
+from sprawl.groups.consumer.records import by_topic
 from sprawl.groups.membership import GroupMembership
 from sprawl.groups.records import encode
 from sprawl.groups.requests import Instant
@@ -24,7 +25,7 @@ from sprawl.groups.streams.records import (
 )
 from sprawl.groups.streams.state import FIRST_EPOCH, StreamsGroupState
 from sprawl.groups.streams.topic_plan import TopicPlan, plan_topics
-from sprawl.groups.streams.topology import NO_TASKS, AssignedTasks, CurrentTasks, TaskIds, by_subtopology
+from sprawl.groups.streams.topology import NO_TASKS, AssignedTasks, CurrentTasks, TaskIds
 from sprawl.groups.subscribed_topics import hash_of
 from sprawl.quorum.image import MetadataImage
 from sprawl_protocol.dataclass import dataclass
@@ -98,7 +99,7 @@ def _partitions(state: StreamsGroupState, tasks: TaskIds, image: MetadataImage) 
     """Returns the partitions that tasks read. Topics with fewer partitions than others have none for some tasks."""
     inputs = {each.name: each.inputs for each in state.topology.subtopologies}
     found: dict[str, list[int]] = {}
-    for subtopology, partitions in by_subtopology(tasks).items():
+    for subtopology, partitions in by_topic(tasks).items():
         for name in inputs.get(subtopology, ()):
             topic = image.topics.get(name)
             read = [each for each in partitions if topic is not None and each < len(topic.partitions)]

@@ -7,6 +7,7 @@ from dataclasses import field as dataclass_field
 from typing import Final
 
 from sprawl.groups.consumer.members import MemberState
+from sprawl.groups.consumer.records import by_topic
 from sprawl.groups.state_records import GroupPart, MemberPart, RecordFormat, TargetEpoch, target_epoch_format
 from sprawl.groups.streams.members import StreamsMemberDetails
 from sprawl.groups.streams.topology import (
@@ -15,7 +16,6 @@ from sprawl.groups.streams.topology import (
     StreamsTopology,
     TaskEpochs,
     TaskId,
-    by_subtopology,
     read_topology,
     topology_message,
 )
@@ -182,7 +182,7 @@ def _read_member(found: StreamsGroupMemberMetadataValue) -> StreamsMemberDetails
 
 
 def task_messages(tasks: Iterable[TaskId]) -> list[TaskIds]:
-    return [TaskIds(subtopology_id=name, partitions=found) for name, found in by_subtopology(tasks).items()]
+    return [TaskIds(subtopology_id=name, partitions=found) for name, found in by_topic(tasks).items()]
 
 
 def tasks_of(found: Iterable[TaskIds | CurrentTaskIds]) -> frozenset[TaskId]:
@@ -216,12 +216,12 @@ def _with_epochs(tasks: TaskEpochs) -> list[CurrentTaskIds]:
         CurrentTaskIds(
             subtopology_id=name, partitions=found, assignment_epochs=[tasks[name, partition] for partition in found]
         )
-        for name, found in by_subtopology(tasks).items()
+        for name, found in by_topic(tasks).items()
     ]
 
 
 def _without_epochs(tasks: Iterable[TaskId]) -> list[CurrentTaskIds]:
-    return [CurrentTaskIds(subtopology_id=name, partitions=found) for name, found in by_subtopology(tasks).items()]
+    return [CurrentTaskIds(subtopology_id=name, partitions=found) for name, found in by_topic(tasks).items()]
 
 
 def _read_current(found: StreamsGroupCurrentMemberAssignmentValue) -> CurrentTasks:

@@ -5,7 +5,6 @@ Members send it when they join, and the group's log keeps it, both in the same f
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import field
 
@@ -185,14 +184,6 @@ class CurrentTasks:
     def runs(self, task: TaskId) -> bool:
         """Returns whether the member has the task in any role, or still has to give it up."""
         return task in self.active or task in self.standby or task in self.revoking or task in self.revoking_standby
-
-
-def by_subtopology(tasks: Iterable[TaskId]) -> Mapping[str, list[int]]:
-    """Returns sorted partitions by sorted subtopology."""
-    found: defaultdict[str, list[int]] = defaultdict(list)
-    for subtopology, partition in tasks:
-        found[subtopology].append(partition)
-    return {subtopology: sorted(found[subtopology]) for subtopology in sorted(found)}
 
 
 def all_tasks(counts: Mapping[str, int], subtopologies: Set[str] | None = None) -> list[TaskId]:
