@@ -20,12 +20,10 @@ class CoordinatorShard(Protocol):
 
     def replay(self, record: KeyedRecord) -> bool:
         """Applies one record of the log. Returns False if its kind is unknown or it is damaged."""
-        ...
 
     async def loaded(self) -> None:
         """Called once after the last record was replayed. The shard may use its journal from now on, and gets requests
         once this returns. It pauses for other tasks, because the state may be large."""
-        ...
 
     def snapshot(self) -> Iterator[Sequence[KeyValue]]:
         """Yields all live state as records, in chunks of some 100 KB. The state may change between two chunks.
@@ -33,12 +31,10 @@ class CoordinatorShard(Protocol):
         Each chunk must hold the state at the time when it is yielded, because the journal writes it between two
         decisions.
         """
-        ...
 
     def end(self, error: ApiError) -> None:
         """Answers all waiting requests with `error` and stops all timers, because this node no longer leads the
         partition. The journal fails everything that it has not written."""
-        ...
 
 
 ShardT = TypeVar("ShardT", bound=CoordinatorShard)

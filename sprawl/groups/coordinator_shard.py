@@ -271,7 +271,6 @@ class GroupCoordinatorShard:
     def _check_commit(
         self, group_id: str, committer: Committer, offsets: Offsets, missing: ErrorCode, *, transactional: bool
     ) -> None:
-        """Raises `ApiError`."""
         self._shard.refuse(ShareGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
         member_id, instance_id, epoch = committer.member_id, committer.instance_id, committer.generation
         knows_epochs = committer.knows_epochs

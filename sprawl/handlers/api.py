@@ -55,7 +55,6 @@ class ServedBy(Protocol):
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         """`handler` answers for this node alone; the result answers for the node that ought to."""
-        ...
 
 
 class ThisNode:

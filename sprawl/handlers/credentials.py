@@ -171,12 +171,10 @@ class TokenHandlers(ApiHandlers):
         return DescribeDelegationTokenResponse(tokens=found)
 
     def _check(self, context: RequestContext) -> None:
-        """Raises `ApiError`."""
         _check_login(context)
         self._check_enabled()
 
     def _check_enabled(self) -> None:
-        """Raises `ApiError`."""
         if not self._passwords.enabled:
             raise ApiError(
                 ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED,
@@ -207,7 +205,6 @@ def _parties(token: DelegationToken) -> set[str]:
 
 
 def _check_login(context: RequestContext) -> None:
-    """Raises `ApiError`."""
     if context.principal.by_token or context.principal == ANONYMOUS:
         raise ApiError(
             ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED,

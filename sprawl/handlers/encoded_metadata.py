@@ -62,7 +62,6 @@ class ShowsTopics(Protocol):
 
     def topic(self, found: TopicImage) -> MetadataResponseTopic:
         """Returns the topic without its partitions."""
-        ...
 
     def partition(self, found: PartitionImage) -> MetadataResponsePartition: ...
 

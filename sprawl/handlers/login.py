@@ -70,15 +70,12 @@ class Logins(Protocol):
 
     def enabled_on(self, listener: str) -> list[str]:
         """Returns the mechanisms that the listener announces to clients."""
-        ...
 
     async def begin(self, mechanism: str, connection: RequestContext) -> SaslExchange | None:
         """Returns None if the listener of the connection does not accept this mechanism."""
-        ...
 
     def longest_session_ms(self, mechanism: str, listener: str) -> int:
         """0 means no limit."""
-        ...
 
 
 class LoginHandlers(ApiHandlers):

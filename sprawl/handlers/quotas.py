@@ -97,7 +97,6 @@ def _answer(change: QuotaChange, result: ApiError | None) -> AlterClientQuotasRe
 
 
 def _check_filter(components: Sequence[ComponentData]) -> None:
-    """Raises `ApiError`."""
     kinds = [each.entity_type for each in components]
     for each in components:
         if kinds.count(each.entity_type) > 1:

@@ -81,7 +81,6 @@ class BrokerRequests(Protocol):
 
     async def ask(self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None) -> R:
         """Asks a broker, with this version or an older one. Raises `ClientError`, `ApiError`."""
-        ...
 
 
 class ClusterRequests(BrokerRequests, Protocol):
@@ -92,7 +91,6 @@ class ClusterRequests(BrokerRequests, Protocol):
 
         Raises `ClientError`, `ApiError`.
         """
-        ...
 
 
 class TopicClient:
@@ -329,7 +327,6 @@ async def _ask_leaders(
 
 
 def check(code: int, what: str) -> None:
-    """Raises `ApiError`."""
     if code:
         raise ApiError(error_code(code), what)
 

@@ -179,20 +179,16 @@ class Authorizer(Protocol):
     @property
     def version(self) -> int:
         """Returns another number whenever decisions may have changed."""
-        ...
 
     def authorize(self, requester: Requester, operation: Operation, resource: Resource, *, quiet: bool = False) -> bool:
         """`quiet` checks items for a list, where a denial only hides an item and need not be audited."""
-        ...
 
     def authorize_any(self, requester: Requester, operation: Operation, kind: ResourceType) -> bool:
         """Returns True if the operation is allowed on at least one resource of this type (KIP-679)."""
-        ...
 
     def scope(self, requester: Requester, operation: Operation, kind: ResourceType) -> Scope | None:
         """Returns the resources of this type on which the operation is allowed. Returns None if that needs a question
         for each. Denials are not audited."""
-        ...
 
 
 class AllowAll:

@@ -62,7 +62,6 @@ class SaslReply:
 class SaslExchange(Protocol):
     async def reply(self, message: bytes) -> SaslReply:
         """Raises `LoginRefused`."""
-        ...
 
 
 class LoginDelays:

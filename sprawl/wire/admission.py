@@ -52,12 +52,10 @@ class AdmissionRules(Protocol):
     @property
     def total_source(self) -> str:
         """The setting or limit that `total` comes from."""
-        ...
 
     @property
     def pace(self) -> object:
         """The limits of new connections per second, to find out if one has changed."""
-        ...
 
     def of_listener(self, listener: str) -> float: ...
 
@@ -67,7 +65,6 @@ class AdmissionRules(Protocol):
 
     def excess_of_listener(self, listener: str) -> float:
         """Counts the connection for the whole node, too."""
-        ...
 
 
 class Unlimited:

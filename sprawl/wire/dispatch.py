@@ -196,7 +196,6 @@ class Throttle(Protocol):
         self, handler: Handler, context: RequestContext, request: Any, size: int
     ) -> Response | Awaitable[Response | None] | Later | None:
         """Calls the handler. `size` is that of the request in bytes. Raises `Postponed`."""
-        ...
 
 
 class _Intercepted(Mapping[int, Handler]):
