@@ -24,7 +24,7 @@ from sprawl.groups.offsets import GroupOffsets
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.subscription import SUBSCRIBING
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
+from sprawl.quorum.image import TopicIdPartition
 from sprawl.routing.common_topic import NodeLane, TopicDependencies
 from sprawl.routing.topic_client import EARLIEST, LATEST, Leader, offsets_of
 from sprawl.runtime.turns import in_turns
@@ -80,12 +80,15 @@ class ConsumerLag:
     def __init__(
         self,
         coordinator: GroupCoordinator,
-        shares: ShareProgressReader,
+        shares: ProgressSource,
+        begins_at: Callable[[str], int | None],
         find: Callable[[str, int], Partition | None],
         dependencies: TopicDependencies,
         now: Callable[[], float],
     ) -> None:
+        """`begins_at` returns `EARLIEST` or `LATEST` as a share group has it set, or None if it begins elsewhere."""
         self._coordinator = coordinator
+        self._begins_at = begins_at
         self._shares = shares
         self._find = find
         self._cluster = NodeLane(dependencies, "readers", _REQUEST_TIMEOUT_S)
@@ -111,16 +114,15 @@ class ConsumerLag:
                         assert found is not None, "no other task has run since the partitions were listed"
                         reads.append(NextRead(group.group_id, topic, partition, found.offset))
                 new += [(group.group_id, key, EARLIEST) async for key in in_turns(self._without_commit(group, offsets))]
-        for group_id, progress in zip(
-            share_groups, await asyncio.gather(*map(self._shares.read, share_groups)), strict=True
-        ):
-            for each in progress:
-                if each.start_offset is None:
-                    new.append((group_id, (each.topic, each.partition), None))
-                elif each.start_offset >= 0:
-                    reads.append(NextRead(group_id, each.topic, each.partition, each.start_offset, each.finished))
-                else:
-                    new.append((group_id, (each.topic, each.partition), self._shares.begins_at(group_id)))
+        progress = await asyncio.gather(*map(self._share_progress, share_groups))
+        for group_id, states in zip(share_groups, progress, strict=True):
+            for key, state in states:
+                if isinstance(state, ApiError):  # the share coordinator did not answer
+                    new.append((group_id, key, None))
+                elif state.start_offset >= 0:
+                    reads.append(NextRead(group_id, *key, state.start_offset, max(state.finished_records, 0)))
+                else:  # no member has read from the partition yet
+                    new.append((group_id, key, self._begins_at(group_id)))
         ends, starts = await asyncio.gather(
             self.ends(dict.fromkeys([*(each.key for each in reads), *(key for _, key, _ in new)])),
             self._offsets(dict.fromkeys(key for _, key, begins in new if begins == EARLIEST), EARLIEST),
@@ -141,6 +143,15 @@ class ConsumerLag:
                 unknown[read.group].add(read.key)
         self._latest = LagMeasurement(self._now(), members, known, ends, unknown)
         return self._latest
+
+    async def _share_progress(self, group_id: str) -> list[tuple[PartitionKey, StoredProgress | ApiError]]:
+        try:
+            initialized = self._coordinator.share_group(group_id).state.states.initialized
+        except ApiError:  # moved away, or deleted, meanwhile
+            return []
+        topics = self._cluster.image.topics_by_id
+        states = await self._shares.summaries(group_id, [each for each in initialized if each[0] in topics])
+        return [((topics[topic_id].name, index), state) for (topic_id, index), state in sorted(states.items())]
 
     def _without_commit(self, group: GroupListing, offsets: GroupOffsets) -> Iterator[PartitionKey]:
         """Returns the partitions that the group reads or will read, but has committed nothing for.
@@ -195,17 +206,6 @@ class ConsumerLag:
         return found
 
 
-@dataclass(frozen=True, slots=True)
-class ShareProgress:
-    topic: str
-    partition: int
-    start_offset: int | None
-    """Offset of the oldest record that is not finished; -1: no member has read from the partition yet; None: unknown,
-    because the share coordinator did not answer."""
-    finished: int
-    """Finished records from there on."""
-
-
 class StoredProgress(Protocol):
     """Progress of one share partition, as its share coordinator stores it."""
 
@@ -222,35 +222,3 @@ class ProgressSource(Protocol):
     async def summaries(
         self, group_id: str, partitions: Collection[TopicIdPartition]
     ) -> Mapping[TopicIdPartition, StoredProgress | ApiError]: ...
-
-
-class ShareProgressReader:
-    def __init__(
-        self,
-        group: Callable[[str], ShareGroup],
-        states: ProgressSource,
-        image: Callable[[], MetadataImage],
-        begins_at: Callable[[str], int | None],
-    ) -> None:
-        """`group` returns a share group that this node coordinates, or raises `ApiError`.
-
-        `begins_at` returns `EARLIEST` or `LATEST` as a share group has it set, or None if it begins elsewhere.
-        """
-        self.begins_at = begins_at
-        self._group = group
-        self._states = states
-        self._image = image
-
-    async def read(self, group_id: str) -> list[ShareProgress]:
-        try:
-            initialized = self._group(group_id).state.states.initialized
-        except ApiError:  # moved away, or deleted, meanwhile
-            return []
-        topics = self._image().topics_by_id
-        states = await self._states.summaries(group_id, [each for each in initialized if each[0] in topics])
-        return [
-            ShareProgress(topics[topic_id].name, index, None, 0)
-            if isinstance(state, ApiError)
-            else ShareProgress(topics[topic_id].name, index, state.start_offset, max(state.finished_records, 0))
-            for (topic_id, index), state in sorted(states.items())
-        ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from sprawl.coordinators.topic import CoordinatorKind
-from sprawl.groups.consumer_lag import ConsumerLag, ShareProgressReader
+from sprawl.groups.consumer_lag import ConsumerLag
 from sprawl.groups.records import TOPIC
 from sprawl.groups.service import GroupService
 from sprawl.groups.settings import GroupSettings
@@ -50,10 +50,10 @@ class GroupsFeature(NodeFeature):
             CoordinatorKind.TRANSACTION: transactions.service.topic,
             CoordinatorKind.SHARE: shares.state.topic,
         }
-        coordinator = self.service.coordinator
         self.consumer_lag = ConsumerLag(
-            coordinator,
-            ShareProgressReader(coordinator.share_group, shares.states, node.image, self._share_group_begins_at),
+            self.service.coordinator,
+            shares.states,
+            self._share_group_begins_at,
             records.partitions.find,
             metadata.topic_dependencies,
             runtime.clock.monotonic,
