@@ -37,7 +37,7 @@ from sprawl.quorum.settings import check_client_may_write
 from sprawl.routing.router import NotYetServed, Router
 from sprawl.runtime.turns import InThread, without_thread
 from sprawl.security.access import CLUSTER, AllowAll, Authorizer, Operation, topic
-from sprawl.wire.dispatch import Hangup, Later, RequestContext, answer_of
+from sprawl.wire.dispatch import Hangup, Later, Outcome, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.dataclass import dataclass
@@ -135,18 +135,14 @@ class ProduceHandlers(ApiHandlers):
     @api(
         ApiKey.PRODUCE, served_by=PartitionLeaders(repeatable=_is_idempotent), announced_from=0, access=Access.PER_ITEM
     )
-    def produce(
-        self, context: RequestContext, request: ProduceRequest
-    ) -> Response | Awaitable[Response | None] | Later | None:
+    def produce(self, context: RequestContext, request: ProduceRequest) -> Outcome:
         if request.transactional_id is not None and request.transactional_id != IMPORT:
             return self._transactional.produce(context, request, partial(self._append_request, context, request))
         is_appending = _producer_of(context.connection or context).is_appending
         plain = None if is_appending else self._plain.append(context, request)
         return plain or self._append_request(context, request)
 
-    def _append_request(
-        self, context: RequestContext, request: ProduceRequest
-    ) -> Response | Awaitable[Response | None] | Later | None:
+    def _append_request(self, context: RequestContext, request: ProduceRequest) -> Outcome:
         connection = context.connection or context
         producer = _producer_of(connection)
         answer = _Answer(self._request_timeouts, self._read_scheduler, context, self._hints)

@@ -7,21 +7,20 @@ other producers pass, also on the same connection.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.transaction_verification import TransactionGuard, TransactionSupport
 from sprawl.routing.router import Router
 from sprawl.security.access import Authorizer, Operation, Resource, ResourceType, topic
-from sprawl.wire.dispatch import Hangup, Later, RequestContext, answer_of
+from sprawl.wire.dispatch import Hangup, Outcome, RequestContext, answer_of
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
 from sprawl_protocol.records import BatchHeader, read_header
 
-Outcome = Response | Awaitable[Response | None] | Later | None
 Batches = Sequence[tuple[Partition, BatchHeader]]
 
 _ABORTABLE_SINCE: Final = 11

@@ -25,7 +25,7 @@ from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.quorum.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas
 from sprawl.runtime import Clock
-from sprawl.wire.dispatch import Handler, Later, Postponed, RequestContext, Settled
+from sprawl.wire.dispatch import Handler, Later, Outcome, Postponed, RequestContext, Settled
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import (
@@ -45,8 +45,6 @@ _ACKS_NONE: Final = 0
 _LEFT_MOST: Final = 10_000
 """Clients that have disconnected while they were throttled. More of them are not remembered."""
 
-Result = Response | Awaitable[Response | None] | Later | None
-
 
 class RequestThrottle:
     def __init__(self, quotas: ClientQuotas, sessions: FetchSessions, clock: Clock) -> None:
@@ -64,7 +62,7 @@ class RequestThrottle:
         for throttled in self._throttled.values():
             throttled.until = 0.0
 
-    def handle(self, handler: Handler, context: RequestContext, request: Any, size: int) -> Result:
+    def handle(self, handler: Handler, context: RequestContext, request: Any, size: int) -> Outcome:
         """Calls the handler, charges the client and mutes its connection if it has used too much. Raises `Postponed` if
         the client was throttled on an earlier connection."""
         if self._left:

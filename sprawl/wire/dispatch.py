@@ -169,8 +169,9 @@ class Later:
         """The client has gone, and gets no answer."""
 
 
-Handler = Callable[[RequestContext, Any], Response | Awaitable[Response | None] | Later | None]
-"""None as the answer means that the client expects none (Produce with acks=0)."""
+Outcome = Response | Awaitable[Response | None] | Later | None
+"""A handler's response, now or later. None means that the client expects none (Produce with acks=0)."""
+Handler = Callable[[RequestContext, Any], Outcome]
 
 
 class Hangup(Exception):
@@ -185,16 +186,14 @@ class Postponed(Exception):
     """Raised before a request is carried out: it must wait for `RequestContext.mute_seconds`."""
 
 
-Interceptor = Callable[[RequestContext, Any, Handler], Response | Awaitable[Response | None] | Later | None]
+Interceptor = Callable[[RequestContext, Any, Handler], Outcome]
 """Gets each request with its handler, and may answer in its place."""
 
 
 class Throttle(Protocol):
     """Charges clients for their requests."""
 
-    def handle(
-        self, handler: Handler, context: RequestContext, request: Any, size: int
-    ) -> Response | Awaitable[Response | None] | Later | None:
+    def handle(self, handler: Handler, context: RequestContext, request: Any, size: int) -> Outcome:
         """Calls the handler. `size` is that of the request in bytes. Raises `Postponed`."""
 
 
@@ -344,7 +343,7 @@ def _note_software(connection: RequestContext, request: ApiVersionsRequest) -> N
     connection.latest = None
 
 
-async def answer_of(result: Response | Awaitable[Response | None] | Later | None) -> Response | None:
+async def answer_of(result: Outcome) -> Response | None:
     """Waits for a handler's result of any kind."""
     if isinstance(result, Later):
         later = result
