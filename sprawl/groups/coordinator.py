@@ -5,7 +5,6 @@ Input: requests free of wire versions. Output: answers, or `ApiError` with the e
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Set
 from dataclasses import replace
@@ -301,17 +300,10 @@ class GroupCoordinator:
         error = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if None in shards else ErrorCode.NONE
         return chain.from_iterable(_listed(shard) for shard in shards if shard is not None), error
 
-    async def delete_groups(self, group_ids: Collection[str]) -> dict[str, ApiError | None]:
-        results = await asyncio.gather(*(self._delete_group(group_id) for group_id in group_ids))
-        return dict(zip(group_ids, results, strict=True))
-
-    async def _delete_group(self, group_id: str) -> ApiError | None:
-        try:
-            _check_free(group_id)
-            await self._led.shard_of(group_id).delete_group(group_id)
-        except ApiError as refusal:
-            return refusal
-        return None
+    async def delete_group(self, group_id: str) -> None:
+        """Raises `ApiError`."""
+        _check_free(group_id)
+        await self._led.shard_of(group_id).delete_group(group_id)
 
 
 def _listed(shard: GroupCoordinatorShard) -> Iterator[GroupListing]:

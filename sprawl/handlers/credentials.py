@@ -157,7 +157,8 @@ class TokenHandlers(ApiHandlers):
         self, context: RequestContext, request: DescribeDelegationTokenRequest
     ) -> DescribeDelegationTokenResponse:
         try:
-            self._check(context)
+            _check_login(context)
+            self._check_enabled()
         except ApiError as refusal:
             return DescribeDelegationTokenResponse(error_code=refusal.code)
         owners = None
@@ -170,10 +171,6 @@ class TokenHandlers(ApiHandlers):
         ]
         return DescribeDelegationTokenResponse(tokens=found)
 
-    def _check(self, context: RequestContext) -> None:
-        _check_login(context)
-        self._check_enabled()
-
     def _check_enabled(self) -> None:
         if not self._passwords.enabled:
             raise ApiError(
@@ -183,7 +180,8 @@ class TokenHandlers(ApiHandlers):
 
     def _named(self, context: RequestContext, hmac: bytes) -> DelegationToken:
         """Returns the token that a request names by its HMAC. Raises `ApiError`."""
-        self._check(context)
+        _check_login(context)
+        self._check_enabled()
         found = self._passwords.find(self._image().security.tokens, hmac)
         if found is None:
             raise ApiError(ErrorCode.DELEGATION_TOKEN_NOT_FOUND, "The token does not exist.")

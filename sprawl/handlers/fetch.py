@@ -182,9 +182,12 @@ class FetchHandlers(ApiHandlers):
             session.agree_on((request.isolation_level, self._authorizer.version, choice))
         deadline = now + max(request.max_wait_ms, 0) / 1000 if session.partitions else now
         room = min(request.max_bytes, self._max_response_bytes)
-        return self._answer(
-            _Fetch(context, request, session, replica, deadline, room, AnswerRecords(self._memory)), now
-        )
+        fetch = _Fetch(context, request, session, replica, deadline, room, AnswerRecords(self._memory))
+        found = self.proceed(fetch, is_last=now >= deadline)
+        if found is not None:
+            return found
+        self._listen(fetch)
+        return _WaitingFetch(self, fetch, deadline - now)
 
     def session_of(
         self, context: RequestContext, request: FetchRequest, replica: _Replica | None = None
@@ -208,14 +211,6 @@ class FetchHandlers(ApiHandlers):
         return not partition.leading and partition.replica.in_isr and begins <= wanted.offset < ends
 
     # -- answering and waiting ------------------------------------------------------------------------------------
-
-    def _answer(self, fetch: _Fetch, now: float) -> FetchResponse | Awaitable[FetchResponse] | Later:
-        """Reads what is there. Waits if that is not enough yet."""
-        found = self.proceed(fetch, is_last=now >= fetch.deadline)
-        if found is not None:
-            return found
-        self._listen(fetch)
-        return _WaitingFetch(self, fetch, fetch.deadline - now)
 
     def _listen(self, fetch: _Fetch) -> None:
         for wanted in fetch.session.due:
@@ -259,9 +254,9 @@ class FetchHandlers(ApiHandlers):
 
     def _finish(self, fetch: _Fetch) -> FetchResponse | Awaitable[FetchResponse]:
         response = self._response(fetch)
-        return self._in_turn(fetch, response) if fetch.behind and fetch.replica is None else response
+        return self._in_turn(response) if fetch.behind and fetch.replica is None else response
 
-    async def _in_turn(self, _: _Fetch, response: FetchResponse) -> FetchResponse:
+    async def _in_turn(self, response: FetchResponse) -> FetchResponse:
         """Lets producers go first, because to send old records takes as long as to read them."""
         await self._read_scheduler.reader_may()
         return response

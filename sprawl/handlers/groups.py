@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
@@ -264,22 +265,13 @@ class GroupHandlers(ApiHandlers):
         act=AdministrativeAct(GROUPS_DELETED, succeeded("results", "group_id")),
     )
     async def delete_groups(self, context: RequestContext, request: DeleteGroupsRequest) -> DeleteGroupsResponse:
-        results: dict[str, ApiError | None] = {}
-        for group_id in dict.fromkeys(request.groups_names):
-            try:
-                check_access(self._authorizer, context, Operation.DELETE, group(group_id))
-                results[group_id] = None
-            except ApiError as refusal:
-                results[group_id] = refusal
-        allowed = [group_id for group_id, refusal in results.items() if refusal is None]
-        results.update(await self._coordinator.delete_groups(allowed))
-        return DeleteGroupsResponse(
-            results=[
-                DeletableGroupResult(
-                    group_id=group_id,
-                    error_code=int(ErrorCode.NONE if refusal is None else refusal.code),
-                    error_message=None if refusal is None else refusal.message,
-                )
-                for group_id, refusal in results.items()
-            ]
-        )
+        results = await asyncio.gather(*(self._delete(context, each) for each in dict.fromkeys(request.groups_names)))
+        return DeleteGroupsResponse(results=results)
+
+    async def _delete(self, context: RequestContext, group_id: str) -> DeletableGroupResult:
+        try:
+            check_access(self._authorizer, context, Operation.DELETE, group(group_id))
+            await self._coordinator.delete_group(group_id)
+        except ApiError as refusal:
+            return DeletableGroupResult(group_id=group_id, error_code=refusal.code, error_message=refusal.message)
+        return DeletableGroupResult(group_id=group_id, error_message=None)

@@ -25,7 +25,7 @@ from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.routing.events import OFFSETS_DELETED, OFFSETS_MOVED
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
-from sprawl.security.access import Authorizer, Operation, group, topic
+from sprawl.security.access import Authorizer, Operation, check_access, group, topic
 from sprawl.wire.dispatch import Handler, Later, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.dataclass import dataclass
@@ -192,7 +192,7 @@ class OffsetHandlers(ApiHandlers):
         gets the acts that the audit records, as `Audit.done`."""
         self._note = note
         self._coordinator = coordinator
-        self._topics = OffsetTopics(image, authorizer)
+        self._image = image
         self._authorizer = authorizer
         self._clock = clock
         self._certain = certain
@@ -244,11 +244,8 @@ class OffsetHandlers(ApiHandlers):
             request.generation_id_or_member_epoch,
             knows_epochs=context.api_version >= _EPOCHS_SINCE,
         )
-        missing = (
-            ErrorCode.GROUP_ID_NOT_FOUND
-            if context.api_version >= _GROUP_NOT_FOUND_SINCE
-            else ErrorCode.ILLEGAL_GENERATION
-        )
+        knows_not_found = context.api_version >= _GROUP_NOT_FOUND_SINCE
+        missing = ErrorCode.GROUP_ID_NOT_FOUND if knows_not_found else ErrorCode.ILLEGAL_GENERATION
         try:
             offsets = {commit.at: commit.committed for commit in fitting}
             moved = () if request.member_id else self._moved(context, request.group_id, offsets)
@@ -308,10 +305,8 @@ class OffsetHandlers(ApiHandlers):
     ) -> OffsetFetchResponseGroup:
         """All topics that the group has offsets of, if `asked` is None."""
         answer = OffsetFetchResponseGroup(group_id=group_id)
-        if not self._authorizer.authorize(context, Operation.DESCRIBE, group(group_id)):
-            answer.error_code = int(ErrorCode.GROUP_AUTHORIZATION_FAILED)
-            return answer
         try:
+            check_access(self._authorizer, context, Operation.DESCRIBE, group(group_id))
             await self._until_sure()
             committed = await self._coordinator.offsets(group_id, stable=stable, reader=reader)
             pending = self._coordinator.pending_offsets(group_id) if stable else NO_PARTITIONS
@@ -324,10 +319,9 @@ class OffsetHandlers(ApiHandlers):
             topics = [each async for each in in_turns(found, _TOPICS_AT_ONCE)]
             if not self._certain():
                 raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "this node cannot reach the controller: retry")
+            answer.topics = topics
         except ApiError as refusal:
             answer.error_code = int(refusal.code)
-            return answer
-        answer.topics = topics
         return answer
 
     def _fetch_topic(
@@ -397,8 +391,8 @@ class OffsetHandlers(ApiHandlers):
     def _topic(
         self, context: RequestContext, operation: Operation, name: str, topic_id: UUID, *, quiet: bool = False
     ) -> tuple[ErrorCode, TopicImage | None]:
-        by_id = context.api_version >= _IDS_SINCE and not name
-        return self._topics.find(context, operation, name, topic_id, by_id=by_id, quiet=quiet)
+        key = topic_id if context.api_version >= _IDS_SINCE and not name else name
+        return find_topic(self._image(), self._authorizer, context, operation, key, quiet=quiet)
 
 
 def _refused(asked: OffsetFetchRequestTopics, partitions: Iterable[int], error: ErrorCode) -> OffsetFetchResponseTopics:
@@ -428,29 +422,22 @@ def _old(partition: OffsetFetchResponsePartitions) -> OffsetFetchResponsePartiti
     )
 
 
-class OffsetTopics:
-    """Finds the topics of requests about committed offsets, which newer clients name by id."""
-
-    def __init__(self, image: Callable[[], MetadataImage], authorizer: Authorizer) -> None:
-        self._image: Final = image
-        self._authorizer: Final = authorizer
-
-    def find(
-        self,
-        context: RequestContext,
-        operation: Operation,
-        name: str,
-        topic_id: UUID,
-        *,
-        by_id: bool,
-        quiet: bool = False,
-    ) -> tuple[ErrorCode, TopicImage | None]:
-        """Returns the topic, or the reason why the client cannot use it."""
-        image = self._image()
-        found = image.topics_by_id.get(topic_id) if by_id else image.topics.get(name)
-        if by_id and found is None:
-            return ErrorCode.UNKNOWN_TOPIC_ID, None
-        resource = topic(name if found is None else found.name)
-        if not self._authorizer.authorize(context, operation, resource, quiet=quiet):
-            return ErrorCode.TOPIC_AUTHORIZATION_FAILED, None
-        return ErrorCode.NONE if found is not None else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, found
+def find_topic(
+    image: MetadataImage,
+    authorizer: Authorizer,
+    context: RequestContext,
+    operation: Operation,
+    key: str | UUID,
+    *,
+    quiet: bool = False,
+) -> tuple[ErrorCode, TopicImage | None]:
+    """Returns a topic by name or id, as requests about offsets have it, or the reason why the client cannot use it."""
+    if isinstance(key, str):
+        name, found = key, image.topics.get(key)
+    elif (found := image.topics_by_id.get(key)) is not None:
+        name = found.name
+    else:
+        return ErrorCode.UNKNOWN_TOPIC_ID, None
+    if not authorizer.authorize(context, operation, topic(name), quiet=quiet):
+        return ErrorCode.TOPIC_AUTHORIZATION_FAILED, None
+    return ErrorCode.NONE if found is not None else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, found

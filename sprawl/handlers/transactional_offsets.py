@@ -13,13 +13,13 @@ from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import Committer, OffsetTransaction
 from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.handlers.api import Access, ApiHandlers, api
-from sprawl.handlers.offsets import OffsetTopics
+from sprawl.handlers.offsets import find_topic
 from sprawl.handlers.served_by import CoordinatorOfGroup
 from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.routing.keyed_log import TransactionalProducer
 from sprawl.runtime import Clock
-from sprawl.security.access import Authorizer, Operation, Resource, ResourceType, check_access, group
+from sprawl.security.access import Authorizer, Operation, check_access, group, transaction
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -49,7 +49,7 @@ class TransactionalOffsetHandlers(ApiHandlers):
         clock: Clock,
     ) -> None:
         self._coordinator = coordinator
-        self._topics = OffsetTopics(image, authorizer)
+        self._image = image
         self._authorizer = authorizer
         self._clock = clock
 
@@ -57,16 +57,15 @@ class TransactionalOffsetHandlers(ApiHandlers):
     async def txn_offset_commit(
         self, context: RequestContext, request: TxnOffsetCommitRequest
     ) -> TxnOffsetCommitResponse:
-        transaction = Resource(ResourceType.TRANSACTIONAL_ID, request.transactional_id)
-        check_access(self._authorizer, context, Operation.WRITE, transaction)
+        check_access(self._authorizer, context, Operation.WRITE, transaction(request.transactional_id))
         check_access(self._authorizer, context, Operation.READ, group(request.group_id))
         response, answers = TxnOffsetCommitResponse(), list[PartitionErrorCode]()
         offsets: dict[TopicNamePartition, CommittedOffset] = {}
         for asked in request.topics:
             answered = TxnOffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id)
             response.topics.append(answered)
-            by_id = context.api_version >= _IDS_SINCE
-            error, found = self._topics.find(context, Operation.READ, asked.name, asked.topic_id, by_id=by_id)
+            key = asked.topic_id if context.api_version >= _IDS_SINCE else asked.name
+            error, found = find_topic(self._image(), self._authorizer, context, Operation.READ, key)
             for wanted in asked.partitions:
                 answer = PartitionErrorCode(partition_index=wanted.partition_index)
                 answered.partitions.append(answer)
@@ -105,14 +104,11 @@ class TransactionalOffsetHandlers(ApiHandlers):
         version = context.api_version
         committer = Committer(request.member_id, request.group_instance_id, request.generation_id_or_member_epoch)
         producer = TransactionalProducer(request.producer_id, request.producer_epoch)
-        transaction = OffsetTransaction(
-            request.transactional_id,
-            producer,
-            TransactionSupport.of_request(version, abortable_since=_ABORTABLE_SINCE, added_since=_ADDED_SINCE),
-        )
+        support = TransactionSupport.of_request(version, abortable_since=_ABORTABLE_SINCE, added_since=_ADDED_SINCE)
+        within = OffsetTransaction(request.transactional_id, producer, support)
         missing = ErrorCode.GROUP_ID_NOT_FOUND if version >= _GROUP_NOT_FOUND_SINCE else ErrorCode.ILLEGAL_GENERATION
         try:
-            await self._coordinator.commit_in_transaction(request.group_id, committer, offsets, transaction, missing)
+            await self._coordinator.commit_in_transaction(request.group_id, committer, offsets, within, missing)
         except ApiError as refusal:
             if refusal.code is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and version < _LOADING_SINCE:
                 return ErrorCode.COORDINATOR_NOT_AVAILABLE

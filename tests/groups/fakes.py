@@ -298,6 +298,14 @@ class Coordinating:
         at = TopicNamePartition(topic, partition)
         await self.coordinator.commit(group_id, committer, {at: committed}, ErrorCode.ILLEGAL_GENERATION)
 
+    async def delete(self, group_id: str = GROUP) -> ApiError | None:
+        """Returns the refusal, or None if the group is deleted."""
+        try:
+            await self.coordinator.delete_group(group_id)
+        except ApiError as refusal:
+            return refusal
+        return None
+
     async def commit_in_transaction(
         self,
         offset: int,

@@ -343,12 +343,12 @@ async def test_only_empty_groups_are_deleted_and_they_stay_deleted() -> None:
     async with Coordinating(log) as it:
         joined = await it.stable()
         await it.commit(1, joined)
-        first = await it.coordinator.delete_groups([GROUP, "nowhere"])
+        first = {each: await it.delete(each) for each in (GROUP, "nowhere")}
         assert first[GROUP].code is ErrorCode.NON_EMPTY_GROUP  # type: ignore[union-attr]
         assert first["nowhere"].code is ErrorCode.GROUP_ID_NOT_FOUND  # type: ignore[union-attr]
         assert first["nowhere"].message == "Group nowhere not found.", "Kafka's tools print it"  # type: ignore[union-attr]
         assert await it.leave(joined) is ErrorCode.NONE
-        assert await it.coordinator.delete_groups([GROUP]) == {GROUP: None}
+        assert await it.delete() is None
         assert it.coordinator.list_groups()[0] == []
         assert await it.committed() is None
     async with Coordinating(log) as it:
@@ -365,11 +365,11 @@ async def test_a_commit_under_way_when_its_group_is_deleted_does_not_come_back()
         log.gate = asyncio.Event()
         committing = asyncio.create_task(it.commit(2, partition=5))
         await settle()
-        deleting = asyncio.create_task(it.coordinator.delete_groups([GROUP]))
+        deleting = asyncio.create_task(it.delete())
         await settle()
         log.gate.set()
         await committing
-        assert await deleting == {GROUP: None}
+        assert await deleting is None
     log.gate = None
     async with Coordinating(log) as it:
         assert await it.committed(partition=5) is None
@@ -382,12 +382,12 @@ async def test_a_member_that_joins_while_its_group_is_deleted_keeps_it_alive() -
     async with Coordinating(log) as it:
         await it.commit(1)
         log.gate = asyncio.Event()
-        deleting = asyncio.create_task(it.coordinator.delete_groups([GROUP]))
+        deleting = asyncio.create_task(it.delete())
         await settle()
         joining = asyncio.create_task(it.join())
         await settle()
         log.gate.set()
-        assert await deleting == {GROUP: None}
+        assert await deleting is None
         joined = await joining
         assert joined.error is ErrorCode.NONE
         assert (await it.sync(joined, {joined.member_id: b"x"})).assignment == b"x"

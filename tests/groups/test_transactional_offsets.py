@@ -121,7 +121,7 @@ async def test_deleted_offsets_do_not_return_with_the_marker() -> None:
         await it.commit_in_transaction(5)
         await it.commit_in_transaction(5, group_id="other")
         assert await it.coordinator.delete_offsets(GROUP, [T0]) == {T0: ErrorCode.NONE}
-        assert await it.coordinator.delete_groups(["other"]) == {"other": None}
+        assert await it.delete("other") is None
         await it.end_transaction()
         assert (await it.committed(), await it.committed(group_id="other")) == (None, None)
 

@@ -188,7 +188,7 @@ async def test_group_ids_belong_to_one_protocol_while_there_are_members() -> Non
         answer = await it.beat("a")
         assert await it.committed() == 3, "offsets stay"
         assert (await it.join()).error is ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-        assert await it.coordinator.delete_groups([GROUP]) != {GROUP: None}
+        assert await it.delete() is not None
         await it.beat("a", LEAVING)
         assert answer.epoch > 0 and (await it.join()).error is ErrorCode.NONE
         assert [each.group_type for each in it.coordinator.list_groups()[0]] == ["classic"]
@@ -202,7 +202,7 @@ async def test_offsets_keep_a_group_when_a_classic_member_does_not_come_back() -
         await it.beat("a", LEAVING)
         assert (await it.join("gone")).error is ErrorCode.UNKNOWN_MEMBER_ID
         assert [(each.group_id, each.state) for each in it.coordinator.list_groups()[0]] == [(GROUP, "Empty")]
-        assert await it.coordinator.delete_groups([GROUP]) == {GROUP: None}
+        assert await it.delete() is None
         assert await it.committed() is None
 
 
@@ -213,7 +213,7 @@ async def test_empty_group_is_deleted_with_its_offsets() -> None:
         answer = await it.beat("a")
         await it.commit(5, member_of("a", answer))
         await it.beat("a", LEAVING)
-        assert await it.coordinator.delete_groups([GROUP]) == {GROUP: None}
+        assert await it.delete() is None
         assert it.coordinator.list_groups()[0] == []
     async with Consumers(log) as it:
         assert it.coordinator.list_groups()[0] == [] and await it.committed() is None

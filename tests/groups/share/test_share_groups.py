@@ -153,7 +153,7 @@ async def test_a_classic_group_keeps_its_name_until_it_is_deleted_also_when_it_i
     async with Sharers() as it:
         assert await it.leave(await it.stable()) is ErrorCode.NONE
         assert await refusal_of(it.beat()) is ErrorCode.GROUP_ID_NOT_FOUND
-        assert await it.coordinator.delete_groups([GROUP]) == {GROUP: None}
+        assert await it.delete() is None
         assert (await it.beat()).assigned == all_of("t")
 
 
@@ -202,7 +202,7 @@ async def test_only_an_empty_group_gets_other_offsets_and_is_deleted() -> None:
         assert await refusal_of(it.coordinator.reset_share_offsets(GROUP, {(topic, 0): 7})) is ErrorCode.NON_EMPTY_GROUP
         ids = frozenset({topic})
         assert await refusal_of(it.coordinator.delete_share_offsets(GROUP, ids)) is ErrorCode.NON_EMPTY_GROUP
-        refusal = (await it.coordinator.delete_groups([GROUP]))[GROUP]
+        refusal = await it.delete()
         assert refusal is not None
         assert refusal.code is ErrorCode.NON_EMPTY_GROUP
 
@@ -213,7 +213,7 @@ async def test_only_an_empty_group_gets_other_offsets_and_is_deleted() -> None:
         assert it.share_states.epoch > epoch
         assert await it.coordinator.delete_share_offsets(GROUP, ids) == {topic: None}
         assert it.share_states.offsets == {}
-        assert await it.coordinator.delete_groups([GROUP]) == {GROUP: None}
+        assert await it.delete() is None
     async with Sharers(it.log) as it:
         assert it.coordinator.list_groups()[0] == []
 
@@ -225,9 +225,9 @@ async def test_a_deletion_is_tried_again_with_the_states_that_it_could_not_delet
         await it.beat()
         await it.beat(epoch=LEAVING)
         it.share_states.refusal = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "away")
-        assert await it.coordinator.delete_groups([GROUP]) == {GROUP: it.share_states.refusal}
+        assert await it.delete() is it.share_states.refusal
         it.share_states.refusal = None
-        assert await it.coordinator.delete_groups([GROUP]) == {GROUP: None}
+        assert await it.delete() is None
         assert it.share_states.offsets == {}
 
 

@@ -72,10 +72,10 @@ async def test_all_kinds_of_groups_share_their_names() -> None:
         with pytest.raises(ApiError, match="is a streams group"):
             it.coordinator.classic_group(GROUP)
         assert await refusal_of(it.beat("m2", 3)) is ErrorCode.UNKNOWN_MEMBER_ID
-        assert (await it.coordinator.delete_groups([GROUP]))[GROUP] is not None
+        assert await it.delete() is not None
         await it.beat(epoch=LEAVING)
         assert answer.epoch < it.coordinator.streams_group(GROUP).state.epoch
-        assert (await it.coordinator.delete_groups([GROUP])) == {GROUP: None}
+        assert await it.delete() is None
         assert it.coordinator.list_groups()[0] == []
 
 
