@@ -343,12 +343,12 @@ class ClassicGroup:
         elif gone:
             self._rebalance.complete_join_if_all_came(now)
         answer = LeaveAnswer(members=left)
-        for purpose in self._outbox.not_handed_over():
+        purpose = next(self._outbox.not_handed_over(), None)
+        if purpose is None:
+            self._outbox.answer(ticket, answer)
+        else:
             assert isinstance(purpose, BecameEmpty), "members leaving can only make a group empty"
             purpose.leave = (ticket, answer)
-            break
-        else:
-            self._outbox.answer(ticket, answer)
         return self._outbox.take()
 
     def _leave_one(self, leaving: Leaving) -> Left:

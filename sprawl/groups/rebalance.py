@@ -15,7 +15,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator, Mapping, Sequence
 from enum import StrEnum
-from types import MappingProxyType
 from typing import Final
 
 from sprawl.groups.deadlines import JOIN_PHASE, SYNC_PHASE, Deadlines, session_of
@@ -42,13 +41,11 @@ from sprawl_protocol.errors import ErrorCode
 
 log: Final = logging.getLogger(__name__)
 
-_NAMED: Final = 10
 
-
-def named(member_ids: Sequence[str]) -> str:
-    """Names some members, because thousands may leave together."""
-    more = len(member_ids) - _NAMED
-    return ", ".join(member_ids[:_NAMED]) + (f" and {more} more" if more > 0 else "")
+def named(names: Sequence[str], most: int = 10) -> str:
+    """Lists the first names in a message, because thousands of members may leave together."""
+    more = len(names) - most
+    return ", ".join(names[:most]) + (f" and {more} more" if more > 0 else "")
 
 
 class GroupRebalance:
@@ -290,17 +287,13 @@ class GroupState(StrEnum):
     DEAD = "Dead"
 
 
-TRANSITIONS: Final[Mapping[GroupState, frozenset[GroupState]]] = MappingProxyType(
-    {
-        GroupState.EMPTY: frozenset({GroupState.PREPARING_REBALANCE, GroupState.DEAD}),
-        GroupState.PREPARING_REBALANCE: frozenset({GroupState.COMPLETING_REBALANCE, GroupState.EMPTY, GroupState.DEAD}),
-        GroupState.COMPLETING_REBALANCE: frozenset(
-            {GroupState.STABLE, GroupState.PREPARING_REBALANCE, GroupState.DEAD}
-        ),
-        GroupState.STABLE: frozenset({GroupState.PREPARING_REBALANCE, GroupState.DEAD}),
-        GroupState.DEAD: frozenset(),
-    }
-)
+TRANSITIONS: Final[Mapping[GroupState, frozenset[GroupState]]] = {
+    GroupState.EMPTY: frozenset({GroupState.PREPARING_REBALANCE, GroupState.DEAD}),
+    GroupState.PREPARING_REBALANCE: frozenset({GroupState.COMPLETING_REBALANCE, GroupState.EMPTY, GroupState.DEAD}),
+    GroupState.COMPLETING_REBALANCE: frozenset({GroupState.STABLE, GroupState.PREPARING_REBALANCE, GroupState.DEAD}),
+    GroupState.STABLE: frozenset({GroupState.PREPARING_REBALANCE, GroupState.DEAD}),
+    GroupState.DEAD: frozenset(),
+}
 """Maps each state to the states that may directly follow it."""
 
 CAN_REBALANCE: Final = frozenset(

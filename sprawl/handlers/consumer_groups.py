@@ -106,9 +106,9 @@ class ConsumerGroupHandlers(ApiHandlers):
     def consumer_group_describe(
         self, context: RequestContext, request: ConsumerGroupDescribeRequest
     ) -> ConsumerGroupDescribeResponse:
-        answers = [ConsumerGroupDescribeResponseDescribedGroup(group_id=each) for each in request.group_ids]
-        groups = described_groups(self._authorizer, context, request, answers, self._describe)
-        return ConsumerGroupDescribeResponse(groups=groups)
+        return ConsumerGroupDescribeResponse(
+            groups=described_groups(self._authorizer, context, request, self._describe)
+        )
 
     def _describe(self, context: RequestContext, answer: ConsumerGroupDescribeResponseDescribedGroup) -> None:
         check_consumer_groups(self._image().features)

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.rebalance import GroupState
@@ -57,19 +57,13 @@ _SYNC_NAMES_PROTOCOL_SINCE: Final = 5
 _NOT_FOUND_SINCE: Final = 6
 
 
-A = TypeVar("A")
-
-
 def described_groups(
-    authorizer: Authorizer,
-    context: RequestContext,
-    request: Any,
-    answers: list[A],
-    describe: Callable[[RequestContext, A], None],
-) -> list[A]:
-    """Fills in the answers for groups of any kind. `describe` does so for the `group_id` of one, or raises
+    authorizer: Authorizer, context: RequestContext, request: Any, describe: Callable[[RequestContext, Any], None]
+) -> list[Any]:
+    """Returns the answers for groups of any kind. `describe` fills in the answer for its `group_id`, or raises
     `ApiError`."""
-    answer: Any
+    (items,) = request.ITEMS
+    answers = [items.answer(request.RESPONSE, group_id) for group_id in items.of(request)]
     for answer in answers:
         try:
             describe(context, answer)
@@ -202,10 +196,7 @@ class GroupHandlers(ApiHandlers):
 
     @api(ApiKey.DESCRIBE_GROUPS, served_by=CoordinatorsOfGroups(), access=Access.PER_ITEM)
     def describe_groups(self, context: RequestContext, request: DescribeGroupsRequest) -> DescribeGroupsResponse:
-        answers = [DescribedGroup(group_id=each) for each in request.groups]
-        return DescribeGroupsResponse(
-            groups=described_groups(self._authorizer, context, request, answers, self._describe)
-        )
+        return DescribeGroupsResponse(groups=described_groups(self._authorizer, context, request, self._describe))
 
     def _describe(self, context: RequestContext, answer: DescribedGroup) -> None:
         try:

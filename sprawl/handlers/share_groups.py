@@ -158,9 +158,7 @@ class ShareGroupHandlers(ApiHandlers):
     def share_group_describe(
         self, context: RequestContext, request: ShareGroupDescribeRequest
     ) -> ShareGroupDescribeResponse:
-        answers = [ShareGroupDescribeResponseDescribedGroup(group_id=each) for each in request.group_ids]
-        groups = described_groups(self._authorizer, context, request, answers, self._describe)
-        return ShareGroupDescribeResponse(groups=groups)
+        return ShareGroupDescribeResponse(groups=described_groups(self._authorizer, context, request, self._describe))
 
     def _describe(self, context: RequestContext, answer: ShareGroupDescribeResponseDescribedGroup) -> None:
         self._must(context, Operation.DESCRIBE, answer.group_id)

@@ -14,6 +14,7 @@ from weakref import WeakValueDictionary
 
 from sprawl.groups.consumer.members import JOINING, LEAVING_FOR_A_WHILE
 from sprawl.groups.coordinator import GroupCoordinator
+from sprawl.groups.rebalance import named
 from sprawl.groups.streams.assignor import NAME as ASSIGNOR
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams.members import EndpointPartitions, StreamsHeartbeat, StreamsHeartbeatAnswer, TaskOffsets
@@ -142,13 +143,8 @@ class StreamsGroupHandlers(ApiHandlers):
             for each, result in zip(allowed, results, strict=True)
             if isinstance(result, ApiError) and result.code is not ErrorCode.TOPIC_ALREADY_EXISTS
         ]
-        more = f" and {len(failed) - _FAILURES_NAMED} more" if len(failed) > _FAILURES_NAMED else ""
-        return "".join(
-            (
-                f"; Unauthorized to CREATE on topics {denied}." if denied else "",
-                f"; Creation failed: {', '.join(failed[:_FAILURES_NAMED])}{more}." if failed else "",
-            )
-        )
+        reasons = f"; Unauthorized to CREATE on topics {denied}." if denied else ""
+        return reasons + (f"; Creation failed: {named(failed, _FAILURES_NAMED)}." if failed else "")
 
     # StreamsGroupDescribe
 
@@ -156,8 +152,7 @@ class StreamsGroupHandlers(ApiHandlers):
     def streams_group_describe(
         self, context: RequestContext, request: StreamsGroupDescribeRequest
     ) -> StreamsGroupDescribeResponse:
-        answers = [StreamsGroupDescribeResponseDescribedGroup(group_id=each) for each in request.group_ids]
-        groups = described_groups(self._authorizer, context, request, answers, self._describe)
+        groups = described_groups(self._authorizer, context, request, self._describe)
         for answer in groups:
             if request.include_topology_description and not answer.error_code:
                 answer.topology_description_status = _NOT_STORED

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from operator import attrgetter
 
 from sprawl.config.definitions import split_list
 from sprawl.config.streams_groups import (
@@ -41,12 +42,8 @@ class StreamsMemberDetails:
 
     def assigned_alike(self, other: StreamsMemberDetails) -> bool:
         """Returns whether both get the same tasks, so that a change from one to the other needs no new assignment."""
-        return (self.topology_epoch, self.rack_id, self.process_id, self.client_tags) == (
-            other.topology_epoch,
-            other.rack_id,
-            other.process_id,
-            other.client_tags,
-        )
+        deciding = attrgetter("topology_epoch", "rack_id", "process_id", "client_tags")
+        return deciding(self) == deciding(other)
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,7 @@ from dataclasses import field, replace
 from enum import IntEnum
 from typing import Final
 
+from sprawl.groups.rebalance import named
 from sprawl.groups.streams.topology import InternalTopic, StreamsTopology, invalid_topology
 from sprawl.quorum.image import MetadataImage
 from sprawl_protocol.dataclass import dataclass
@@ -166,6 +167,4 @@ def _copartition(group: Set[str], repartition: Set[str], fixed: Set[str], count_
 
 
 def _named(topics: Iterable[str]) -> str:
-    names = sorted(topics)
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return ", ".join(names[:_NAMED]) + more
+    return named(sorted(topics), _NAMED)
