@@ -16,6 +16,7 @@ from sprawl.coordinators.led_partitions import CoordinatorTopicSettings, LedPart
 from sprawl.coordinators.shard import MakeShard, ShardT
 from sprawl.quorum.image import MetadataImage
 from sprawl.routing.keyed_log import KeyedLog
+from sprawl.runtime.tasks import cancel_all
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -76,9 +77,7 @@ class CoordinatorTopic(Generic[ShardT]):
 
     async def stop(self) -> None:
         """Stops all tasks. Waiting requests get NOT_COORDINATOR."""
-        if self._worker is not None:
-            self._worker.cancel()
-            await asyncio.wait({self._worker})
+        await cancel_all([self._worker])
         await self.led.stop()
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
@@ -143,10 +142,8 @@ class CoordinatorTopic(Generic[ShardT]):
 
     def _follow(self, image: MetadataImage) -> None:
         topic = image.topics.get(self._settings.topic)
-        mine: dict[int, int] = {}
         if topic is None or topic.id != self._topic_id:
             self.led.follow({})  # a new topic of the same name: drop the state of the old one
             self._topic_id = None if topic is None else topic.id
-        if topic is not None:
-            mine = {each.index: each.leader_epoch for each in topic.partitions if each.leader == self._node.node_id}
-        self.led.follow(mine)
+        partitions = () if topic is None else topic.partitions
+        self.led.follow({each.index: each.leader_epoch for each in partitions if each.leader == self._node.node_id})

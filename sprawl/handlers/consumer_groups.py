@@ -65,7 +65,9 @@ class ConsumerGroupHandlers(ApiHandlers):
             check_topics_visible(self._authorizer, context, request.subscribed_topic_names or ())
             self._check(context, request)
             answer = await self._coordinator.consumer_heartbeat(
-                request.group_id, _heartbeat_of(context, request), lambda name: self._may_describe(context, name)
+                request.group_id,
+                _heartbeat_of(context, request),
+                lambda name: self._authorizer.authorize(context, Operation.DESCRIBE, topic(name), quiet=True),
             )
         except ApiError as refusal:
             return ConsumerGroupHeartbeatResponse(error_code=int(refusal.code), error_message=refusal.message)
@@ -147,11 +149,6 @@ class ConsumerGroupHandlers(ApiHandlers):
         }
         names.update(name for member in members for name in member.subscribed_topic_names)
         check_topics_visible(self._authorizer, context, sorted(names))
-
-    # Rights
-
-    def _may_describe(self, context: RequestContext, name: str) -> bool:
-        return self._authorizer.authorize(context, Operation.DESCRIBE, topic(name), quiet=True)
 
 
 def assignment_of(assigned: Iterable[TopicIdPartition] | None) -> Assignment | None:

@@ -27,13 +27,7 @@ from sprawl.routing.router import Router
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, check_access, group, topic, transaction
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionFilter, unknown_states
-from sprawl.transactions.metadata import (
-    ProducerIdentity,
-    TransactionMetadata,
-    TransactionPartition,
-    TransactionProtocol,
-    indexes_by_topic,
-)
+from sprawl.transactions.metadata import ProducerIdentity, TransactionPartition, TransactionProtocol, indexes_by_topic
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext
 from sprawl_protocol.api import ApiKey
@@ -248,7 +242,11 @@ class TransactionHandlers(ApiHandlers):
         return ListTransactionsResponse(
             unknown_state_filters=unknown_states(request.state_filters),
             transaction_states=[
-                _listed(transactional_id, metadata)
+                ListTransactionsResponseTransactionState(
+                    transactional_id=transactional_id,
+                    producer_id=metadata.producer_id,
+                    transaction_state=metadata.status.label,
+                )
                 async for transactional_id, metadata in in_turns(await self._coordinator.list_transactions(wanted))
                 if self._authorizer.authorize(context, Operation.DESCRIBE, transaction(transactional_id), quiet=True)
             ],
@@ -275,14 +273,6 @@ def _known_to(version: int, code: ErrorCode) -> ErrorCode:
     if version < _FENCED_SINCE and code is ErrorCode.PRODUCER_FENCED:
         return ErrorCode.INVALID_PRODUCER_EPOCH
     return code
-
-
-def _listed(transactional_id: str, metadata: TransactionMetadata) -> ListTransactionsResponseTransactionState:
-    return ListTransactionsResponseTransactionState(
-        transactional_id=transactional_id,
-        producer_id=metadata.producer_id,
-        transaction_state=metadata.status.label,
-    )
 
 
 def _matcher(pattern: str | None) -> Callable[[str], bool] | None:

@@ -26,9 +26,6 @@ LONGEST_DELAY: Final = 5.0
 """Clients must still be waiting for the answer."""
 _FAILURES_KEPT_SECONDS: Final = 60.0
 _ADDRESSES_MOST: Final = 4096
-_API_VERSIONS: Final = int(ApiKey.API_VERSIONS)
-_HANDSHAKE: Final = int(ApiKey.SASL_HANDSHAKE)
-_AUTHENTICATE: Final = int(ApiKey.SASL_AUTHENTICATE)
 _PLAIN_PARTS: Final = 3
 WRONG_CREDENTIALS: Final = "Login refused: wrong user name or password."
 
@@ -132,16 +129,16 @@ class ConnectionLogin:
 
     def admits(self, api_key: int, api_version: int) -> bool:
         match self.phase:
-            case LoginPhase.NEW if api_key == _API_VERSIONS:
+            case LoginPhase.NEW if api_key == ApiKey.API_VERSIONS:
                 if api_version <= ApiVersionsRequest.MAX_VERSION:  # otherwise the client asks again, by a known version
                     self.phase = LoginPhase.VERSIONS_KNOWN
                 return True
             case LoginPhase.EXCHANGE:
-                return api_key == _AUTHENTICATE
+                return api_key == ApiKey.SASL_AUTHENTICATE
             case LoginPhase.OPEN:
                 return True
             case _:
-                return api_key == _HANDSHAKE
+                return api_key == ApiKey.SASL_HANDSHAKE
 
     def refuse_versions(self) -> None:
         """Lets the client send ApiVersions again. librdkafka falls back to version 0 after INVALID_REQUEST."""

@@ -77,7 +77,10 @@ def request_of(batch: Sequence[LeaderMarkers]) -> WriteTxnMarkersRequest:
                 producer_id=markers.identity.producer_id,
                 producer_epoch=markers.identity.epoch,
                 transaction_result=markers.commit,
-                topics=_topics_of(partitions),
+                topics=[
+                    TopicPartitionIndexes(name=name, partition_indexes=indexes)
+                    for name, indexes in indexes_by_topic(partitions).items()
+                ],
                 coordinator_epoch=markers.coordinator_epoch,
                 transaction_version=int(markers.protocol),
             )
@@ -102,13 +105,6 @@ def answers_of(
 def needs_no_marker(answer: ErrorCode) -> bool:
     """False if the marker must be sent again."""
     return answer in _ENDED
-
-
-def _topics_of(partitions: Iterable[TransactionPartition]) -> list[TopicPartitionIndexes]:
-    return [
-        TopicPartitionIndexes(name=name, partition_indexes=indexes)
-        for name, indexes in indexes_by_topic(partitions).items()
-    ]
 
 
 log: Final = logging.getLogger(__name__)

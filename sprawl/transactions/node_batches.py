@@ -10,6 +10,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, Generic, TypeVar
 
+from sprawl.runtime.tasks import cancel_all
+
 ItemT = TypeVar("ItemT")
 
 _LANES: Final = 4
@@ -41,10 +43,7 @@ class NodeBatches(Generic[ItemT]):
             self._workers[node_id, lane] = asyncio.create_task(self._serve(node_id, lane), name=name)
 
     async def stop(self) -> None:
-        workers = tuple(self._workers.values())
-        for worker in workers:
-            worker.cancel()
-        await asyncio.gather(*workers, return_exceptions=True)
+        await cancel_all(self._workers.values())
 
     async def _serve(self, node_id: int, lane: int) -> None:
         try:

@@ -35,7 +35,6 @@ Settled = Response | Awaitable[Response | None] | None
 Answer = list[Buffer] | None
 """The buffers to send, length prefix included; None where the client expects no answer."""
 
-API_VERSIONS: Final = int(ApiKey.API_VERSIONS)
 _REQUESTS: Final[Mapping[int, type[Request]]] = cast("Mapping[int, type[Request]]", REQUESTS)
 _CORRELATION_ID: Final = struct.Struct(">4xi")
 
@@ -313,7 +312,7 @@ class Dispatcher:
         if request_type.MIN_VERSION <= version <= request_type.MAX_VERSION:
             # Bytes behind a request are ignored, as in Kafka: librdkafka leaves three behind Metadata.
             return request_type.parse(frame, version, header.body, len(frame))
-        if header.api_key == API_VERSIONS:
+        if header.api_key == ApiKey.API_VERSIONS:
             # A client that speaks a newer ApiVersions than we know must still learn what we know: the handler
             # answers a version it does not know with a version 0 body and error 35 (KIP-511).
             return ApiVersionsRequest()

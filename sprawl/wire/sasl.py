@@ -8,7 +8,6 @@ refused.
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 import hmac
 import re
@@ -87,7 +86,7 @@ class Scram:
         said = _attributes(challenge)
         try:
             nonce, salt, iterations = said["r"], base64.b64decode(said["s"], validate=True), int(said["i"])
-        except (KeyError, ValueError, binascii.Error):
+        except (KeyError, ValueError):
             raise SaslError("the broker's SCRAM challenge cannot be read") from None
         if not nonce.startswith(self._nonce) or len(nonce) == len(self._nonce):
             raise SaslError("the broker's SCRAM challenge is for another login")
