@@ -39,31 +39,25 @@ class PartitionCatalog(Protocol):
 
     async def claim(self, key: TopicIdPartition, leader_epoch: int) -> PartitionStanding:
         """Voids all later records of former leaders. Raises `StoreError`, too."""
-        ...
 
     async def name_section(self, key: TopicIdPartition, leader_epoch: int, section: str, former: str) -> None:
         """The section has all records that `former` had. Raises `LeaderReplaced` if the newest ones are elsewhere."""
-        ...
 
     async def leave_section(self, key: TopicIdPartition, leader_epoch: int, section: str, until: int) -> None:
         """This node writes no more to the section. The journal's objects from `until` on have nothing of it."""
-        ...
 
     async def note_start(self, key: TopicIdPartition, leader_epoch: int, log_start: int) -> None: ...
 
     def left_until(self, key: TopicIdPartition, section: str) -> int:
         """Returns what the section's owner has told with `leave_section`; -1 if it has not."""
-        ...
 
     async def named_journals(self, exists: Callable[[TopicIdPartition], bool]) -> frozenset[str] | None:
         """Returns the journals with the newest records of any partition that `exists`, as of a moment after the call.
 
         Returns None if another node is to delete the other journals, or if this one cannot tell.
         """
-        ...
 
     def needs(self, key: TopicIdPartition, section: str, end_offset: int, *, recent: bool) -> bool:
         """Returns False if nobody will read the section's records below `end_offset` again.
 
         Recent records count also after DeleteRecords: their producers may repeat them to the next leader."""
-        ...

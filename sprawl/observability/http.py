@@ -63,7 +63,6 @@ class Service(Protocol):
 
     async def answer(self, request: HttpRequest) -> HttpPage:
         """Returns a page for errors, too."""
-        ...
 
 
 class StatusServer:

@@ -84,7 +84,6 @@ class Histogram:
 class _Metric(Protocol):
     def samples(self) -> Iterator[Sample | None]:
         """Yields None where a reader may let other tasks run."""
-        ...
 
 
 M = TypeVar("M", bound=_Metric)

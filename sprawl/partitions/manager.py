@@ -48,13 +48,11 @@ class DisklessLeaders(Protocol):
 
     def assign(self, topic: TopicImage, wanted: PartitionImage, config: TopicConfig) -> None:
         """Called for each changed partition, whoever leads it."""
-        ...
 
     def remove(self, topic_id: UUID, index: int, why: ApiError) -> None: ...
 
     async def until_led(self) -> None:
         """Returns when all assigned partitions are open, or after some seconds."""
-        ...
 
 
 class PartitionManager:

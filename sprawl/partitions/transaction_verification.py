@@ -61,7 +61,6 @@ class TransactionVerifier(Protocol):
 
         Raises `ApiError` if the coordinator gives no answer. Returns or raises within some seconds.
         """
-        ...
 
 
 class TransactionSupport(Enum):

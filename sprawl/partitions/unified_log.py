@@ -156,16 +156,13 @@ class RemoteLog(Protocol):
     @property
     def end_offset(self) -> int:
         """Exclusive: up to where the tier has the log. -1 if it has nothing of it."""
-        ...
 
     @property
     def epochs(self) -> tuple[tuple[int, int], ...]:
         """(leader epoch, start offset), ascending, of what the tier has."""
-        ...
 
     def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead | None:
         """Reads as `read` does; returns None if the records are not in memory."""
-        ...
 
     async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
         """Reads as `Log.read` does. Returns no records if they did not come in time: ask again, they are on their way.
@@ -173,22 +170,17 @@ class RemoteLog(Protocol):
         `LogRead.aborted` has the aborted transactions in what was read. The tier knows all of them for each segment,
         because segments are copied once they are below the last stable offset (`ClosedPart.aborted`).
         """
-        ...
 
     async def put_aside(self, read: LogRead) -> FilePart | None:
         """Moves records that `read` has returned from memory to a disk, until they are sent; None if that fails."""
-        ...
 
     def expect(self, offset: int, max_bytes: int) -> None:
         """Prefetches data for a read that will come soon."""
-        ...
 
     async def first_at_or_after(self, timestamp: int, from_offset: int) -> Located | None: ...
 
     async def newest(self, from_offset: int) -> Located | None:
         """The first of the records with the largest timestamp."""
-        ...
 
     def beginning_now(self) -> Beginning | None:
         """Returns the end of the tier's records. None while it is being looked up."""
-        ...

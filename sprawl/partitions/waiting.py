@@ -24,16 +24,13 @@ class RecordsWaiter(Protocol):
     @property
     def committed(self) -> bool:
         """True to wake it for committed records."""
-        ...
 
     @property
     def appended(self) -> bool:
         """True to wake it for appended records."""
-        ...
 
     def wake(self, room: Room) -> None:
         """The partition has more records or another state."""
-        ...
 
 
 class Commit:

@@ -67,15 +67,12 @@ class OwnPartitions(Protocol):
     @property
     def applied_offset(self) -> int:
         """The metadata offset up to which they have their roles."""
-        ...
 
     async def settled(self, offset: int) -> None:
         """Waits for `applied_offset`."""
-        ...
 
     def leadership_confirmed(self) -> None:
         """Called each time the controller has confirmed this broker's leaderships."""
-        ...
 
 
 class BrokerLifecycle:

@@ -467,24 +467,20 @@ class RaftLog(Protocol):
     @property
     def last_epoch(self) -> int:
         """Returns the epoch of the last batch, or of the snapshot before the log; 0 if there is neither."""
-        ...
 
     @property
     def writable(self) -> bool:
         """True if the disk accepts new records, as far as known."""
-        ...
 
     @property
     def voters(self) -> Voters:
         """The newest in the log, committed or not."""
-        ...
 
     def end_of_epoch(self, epoch: int) -> tuple[int, int]:
         """The largest epoch in the log that is not above `epoch`, and where it ends.
 
         (-1, -1) if only a snapshot could say; `epoch` itself, ending at 0, if the log has nothing so old.
         """
-        ...
 
 
 @dataclass(slots=True)

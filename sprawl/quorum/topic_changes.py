@@ -361,7 +361,6 @@ class Placement(Protocol):
 
         Raises `ApiError(INVALID_REPLICATION_FACTOR)` if that many replicas cannot be placed.
         """
-        ...
 
 
 def placeable(brokers: Sequence[BrokerImage], replication_factor: int) -> list[BrokerImage]:

@@ -23,7 +23,6 @@ class ListeningSocket(Protocol):
 
     def close(self) -> None:
         """Stop accepting; open connections stay."""
-        ...
 
     async def wait_closed(self) -> None: ...
 
@@ -40,11 +39,9 @@ class Datagram(Protocol):
 
         `host` is an address. Raises `ConnectionError` once closed.
         """
-        ...
 
     async def receive(self) -> tuple[bytes, tuple[str, int]]:
         """Payload and (host, port) of the sender. Raises `ConnectionError` once closed."""
-        ...
 
     def close(self) -> None: ...
 
@@ -54,20 +51,16 @@ class FilePart(Protocol):
 
     def __len__(self) -> int:
         """Returns the number of bytes that are left."""
-        ...
 
     def read(self) -> bytes:
         """Raises `OSError`."""
-        ...
 
     def take(self, size: int) -> bytes | None:
         """Returns the next bytes, at most `size`, and forgets them; None if they must be loaded first. Raises
         `OSError`."""
-        ...
 
     async def load(self) -> None:
         """Lets the system read the next bytes. Raises `OSError`."""
-        ...
 
 
 class FileTransport(Protocol):
@@ -75,18 +68,15 @@ class FileTransport(Protocol):
 
     def lost(self) -> None:
         """Must be called when the connection has ended."""
-        ...
 
 
 class Network(Protocol):
     @property
     def encrypts(self) -> bool:
         """True if TLS is carried out. Simulated networks do not."""
-        ...
 
     def with_files(self, transport: asyncio.Transport, connection: asyncio.BaseProtocol) -> FileTransport | None:
         """Returns a transport for the same connection that also sends parts of files; None if it cannot."""
-        ...
 
     async def listen(
         self,
@@ -98,17 +88,14 @@ class Network(Protocol):
         tls: ssl.SSLContext | None = None,
     ) -> ListeningSocket:
         """Serve TCP; port 0 picks a free one. Raises `OSError` if the address cannot be had."""
-        ...
 
     async def connect(
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None
     ) -> tuple[asyncio.Transport, P]:
         """Connects. Raises `OSError` if nothing listens at that address."""
-        ...
 
     async def addresses(self, host: str) -> frozenset[str]:
         """Returns the IP addresses of a host name. Raises `OSError` if it has none."""
-        ...
 
     async def datagram(self, host: str, port: int) -> Datagram: ...
 
@@ -122,33 +109,27 @@ class File(Protocol):
     @property
     def size(self) -> int:
         """Bytes written so far, synced or not."""
-        ...
 
     def append(self, buffers: Sequence[Buffer]) -> int:
         """Write all buffers at the end (one `writev`), into the page cache; return the bytes written.
 
         All or nothing: on `OSError` (ENOSPC among them) the file is cut back to its former size.
         """
-        ...
 
     def read_now(self, offset: int, size: int) -> bytes | bytearray | None:
         """Up to `size` bytes if they can be had without blocking on the disk, else None. Empty at end of file."""
-        ...
 
     def part(self, offset: int, size: int) -> FilePart | None:
         """Bytes that exist and can be had without blocking on the disk, for a `FileTransport`; None otherwise."""
-        ...
 
     async def read(self, offset: int, size: int) -> bytes | bytearray:
         """Up to `size` bytes, off the event loop if the disk must be asked; short only at end of file."""
-        ...
 
     def sync(self) -> Awaitable[None]:
         """fdatasync, off the event loop: everything appended before the call is on stable storage after it.
 
         Raises `OSError`; after that nothing about the file's unsynced part may be believed.
         """
-        ...
 
     async def rewrite(self, offset: int) -> None:
         """Write the bytes from `offset` on once more, in place, off the event loop.
@@ -156,83 +137,66 @@ class File(Protocol):
         After a sync that failed they may be in the page cache only, and clean there, so that no later sync would write
         them. Nothing is durable before the next `sync`. Raises `OSError`.
         """
-        ...
 
     def truncate(self, size: int) -> None:
         """Cut the end off. `size` beyond the present size is a `ValueError`, as is anything done to a closed file."""
-        ...
 
     def close(self) -> None:
         """Reads and syncs under way still end well."""
-        ...
 
 
 class FileSystem(Protocol):
     def open(self, path: str, *, create: bool = False) -> File:
         """Open for appending and reading. Raises `FileNotFoundError` unless `create`."""
-        ...
 
     def exists(self, path: str) -> bool: ...
 
     def list(self, directory: str) -> list[str]:
         """Names (not paths) in `directory`, sorted. Raises `FileNotFoundError`."""
-        ...
 
     def make_dirs(self, path: str) -> None:
         """Creates a directory with all parents. An existing one is no error."""
-        ...
 
     def rename(self, old: str, new: str) -> None:
         """Atomic within one file system; replaces `new`. Durable once `sync_dir` of the parent has returned."""
-        ...
 
     def remove(self, path: str) -> None:
         """A file. Raises `FileNotFoundError`."""
-        ...
 
     def remove_tree(self, path: str) -> None:
         """A directory with all that is in it. Raises `FileNotFoundError`."""
-        ...
 
     def sync_dir(self, path: str) -> None:
         """Make creations, renames and removals in `path` durable (fsync of the directory). Blocks; cold path only.
 
         A file's own bytes are `File.sync`'s business; a file whose name was never made durable is gone after a crash.
         """
-        ...
 
     def read_bytes(self, path: str) -> bytes:
         """A small file, whole."""
-        ...
 
     def write_atomic(self, path: str, data: Buffer) -> None:
         """Replace a small file so that a crash leaves the old or the new content, durable on return."""
-        ...
 
     def absolute(self, path: str) -> str:
         """The path from the root on."""
-        ...
 
     def may_open_many(self) -> bool:
         """Returns False if less than an eighth of the allowed open files is left."""
-        ...
 
     def free_bytes(self, path: str) -> int: ...
 
     def total_bytes(self, path: str) -> int:
         """The size of the volume that `path` is on."""
-        ...
 
     def modified_ms(self, path: str) -> int: ...
 
     def identity(self, path: str) -> str:
         """Tells this very file from all others, and from its copies under the same name. Changes when the file is
         written to, renamed, or gets another owner."""
-        ...
 
     def lock(self, path: str) -> Callable[[], None]:
         """Take an exclusive lock on `path`; return what releases it. Raises `BlockingIOError` if it is held."""
-        ...
 
 
 class KeyValueStore(Protocol):
@@ -243,21 +207,17 @@ class KeyValueStore(Protocol):
 
     def write(self, changes: Sequence[tuple[bytes, bytes | None]]) -> None:
         """Apply puts and deletes (None) as one batch, atomically."""
-        ...
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Pairs with start <= key < end, ascending. Not a snapshot: writes during the scan may be seen or not."""
-        ...
 
     def scan_back(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The same pairs, descending."""
-        ...
 
     def delete_range(self, start: bytes, end: bytes) -> None: ...
 
     def flush(self) -> None:
         """Everything written so far survives a power failure once this has returned. Blocks; cold path only."""
-        ...
 
     def close(self) -> None: ...
 
@@ -279,15 +239,12 @@ class Worker(Protocol):
 
     async def ask(self, *message: Buffer) -> bytes:
         """Asks a question, after those before it. `message`: its parts. Raises `OSError` once the process is gone."""
-        ...
 
     def check(self) -> None:
         """Raises `OSError` if the process is gone."""
-        ...
 
     async def stop(self) -> None:
         """Ends the process at once, also in the middle of its work."""
-        ...
 
 
 class Runtime(Protocol):
@@ -299,7 +256,6 @@ class Runtime(Protocol):
     @property
     def rng(self) -> random.Random:
         """Random numbers for jitter and choices. Never use them for secrets."""
-        ...
 
     @property
     def network(self) -> Network: ...
@@ -312,26 +268,21 @@ class Runtime(Protocol):
         """Id of the machine's present run. A changed id means that the machine was down, and that unsynced writes
         may be lost. With the same id only processes died, and every write is still there. Empty if the system
         reports none."""
-        ...
 
     def token_bytes(self, size: int) -> bytes:
         """Cryptographically strong under the real runtime; seeded under simulation."""
-        ...
 
     def open_kv(self, path: str) -> KeyValueStore:
         """Raises `OSError` if the store is damaged beyond opening; the caller removes and rebuilds it."""
-        ...
 
     def open_state(self, path: str) -> SmallState: ...
 
     async def in_thread(self, work: Callable[[], R]) -> R:
         """Run blocking or CPU-heavy work off the event loop."""
-        ...
 
     async def run_command(self, arguments: Sequence[str], given: bytes, timeout: float) -> int:
         """A program, without a shell; `given` is its standard input. Its exit code. Raises
         `OSError` if it cannot be started, `TimeoutError` if it had to be killed."""
-        ...
 
     async def start_worker(self, function: str, memory_bytes: int) -> Worker:
         """`function`: `module:name` of what, called without arguments, gives the function.
@@ -339,7 +290,6 @@ class Runtime(Protocol):
         For work that takes long, or libraries that a node should not have to load. The process has a low priority,
         may use so much memory, and ends with this one. Raises `OSError`.
         """
-        ...
 
 
 _FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})

@@ -20,19 +20,15 @@ class AvroType(Protocol):
     @property
     def name(self) -> str:
         """Returns the name that the type has as a branch of a union."""
-        ...
 
     def read(self, source: AvroInput) -> Any:
         """Raises `SchemaError`."""
-        ...
 
     def write(self, given: Any, out: bytearray) -> None:
         """Raises `SchemaError`."""
-        ...
 
     def write_default(self, given: Any, out: bytearray) -> None:
         """Writes a default of the schema, in which bytes are letters of ISO 8859-1. Raises `SchemaError`."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,12 +29,10 @@ _DEEPEST: Final = 100
 class SchemaCodec(Protocol):
     def decode(self, framed: Framed) -> tuple[Any, str]:
         """Returns a value as JSON has it, and the name of a Protobuf message, otherwise none. Raises `SchemaError`."""
-        ...
 
     def encode(self, value: Any, message: str) -> tuple[bytes, bytes]:
         """Returns the indexes of a Protobuf message, and the data. An empty `message` is the first one of the schema.
         Raises `SchemaError`."""
-        ...
 
 
 class CompiledSchemas:

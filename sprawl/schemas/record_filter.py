@@ -68,7 +68,6 @@ class RecordFields(Protocol):
 
     def field(self, name: str) -> Any:
         """Returns one of `ROOTS`, as JSON has it. Headers are a mapping."""
-        ...
 
 
 _Test = Callable[[RecordFields], bool]

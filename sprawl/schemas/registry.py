@@ -74,11 +74,9 @@ class RegistryAddress(Protocol):
     @property
     def name(self) -> str:
         """Returns what errors call it, without a password."""
-        ...
 
     async def get(self, target: str) -> HttpAnswer:
         """`target`: path and query of Confluent's REST API. Raises `OSError`, `h11.ProtocolError`, `ValueError`."""
-        ...
 
 
 class RegistryUrl:

@@ -34,7 +34,6 @@ class RegistryCaller:
 class AnyRegistry(Protocol):
     async def answer(self, requester: Requester, request: Mapping[str, Any]) -> Mapping[str, Any]:
         """As `RegistryService.answer`."""
-        ...
 
 
 class RegistryHttp:
