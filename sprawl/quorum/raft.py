@@ -116,6 +116,7 @@ class Raft:
         me: ReplicaKey,
         state: QuorumState,
         log: RaftLog,
+        voters: Callable[[], Voters],
         timeouts: RaftTimeouts,
         jitter: Callable[[], float],
         now: float,
@@ -132,6 +133,8 @@ class Raft:
         self.deadline = 0.0
         """Time of the next call to `tick`."""
         self._log = log
+        self._voters = voters
+        """Returns the newest voters in the log, committed or not."""
         self._timeouts = timeouts
         self._jitter = jitter
         self._grants: dict[ReplicaKey, bool] = {}
@@ -163,11 +166,11 @@ class Raft:
 
     @property
     def is_voter(self) -> bool:
-        return self.me in self._log.voters
+        return self.me in self._voters()
 
     @property
     def _alone(self) -> bool:
-        return self._log.voters.keys == {self.me}
+        return self._voters().keys == {self.me}
 
     def take_effects(self) -> list[Effect]:
         effects, self._effects = self._effects, []
@@ -191,12 +194,12 @@ class Raft:
         return self._hears_majority(now - self._timeouts.check_quorum)
 
     def _hears_majority(self, since: float) -> bool:
-        voters = self._log.voters
+        voters = self._voters()
         return len(voters) - len(self.fetching.silent(voters, since)) >= voters.majority
 
     def _check_quorum(self, now: float) -> None:
         """A leader that no majority fetches from steps down: its successor may lead already."""
-        voters, limit = self._log.voters, self._timeouts.check_quorum * self._slow_followers.factor(now)
+        voters, limit = self._voters(), self._timeouts.check_quorum * self._slow_followers.factor(now)
         if not self._hears_majority(now - limit):
             self._stop_leading(f"no majority of the voters has fetched for {limit:.1f} s", now)
             return
@@ -240,13 +243,13 @@ class Raft:
     def vote_answered(self, voter: ReplicaKey, asked: AskForVote, answer: VoteAnswer, now: float) -> None:
         self.epoch_seen(answer.epoch, answer.leader_id, now)
         expected = Role.PROSPECTIVE if asked.pre_vote else Role.CANDIDATE
-        if self.role is not expected or self.epoch != asked.epoch or voter not in self._log.voters:
+        if self.role is not expected or self.epoch != asked.epoch or voter not in self._voters():
             return
         self._grants[voter] = answer.granted and answer.error is ErrorCode.NONE
         self._count(now)
 
     def _count(self, now: float) -> None:
-        voters = self._log.voters
+        voters = self._voters()
         granted = sum(self._grants.get(key, False) for key in voters.keys)
         refused = sum(not self._grants.get(key, True) for key in voters.keys)
         if granted >= voters.majority:
@@ -318,7 +321,7 @@ class Raft:
             return FetchAnswer(FetchVerdict.REFUSED, ErrorCode.UNKNOWN_LEADER_EPOCH)
         if self.role is not Role.LEADER:
             return FetchAnswer(FetchVerdict.REFUSED, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        if replica in self._log.voters and replica in self.fetching.progress:
+        if replica in self._voters() and replica in self.fetching.progress:
             self._slow_followers.silence_ended(now - self.fetching.progress[replica].last_fetch, now)
         progress = self.fetching.asked(replica, now)
         if offset < self._log.start_offset or (offset == 0 and self._log.start_offset > 0):
@@ -338,7 +341,7 @@ class Raft:
         """This replica's log, or another's, has grown: what does a majority have?"""
         if self.role is not Role.LEADER:
             return
-        reached = self.fetching.held_by_majority(self._log.voters, self._log.durable_offset)
+        reached = self.fetching.held_by_majority(self._voters(), self._log.durable_offset)
         if reached > self.epoch_start:
             self._commit(reached)
 
@@ -352,7 +355,7 @@ class Raft:
 
         Requests in its sockets may be older than the election of a successor, so they prove nothing.
         """
-        if self.role is not Role.LEADER or seconds <= self._timeouts.fetch or len(self._log.voters) == 1:
+        if self.role is not Role.LEADER or seconds <= self._timeouts.fetch or len(self._voters()) == 1:
             return
         if seconds > self._timeouts.fetch * self._slow_followers.factor(now):
             self.resign(f"this process did not run for {seconds:.1f} s", now)
@@ -365,7 +368,7 @@ class Raft:
 
     def successors(self) -> list[ReplicaKey]:
         """The other voters, those with the longest logs first."""
-        return self.fetching.successors(self._log.voters)
+        return self.fetching.successors(self._voters())
 
     # -- transitions ------------------------------------------------------------------------------------------------
 
@@ -413,7 +416,7 @@ class Raft:
     def _stand(self, now: float, *, pre_vote: bool) -> None:
         self.deadline = now + self._election_timeout(now)
         self._grants = {self.me: True}
-        for voter in sorted(self._log.voters.keys - {self.me}):
+        for voter in sorted(self._voters().keys - {self.me}):
             self._effects.append(
                 AskForVote(voter, self.epoch, self._log.last_epoch, self._log.end_offset, pre_vote=pre_vote)
             )
@@ -424,7 +427,7 @@ class Raft:
         self.role = Role.LEADER
         self._needed = False
         self.epoch_start = self._log.end_offset
-        others = sorted(self._log.voters.keys - {self.me})
+        others = sorted(self._voters().keys - {self.me})
         self.fetching = QuorumFetching(self.me, others, now)
         self.deadline = now + self._timeouts.fetch / 4
         granted = tuple(sorted(key.node_id for key, granted in self._grants.items() if granted))
@@ -456,7 +459,7 @@ class Raft:
 
 
 class RaftLog(Protocol):
-    """The replica's log, as far as `Raft` uses it. Offsets are exclusive ends. `replica.py` implements it."""
+    """The replica's log, as far as `Raft` uses it. Offsets are exclusive ends. `MetadataLog` implements it."""
 
     @property
     def end_offset(self) -> int: ...
@@ -471,10 +474,6 @@ class RaftLog(Protocol):
     @property
     def writable(self) -> bool:
         """True if the disk accepts new records, as far as known."""
-
-    @property
-    def voters(self) -> Voters:
-        """The newest in the log, committed or not."""
 
     def end_of_epoch(self, epoch: int) -> tuple[int, int]:
         """The largest epoch in the log that is not above `epoch`, and where it ends.

@@ -29,41 +29,6 @@ R = TypeVar("R")
 log = logging.getLogger(__name__)
 
 
-class _Position:
-    """Implements `RaftLog` for the state machine."""
-
-    def __init__(self, log: MetadataLog, history: MetadataHistory) -> None:
-        self._log = log
-        self._history = history
-
-    @property
-    def end_offset(self) -> int:
-        return self._log.end_offset
-
-    @property
-    def durable_offset(self) -> int:
-        return self._log.durable_offset
-
-    @property
-    def start_offset(self) -> int:
-        return self._log.start_offset
-
-    @property
-    def last_epoch(self) -> int:
-        return self._log.last_epoch
-
-    @property
-    def writable(self) -> bool:
-        return self._log.writable
-
-    @property
-    def voters(self) -> Voters:
-        return self._history.voters
-
-    def end_of_epoch(self, epoch: int) -> tuple[int, int]:
-        return self._log.end_of_epoch(epoch)
-
-
 @dataclass(frozen=True, slots=True)
 class ReplicaActions:
     """Carries out the effects of the state machine outside of the replica."""
@@ -123,9 +88,8 @@ class QuorumReplica:
         self, state: QuorumState, timeouts: RaftTimeouts, jitter: Callable[[], float], actions: ReplicaActions
     ) -> None:
         self._actions = actions
-        position = _Position(self.log, self.history)
         self.timeouts, self._decided_at = timeouts, self.clock.monotonic()
-        self._raft = Raft(self.me, state, position, timeouts, jitter, self._decided_at)
+        self._raft = Raft(self.me, state, self.log, lambda: self.history.voters, timeouts, jitter, self._decided_at)
         self._carry_out()
 
     def stop(self) -> None:
