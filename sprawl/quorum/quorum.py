@@ -20,7 +20,7 @@ from typing import Any
 
 from sprawl.config.identity import Identity
 from sprawl.quorum.addresses import AddressBook
-from sprawl.quorum.decisions import Announce, AskForVote, Follow, Lead, StopLeading
+from sprawl.quorum.decisions import Announce, AskForVote, CommittedUpTo, Effect, Follow, Lead, StopLeading
 from sprawl.quorum.features import INITIAL, INITIAL_KEY
 from sprawl.quorum.following import Follower
 from sprawl.quorum.history import MetadataHistory, Step
@@ -29,7 +29,7 @@ from sprawl.quorum.metadata_log import MetadataLog
 from sprawl.quorum.proposals import PATIENCE, LeaderTerm, Proposals, VoteRequests
 from sprawl.quorum.raft import Raft, RaftTimeouts
 from sprawl.quorum.records import FeatureLevelRecord, MetadataRecord, UnreadableRecordError
-from sprawl.quorum.replica import QuorumReplica, ReplicaActions, SnapshotPolicy, Snapshotting, restore
+from sprawl.quorum.replica import QuorumReplica, SnapshotPolicy, Snapshotting, restore
 from sprawl.quorum.serving import QuorumDescription, QuorumService, describe
 from sprawl.quorum.snapshots import Snapshot
 from sprawl.quorum.voters import NOBODY, Address, ReplicaKey, Voters
@@ -72,15 +72,17 @@ class MetadataQuorum:
         self._clock = clock
         self._dependencies = dependencies
         self._history = MetadataHistory(identity.cluster_id)
-        self._replica = QuorumReplica(identity.cluster_id, self._me, metadata_log, self._history, state, clock)
+        self._replica = QuorumReplica(
+            identity.cluster_id, self._me, metadata_log, self._history, state, clock, self._act, self._fail
+        )
         self._proposals = Proposals(metadata_log, self._history, clock)
         levels = state.get(INITIAL_KEY, INITIAL)
         features = [FeatureLevelRecord(name=name, feature_level=level) for name, level in levels.items() if level]
-        self._tenure = LeaderTerm(self._replica, self._proposals, [*features, *founding])
+        self._term = LeaderTerm(self._replica, self._proposals, [*features, *founding])
         peers, addresses, my_address = dependencies.peers, dependencies.addresses, dependencies.my_address
         self.service = QuorumService(self._replica, addresses, my_address)
         self._follower = Follower(self._replica, peers, addresses, self._others, self._snapshot_installed, self._heard)
-        self._canvass = VoteRequests(self._replica, peers, my_address)
+        self._votes = VoteRequests(self._replica, peers, my_address)
         self._snapshots = Snapshotting(metadata_log, self._history, clock, policy)
         self._audience = Subscribers()
         self._failure: asyncio.Future[str] | None = None
@@ -115,7 +117,7 @@ class MetadataQuorum:
     @property
     def in_charge(self) -> bool:
         """True if this node also has committed everything that it found, so that it may decide."""
-        return self._tenure.in_charge
+        return self._term.in_charge
 
     def check_in_charge(self) -> None:
         """Raises `ApiError`."""
@@ -167,7 +169,7 @@ class MetadataQuorum:
 
     def on_leadership(self, callback: Callable[[bool], None]) -> None:
         """Calls back with True once this node leads and has committed its whole log; with False when it steps down."""
-        self._tenure.subscribe(callback)
+        self._term.subscribe(callback)
 
     # Starting and stopping
 
@@ -181,27 +183,10 @@ class MetadataQuorum:
         state, replayed = await restore(self._log, self._state, self._history, self._me, founders)
         self._snapshots.started(replayed)
         self._log.follow(self._log_advanced, self._log_rejected)
-        self._replica.start(state, RaftTimeouts(), dependencies.rng.random, self._actions())
+        self._replica.start(state, RaftTimeouts(), dependencies.rng.random)
         self._spawn(self._follow(), "follow the metadata quorum")
         if self._replica.leading:
             await self._proposals.all_committed()
-
-    def _actions(self) -> ReplicaActions:
-        return ReplicaActions(
-            lead=self._lead,
-            stop_leading=self._stop_leading,
-            follow=self._follow_changed,
-            ask_for_votes=self._ask_for_votes,
-            announce=self._announce,
-            commit=self._commit,
-            fail=self._fail,
-        )
-
-    def _ask_for_votes(self, asked: AskForVote) -> None:
-        self._spawn(self._canvass.ask(asked), "ask for a vote")
-
-    def _announce(self, to: Announce) -> None:
-        self._spawn(self._canvass.announce(to), "announce an epoch")
 
     @property
     def has_metadata(self) -> bool:
@@ -249,7 +234,7 @@ class MetadataQuorum:
         raft = self._replica.raft
         epoch, successors = raft.epoch, raft.successors()
         self._replica.decide(lambda raft, now: raft.resign(reason, now))
-        return self._canvass.give_up(epoch, successors)
+        return self._votes.give_up(epoch, successors)
 
     async def failed(self) -> str:
         """Returns, with the reason, when this node can no longer follow the metadata and must stop."""
@@ -297,19 +282,31 @@ class MetadataQuorum:
 
     # Effects of the state machine
 
-    def _lead(self, lead: Lead) -> None:
-        self._leads.set()
-        self._spawn(self._take_charge(self._tenure.begin(lead), lead.epoch), "begin an epoch")
+    def _act(self, effect: Effect) -> None:
+        match effect:
+            case Lead():
+                self._leads.set()
+                self._spawn(self._take_charge(self._term.begin(effect), effect.epoch), "begin an epoch")
+            case StopLeading():
+                self._stop_leading(effect)
+            case Follow():
+                self._follow_changed(effect)
+            case AskForVote():
+                self._spawn(self._votes.ask(effect), "ask for a vote")
+            case Announce():
+                self._spawn(self._votes.announce(effect), "announce an epoch")
+            case CommittedUpTo():
+                self._commit(effect.high_watermark)
 
     async def _take_charge(self, begun: asyncio.Future[MetadataImage], epoch: int) -> None:
-        if await self._tenure.take_charge(begun, epoch):
+        if await self._term.take_charge(begun, epoch):
             self._caught_up.set()
 
     def _stop_leading(self, stop: StopLeading) -> None:
         log.info("this node no longer leads the metadata quorum: %s", stop.reason)
         self._leads.clear()
         self._proposals.close(_refused(f"node {self._me.node_id} no longer leads the metadata quorum: {stop.reason}"))
-        self._tenure.end()
+        self._term.end()
         self.service.news()
 
     def _follow_changed(self, follow: Follow) -> None:

@@ -1,7 +1,7 @@
 """This node's replica of the metadata: the Raft state machine beside the log it decides about.
 
 `decide` passes one event to the state machine and carries out its effects in order: the vote is on disk before any
-other node hears of it. This module never waits. `ReplicaActions` start all work that has to, such as requests to other
+other node hears of it. This module never waits. `MetadataQuorum` starts all work that waits, such as requests to other
 voters. While the log is truncated or replaced by a snapshot (`mended`), no timer runs that could make this replica a
 leader.
 """
@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TypeVar
 
-from sprawl.quorum.decisions import Announce, AskForVote, CommittedUpTo, Follow, Keep, Lead, StopLeading
+from sprawl.quorum.decisions import Effect, Keep
 from sprawl.quorum.features import check_features
 from sprawl.quorum.history import MetadataHistory
 from sprawl.quorum.metadata_log import DamagedMetadataError, LoadedMetadata, MetadataLog, MetadataLogError
@@ -29,21 +29,6 @@ R = TypeVar("R")
 log = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True, slots=True)
-class ReplicaActions:
-    """Carries out the effects of the state machine outside of the replica."""
-
-    lead: Callable[[Lead], None]
-    stop_leading: Callable[[StopLeading], None]
-    follow: Callable[[Follow], None]
-    ask_for_votes: Callable[[AskForVote], None]
-    announce: Callable[[Announce], None]
-    commit: Callable[[int], None]
-    """Called with the new high watermark."""
-    fail: Callable[[str], None]
-    """Called with the reason why this replica cannot go on."""
-
-
 class QuorumReplica:
     def __init__(
         self,
@@ -53,7 +38,10 @@ class QuorumReplica:
         history: MetadataHistory,
         state: SmallState,
         clock: Clock,
+        act: Callable[[Effect], None],
+        fail: Callable[[str], None],
     ) -> None:
+        """`act` carries out all effects but `Keep`. `fail` gets the reason why this replica cannot go on."""
         self.cluster_id = cluster_id
         self.me = me
         self.log = log
@@ -62,7 +50,8 @@ class QuorumReplica:
         self.mended = asyncio.Event()
         self.mended.set()
         self._state = state
-        self._actions: ReplicaActions
+        self._act = act
+        self._fail = fail
         self._raft: Raft | None = None
         self.timeouts = RaftTimeouts()
         self._decided_at = 0.0
@@ -84,10 +73,7 @@ class QuorumReplica:
     def leading(self) -> bool:
         return self._raft is not None and self._raft.role is Role.LEADER
 
-    def start(
-        self, state: QuorumState, timeouts: RaftTimeouts, jitter: Callable[[], float], actions: ReplicaActions
-    ) -> None:
-        self._actions = actions
+    def start(self, state: QuorumState, timeouts: RaftTimeouts, jitter: Callable[[], float]) -> None:
         self.timeouts, self._decided_at = timeouts, self.clock.monotonic()
         self._raft = Raft(self.me, state, self.log, lambda: self.history.voters, timeouts, jitter, self._decided_at)
         self._carry_out()
@@ -124,24 +110,12 @@ class QuorumReplica:
             self._keep(raft.state)
 
     def _carry_out(self) -> None:
-        raft, actions = self.raft, self._actions
-        while effects := raft.take_effects():
+        while effects := self.raft.take_effects():
             for effect in effects:
-                match effect:
-                    case Keep(state):
-                        self._keep(state)
-                    case Lead():
-                        actions.lead(effect)
-                    case StopLeading():
-                        actions.stop_leading(effect)
-                    case Follow():
-                        actions.follow(effect)
-                    case AskForVote():
-                        actions.ask_for_votes(effect)
-                    case Announce():
-                        actions.announce(effect)
-                    case CommittedUpTo(high_watermark):
-                        actions.commit(high_watermark)
+                if isinstance(effect, Keep):
+                    self._keep(effect.state)
+                else:
+                    self._act(effect)
         self._set_timer()
 
     def _keep(self, state: QuorumState) -> None:
@@ -149,7 +123,7 @@ class QuorumReplica:
             keep(self._state, state)
         except OSError as problem:
             self._stopped = True
-            self._actions.fail(f"cannot store the quorum's epoch and vote: {problem}")
+            self._fail(f"cannot store the quorum's epoch and vote: {problem}")
             raise
 
     def _set_timer(self) -> None:
@@ -176,7 +150,7 @@ class QuorumReplica:
         try:
             self.decide(lambda raft, now: raft.tick(now))
         except Exception as problem:  # noqa: BLE001 - whatever it is, this replica can't go on
-            self._actions.fail(f"the metadata quorum broke: {problem!r}")
+            self._fail(f"the metadata quorum broke: {problem!r}")
 
 
 async def restore(
