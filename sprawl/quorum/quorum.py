@@ -84,7 +84,9 @@ class MetadataQuorum:
         self._follower = Follower(self._replica, peers, addresses, self._others, self._snapshot_installed, self._heard)
         self._votes = VoteRequests(self._replica, peers, my_address)
         self._snapshots = Snapshotting(metadata_log, self._history, clock, policy)
-        self._audience = Subscribers()
+        self._subscribers: list[Subscriber] = []
+        self._witnesses: list[Callable[[Step], None]] = []
+        self._awaited: list[tuple[Callable[[MetadataImage], bool], asyncio.Future[MetadataImage]]] = []
         self._failure: asyncio.Future[str] | None = None
         self._caught_up = asyncio.Event()
         self._leads = asyncio.Event()
@@ -156,16 +158,19 @@ class MetadataQuorum:
 
     def subscribe(self, callback: Subscriber) -> None:
         """Called with the image before and after, whenever something was committed, in order, on the event loop."""
-        self._audience.subscribe(callback)
+        self._subscribers.append(callback)
 
     def witness(self, callback: Callable[[Step], None]) -> None:
-        """Called for every batch that is committed from now on, before the subscribers hear of all of them together.
-        What goes wrong in it is logged, and nothing more."""
-        self._audience.witness(callback)
+        """Calls back for each batch that is committed from now on, before the subscribers hear of all together."""
+        self._witnesses.append(callback)
 
     async def until(self, holds: Callable[[MetadataImage], bool]) -> MetadataImage:
         """The first committed image that `holds`."""
-        return self.image if holds(self.image) else await self._audience.until(holds)
+        if holds(self.image):
+            return self.image
+        reached: asyncio.Future[MetadataImage] = asyncio.get_running_loop().create_future()
+        self._awaited.append((holds, reached))
+        return await reached
 
     def on_leadership(self, callback: Callable[[bool], None]) -> None:
         """Calls back with True once this node leads and has committed its whole log; with False when it steps down."""
@@ -354,7 +359,7 @@ class MetadataQuorum:
                 self._spawn(self._resign(f"it cannot append records: {problem}"), "hand over the quorum's lead")
 
     def _commit(self, high_watermark: int) -> None:
-        before, after = self._history.image, self._history.commit(high_watermark, self._audience.notify_observers)
+        before, after = self._history.image, self._history.commit(high_watermark, self._tell_witnesses)
         self._replica.note_voters(self._history.committed_voters)
         if after is not before:
             self._snapshots.committed()
@@ -366,10 +371,29 @@ class MetadataQuorum:
         if self._replica.leading and self.voters_settled and self._me not in self.voters and len(self.voters):
             self._spawn(self._resign("this node is no longer a voter"), "hand over the quorum's lead")
 
+    def _tell_witnesses(self, step: Step) -> None:
+        """Only logs errors, because the same bug would otherwise stop every node at the same batch."""
+        for callback in self._witnesses:
+            try:
+                callback(step)
+            except Exception:
+                offset = step.batch.last_offset
+                log.exception("metadata: an observer failed at offset %d and missed the change; this is a bug", offset)
+
     def _tell(self, before: MetadataImage, after: MetadataImage) -> None:
-        broken = self._audience.notify_subscribers(before, after)
+        """Fails the node if a subscriber fails, because that part of the node would lag behind for good."""
+        broken = ""
+        for subscriber in self._subscribers:
+            try:
+                subscriber(before, after)
+            except Exception as problem:
+                log.exception("metadata: a subscriber failed; this is a bug")
+                broken = f"part of this node cannot follow the metadata: {problem}"
         self._proposals.committed(after.offset + 1)
-        self._audience.notify_waiting(after)
+        for holds, reached in self._awaited:
+            if not reached.done() and holds(after):
+                reached.set_result(after)
+        self._awaited = [each for each in self._awaited if not each[1].done()]
         if broken:
             self._fail(broken)
 
@@ -410,53 +434,3 @@ def _where(leader_id: int) -> str:
     if leader_id == NOBODY:
         return "the metadata quorum has no leader at present: retry"
     return f"node {leader_id} is the controller"
-
-
-class Subscribers:
-    """Calls subscribers in order whenever the metadata quorum commits records."""
-
-    def __init__(self) -> None:
-        self._subscribers: list[Subscriber] = []
-        self._observers: list[Callable[[Step], None]] = []
-        self._awaited: list[tuple[Callable[[MetadataImage], bool], asyncio.Future[MetadataImage]]] = []
-
-    def subscribe(self, callback: Subscriber) -> None:
-        self._subscribers.append(callback)
-
-    def witness(self, callback: Callable[[Step], None]) -> None:
-        self._observers.append(callback)
-
-    async def until(self, holds: Callable[[MetadataImage], bool]) -> MetadataImage:
-        """Waits for the next published image for which `holds` returns True."""
-        reached: asyncio.Future[MetadataImage] = asyncio.get_running_loop().create_future()
-        self._awaited.append((holds, reached))
-        return await reached
-
-    def notify_observers(self, step: Step) -> None:
-        """Calls the observers of a step, and logs their errors. The same bug would otherwise stop every node at the
-        same batch."""
-        for callback in self._observers:
-            try:
-                callback(step)
-            except Exception:
-                log.exception(
-                    "metadata: an observer failed at offset %d and missed the change; this is a bug",
-                    step.batch.last_offset,
-                )
-
-    def notify_subscribers(self, before: MetadataImage, after: MetadataImage) -> str:
-        """All of them. Returns what went wrong with one, or "": that part of the node lags behind for good then."""
-        broken = ""
-        for subscriber in self._subscribers:
-            try:
-                subscriber(before, after)
-            except Exception as problem:
-                log.exception("metadata: a subscriber failed; this is a bug")
-                broken = f"part of this node cannot follow the metadata: {problem}"
-        return broken
-
-    def notify_waiting(self, after: MetadataImage) -> None:
-        for holds, reached in self._awaited:
-            if not reached.done() and holds(after):
-                reached.set_result(after)
-        self._awaited = [each for each in self._awaited if not each[1].done()]

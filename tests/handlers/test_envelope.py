@@ -3,24 +3,31 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, cast
 
 from sprawl.handlers.forwarder import EnvelopeHandlers, opened, sealed
 from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.quorum import Subscribers
 from sprawl.security.access import Principal
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.messages import HeartbeatRequest, HeartbeatResponse
 
 
-class StartingQuorum(Subscribers):
-    image = MetadataImage("cluster")
+class StartingQuorum:
+    def __init__(self) -> None:
+        self.image = MetadataImage("cluster")
+        self._committed = asyncio.Event()
+
+    async def until(self, holds: Callable[[MetadataImage], bool]) -> None:
+        assert not holds(self.image)
+        await self._committed.wait()
+        assert holds(self.image)
 
     def commit(self) -> None:
         self.image = replace(self.image, offset=7)
-        self.notify_waiting(self.image)
+        self._committed.set()
 
 
 async def test_a_starting_node_answers_once_it_has_metadata() -> None:
