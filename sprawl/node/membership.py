@@ -274,7 +274,7 @@ class Membership:
 
     def _happened(self, event: MemberEvent) -> None:
         if event.what in _WELL:
-            self._controller.brokers.note_life(event.member.node_id)
+            self._controller.brokers.heartbeats.lives(event.member.node_id)
         self._doubts.set()
 
     async def _settle_doubts(self, gossip: Gossip, group: asyncio.TaskGroup) -> None:
@@ -308,23 +308,20 @@ class Membership:
             if self._doubts_life_of(gossip, node_id):
                 self._judge(node_id, problem)
         else:
-            self._controller.brokers.note_life(node_id)
+            self._controller.brokers.heartbeats.lives(node_id)
         finally:
             self._asking.discard(node_id)
 
     def _judge(self, node_id: int, problem: ClientError) -> None:
         dead = isinstance(problem, NotListeningError)
         if dead:
-            self._controller.brokers.note_death(node_id)
+            self._controller.brokers.heartbeats.died(node_id)
         if self._found_dead.get(node_id) is not dead:
             self._found_dead[node_id] = dead
             verdict = "process is gone" if dead else "silent, keeps its partitions until its session expires"
             log.info("node %d: %s (%s)", node_id, verdict, problem)
 
     def _doubts_life_of(self, gossip: Gossip, node_id: int) -> bool:
-        return _state(gossip, node_id) not in (None, State.ALIVE) or self._controller.brokers.has_hung_up(node_id)
-
-
-def _state(gossip: Gossip, node_id: int) -> State | None:
-    known = gossip.known(node_id)
-    return None if known is None else known[1]
+        known = gossip.known(node_id)
+        suspected = known is not None and known[1] is not State.ALIVE
+        return suspected or node_id in self._controller.brokers.heartbeats.hung_up

@@ -246,7 +246,8 @@ class BrokerNode:
         self._routes.update(services.routes(self._routes.keys))
         for callback in self._built_callbacks:
             callback(services, self._routes, self._listeners)
-        self._run(services.metadata.controller.run(), "controller")  # other nodes need it while this one opens its logs
+        # Other nodes need the controller while this one opens its logs.
+        self._run(services.metadata.controller.periodic_tasks.run(), "controller")
         looking = asyncio.create_task(meet_seeds(links, addresses), name="seeds")
         waiting = _NO_CONTROLLER if stored is None else _NO_STORE
         self.start_step = waiting

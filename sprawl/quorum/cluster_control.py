@@ -56,7 +56,7 @@ class ClusterControl:
         beat = settings.static.broker_heartbeat_interval_ms / 1000
         self.check_interval = min(self.session / 20, beat / 4)
         """Seconds between calls of `note_awake` and of `fence_stale`."""
-        self._heartbeats = Heartbeats(HeartbeatTimes(beat, self.session), quorum.node_id, self.check_interval)
+        self.heartbeats = Heartbeats(HeartbeatTimes(beat, self.session), quorum.node_id, self.check_interval)
         self.wrong_clocks: frozenset[int] = frozenset()
         """Brokers whose clocks differ from the majority's. Others lead their partitions where they can."""
         self.hand_over_vote: Callable[[int], Awaitable[None]] | None = None
@@ -87,13 +87,13 @@ class ClusterControl:
             records = brokers.register(self._quorum.proposed, registration, self._rules())
         image = await self._quorum.propose(records)
         await self.change_rest(registration.id)
-        self._heartbeats.forget(registration.id)
+        self.heartbeats.forget(registration.id)
         return image.brokers[registration.id].epoch
 
     async def unregister(self, broker_id: int) -> None:
         """Removes a broker for good. A broker that still runs registers again. Raises `ApiError`."""
         await self._quorum.propose(brokers.unregister(self._quorum.proposed, broker_id, self._rules()))
-        self._heartbeats.forget(broker_id)
+        self.heartbeats.forget(broker_id)
 
     async def heartbeat(self, beat: Heartbeat) -> HeartbeatOutcome:
         """Notes that a broker is alive. Unfences it, or lets it leave. Raises `ApiError`.
@@ -117,7 +117,7 @@ class ClusterControl:
         else:
             await self._quorum.propose(brokers.unfence(image, broker.id, broker.epoch, self._rules()))
             after = await self.change_rest(broker.id)
-            self._heartbeats.deposed(broker.id, after.offset)
+            self.heartbeats.deposed(broker.id, after.offset)
         return self._outcome(beat, broker)
 
     async def change_rest(self, broker_id: int) -> MetadataImage:
@@ -134,7 +134,7 @@ class ClusterControl:
         does the rest. Raises `ApiError`."""
         self._quorum.check_surely_in_charge()
         broker = brokers.current(self._quorum.proposed, beat.broker_id, beat.broker_epoch)
-        self._heartbeats.touch(broker.id, self._clock.monotonic())
+        self.heartbeats.touch(broker.id, self._clock.monotonic())
         if beat.wants_to_leave:
             return self._outcome(beat, broker) if broker.fenced else None
         if broker.fenced and beat.metadata_offset >= broker.epoch and not beat.wants_to_be_fenced:
@@ -142,7 +142,7 @@ class ClusterControl:
         return self._outcome(beat, broker)
 
     def _outcome(self, beat: Heartbeat, broker: BrokerImage) -> HeartbeatOutcome:
-        caught_up = beat.metadata_offset >= broker.epoch and self._heartbeats.knows(broker.id, beat.metadata_offset)
+        caught_up = beat.metadata_offset >= broker.epoch and self.heartbeats.knows(broker.id, beat.metadata_offset)
         now = self._quorum.image.brokers.get(broker.id, broker)
         return HeartbeatOutcome(caught_up=caught_up, fenced=now.fenced, may_leave=self._may_leave(beat))
 
@@ -151,17 +151,9 @@ class ClusterControl:
 
     # -- other signs of life and death ------------------------------------------------------------------------------
 
-    def note_death(self, broker_id: int) -> None:
-        """Fences a broker without waiting for the end of its session, because its process is proven dead."""
-        self._heartbeats.died(broker_id)
-
-    def note_life(self, broker_id: int) -> None:
-        """Notes a sign of life of a broker other than its heartbeat."""
-        self._heartbeats.lives(broker_id)
-
     def note_hang_up(self, broker_id: int) -> None:
         """Notes that a broker closed its heartbeat connection, so that the controller probes the broker."""
-        self._heartbeats.hung_up.add(broker_id)
+        self.heartbeats.hung_up.add(broker_id)
         for callback in self._hang_up_callbacks:
             callback()
 
@@ -169,21 +161,17 @@ class ClusterControl:
         """Calls back each time a broker has closed the connection of its heartbeats."""
         self._hang_up_callbacks.append(callback)
 
-    def has_hung_up(self, broker_id: int) -> bool:
-        """Returns True if a broker closed that connection and has sent no heartbeat since."""
-        return broker_id in self._heartbeats.hung_up
-
     # -- sessions -----------------------------------------------------------------------------------------------------
 
     def note_awake(self) -> None:
         """Notes that this process runs. Time in which it did not run counts for no session."""
-        self._heartbeats.awake(self._clock.monotonic())
+        self.heartbeats.awake(self._clock.monotonic())
 
     async def fence_stale(self) -> None:
         """Fences the brokers whose sessions are over."""
-        for broker_id, why in self._heartbeats.stale(self._clock.monotonic()):
+        for broker_id, why in self.heartbeats.stale(self._clock.monotonic()):
             records = brokers.fence(self._quorum.proposed, broker_id, self._rules())
-            self._heartbeats.forget(broker_id)
+            self.heartbeats.forget(broker_id)
             if not records:
                 continue
             log.warning("broker %d: %s, fenced; its partitions get new leaders", broker_id, why)
@@ -198,7 +186,7 @@ class ClusterControl:
         if in_charge:
             image = self._quorum.image
             alive = [each.id for each in image.brokers.values() if not each.fenced]
-            self._heartbeats.begin(alive, self._clock.monotonic(), image.offset)
+            self.heartbeats.begin(alive, self._clock.monotonic(), image.offset)
 
     def _note_deposed(self, step: Step) -> None:
         """Notes the brokers that must learn of a lost leadership before they may count on their heartbeats again."""
@@ -208,7 +196,7 @@ class ClusterControl:
             if isinstance(record, PartitionChangeRecord) and record.leader != NO_CHANGE:
                 before = step.before.partition(record.topic_id, record.partition_id)
                 if before is not None and before.leader not in (NO_LEADER, record.leader):
-                    self._heartbeats.deposed(before.leader, step.batch.last_offset)
+                    self.heartbeats.deposed(before.leader, step.batch.last_offset)
 
     def _rules(self) -> RulesOf:
         return self._settings.leadership_rules(self._quorum.proposed)
@@ -296,7 +284,7 @@ class Heartbeats:
         return offset >= self._deposed.get(broker, -1)
 
     def died(self, broker: int) -> None:
-        """Notes that a broker's process is proven dead."""
+        """Notes that a broker's process is proven dead. The broker is then fenced before its session ends."""
         if broker in self._contacts:
             self._dead.add(broker)
 

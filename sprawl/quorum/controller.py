@@ -55,10 +55,6 @@ Charge = Callable[[int], None]
 """Gets the number of new partitions of a topic that could be made. Raises `ApiError` to refuse it."""
 
 
-def _free(_: int) -> None:
-    pass
-
-
 class Controller:
     def __init__(
         self,
@@ -81,33 +77,29 @@ class Controller:
             most=settings.static.sprawl_quorum_voters_max,
         )
         self.brokers.hand_over_vote = self.voters.hand_over
-        self._periodic_tasks = PeriodicTasks(quorum, settings, runtime.clock, self.brokers, self.voters, step_down)
-
-    async def run(self) -> None:
-        """Runs the periodic tasks until the node stops."""
-        await self._periodic_tasks.run()
+        self.periodic_tasks = PeriodicTasks(quorum, settings, runtime.clock, self.brokers, self.voters, step_down)
 
     # Topics
 
     async def create_topics(
-        self, requests: Sequence[WantedTopic], *, validate_only: bool = False, charge: Charge = _free
+        self, requests: Sequence[WantedTopic], *, validate_only: bool = False, charge: Charge = lambda _: None
     ) -> list[TopicImage | ApiError]:
         """Returns the results in the order of `requests`."""
 
         def decide(image: MetadataImage, request: WantedTopic) -> list[MetadataRecord]:
             topic_id = new_uuid(self._runtime.token_bytes, image.topics_by_id)
-            records = topic_changes.create_topic(self._ground(image), request, topic_id)
+            records = topic_changes.create_topic(self.ground(), request, topic_id)
             charge(_new_partitions(records))
             return records
 
         return await self._each(requests, decide, lambda _, after, request: after.topics[request.name], validate_only)
 
     async def create_partitions(
-        self, requests: Sequence[NewPartitions], *, validate_only: bool = False, charge: Charge = _free
+        self, requests: Sequence[NewPartitions], *, validate_only: bool = False, charge: Charge = lambda _: None
     ) -> list[TopicImage | ApiError]:
         def decide(image: MetadataImage, request: NewPartitions) -> list[MetadataRecord]:
             check_may_grow(request.topic, image.config(ConfigKind.TOPIC, request.topic))
-            records = topic_changes.create_partitions(self._ground(image), request)
+            records = topic_changes.create_partitions(self.ground(), request)
             charge(_new_partitions(records))
             return records
 
@@ -290,13 +282,11 @@ class Controller:
     def commit(self, decide: Callable[[Ground], list[MetadataRecord]]) -> asyncio.Future[MetadataImage]:
         """Decides on the newest image. Await the result until the records are committed. Raises `ApiError`."""
         self._quorum.check_in_charge()
-        return self._quorum.propose(decide(self._ground(self._quorum.proposed)))
+        return self._quorum.propose(decide(self.ground()))
 
     def ground(self) -> Ground:
-        """Returns what `commit` would decide on."""
-        return self._ground(self._quorum.proposed)
-
-    def _ground(self, image: MetadataImage) -> Ground:
+        """Returns the facts on which the controller decides now."""
+        image = self._quorum.proposed
         return Ground(image, self._settings.broker(image), self._placement)
 
     async def _each(

@@ -7,7 +7,6 @@ there was no leader, or the node asked was not the controller.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, TypeVar, cast
 
@@ -33,8 +32,6 @@ from sprawl_protocol.messages import (
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
-
-log = logging.getLogger(__name__)
 
 R = TypeVar("R", bound=Response)
 LANE: Final = "controller"

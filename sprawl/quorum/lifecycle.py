@@ -27,6 +27,7 @@ from sprawl.quorum.image import BrokerImage, MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
+from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError, NotListeningError
 from sprawl.wire.peers import PeerLinks
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -150,8 +151,7 @@ class BrokerLifecycle:
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(_SURE_SECONDS):
-                while not self.surely_active:
-                    await self._heard.wait()
+                await self.until_surely_active()
 
     async def until_surely_active(self) -> None:
         while not self.surely_active:
@@ -185,8 +185,7 @@ class BrokerLifecycle:
         try:
             await self._beat_for_ever()
         finally:
-            holding.cancel()
-            await asyncio.gather(holding, return_exceptions=True)
+            await cancel_all([holding])
 
     async def _hold_without_controller(self) -> None:
         while True:
@@ -204,14 +203,11 @@ class BrokerLifecycle:
             up_to_date = await self._heartbeat(told)
             with suppress(TimeoutError):
                 async with asyncio.timeout(max(next_due - self._clock.monotonic(), _PAUSE)):
-                    await (self._until_asked() if up_to_date else self._until_news(told))
+                    await (self._until_asked() if up_to_date else self._partitions.settled(told + 1))
 
     async def _until_asked(self) -> None:
         await self._beat.wait()
         self._beat.clear()
-
-    async def _until_news(self, offset: int) -> None:
-        await self._partitions.settled(offset + 1)
 
     async def _heartbeat(self, metadata_offset: int) -> bool:
         """False if the controller says that there is more to know than the metadata up to here."""
@@ -320,8 +316,6 @@ class VoterProbe:
             await self._peers.request(
                 node_id, ApiVersionsRequest(), expect=ApiVersionsResponse, timeout=_PROBE_TIMEOUT, lane=_PROBE_LANE
             )
-        except NotListeningError:
-            return True
-        except ClientError:
-            return False
+        except ClientError as problem:
+            return isinstance(problem, NotListeningError)
         return False

@@ -61,9 +61,10 @@ class Proposals:
         self._history = history
         self._clock = clock
         self._epoch = 0
-        self._refusal: ApiError | None = ApiError(
+        self.refusal: ApiError | None = ApiError(
             ErrorCode.NOT_CONTROLLER, "the metadata quorum has not started yet; try again"
         )
+        """The error for new proposals; None while this replica leads. Earlier proposals continue."""
         self._unwritten: deque[_Proposal] = deque()
         self._uncommitted: deque[_Proposal] = deque()
         """Proposals that are in the log."""
@@ -77,7 +78,7 @@ class Proposals:
         """This replica leads `epoch`, which begins with `controls`. Raises `DeltaError`."""
         assert not self._unwritten and not self._uncommitted, "proposals of a former epoch have been closed"
         self._epoch = epoch
-        self._refusal = None
+        self.refusal = None
         self.proposed = self._history.newest()
         begun = self.change_quorum(controls)
         self._write()
@@ -85,7 +86,7 @@ class Proposals:
 
     def close(self, refusal: ApiError) -> None:
         """No longer leading: only the next leader knows whether the proposals are committed."""
-        self._refusal = refusal
+        self.refusal = refusal
         lost = [*self._uncommitted, *self._unwritten]
         self._uncommitted.clear()
         self._unwritten.clear()
@@ -93,31 +94,18 @@ class Proposals:
         for each in lost:
             _resolve(each.committed, refusal)
 
-    def refuse(self, refusal: ApiError) -> None:
-        """Refuses new proposals. Earlier ones continue."""
-        self._refusal = refusal
-
-    @property
-    def refusal(self) -> ApiError | None:
-        """Returns the error for proposals to this replica; None while it leads."""
-        return self._refusal
-
     # -- proposing ------------------------------------------------------------------------------------------------
 
     def propose(self, records: Sequence[MetadataRecord]) -> asyncio.Future[MetadataImage]:
-        """Commit `records`, all or none, behind everything proposed before. Await it for an image that holds them.
-
-        They are in `proposed` at once. Without records: done once everything proposed before is committed.
-        Raises `ApiError`, at once or when awaited, if they are not committed here or if that cannot be known.
-        """
-        if self._refusal is not None:
-            raise self._refusal
+        """See `MetadataQuorum.propose`."""
+        if self.refusal is not None:
+            raise self.refusal
         return self._enqueue(records, ()) if records else self.all_committed()
 
     def change_quorum(self, controls: Sequence[Control]) -> asyncio.Future[MetadataImage]:
         """Proposes control records of the quorum: a new leader or new voters. Raises as `propose`."""
-        if self._refusal is not None:
-            raise self._refusal
+        if self.refusal is not None:
+            raise self.refusal
         return self._enqueue((), controls)
 
     def all_committed(self) -> asyncio.Future[MetadataImage]:
@@ -135,16 +123,13 @@ class Proposals:
         # The caller may have gone when the leadership ends. That is no error of its own.
         committed.add_done_callback(lambda done: done.cancelled() or done.exception())
         self._unwritten.append(_Proposal(records, controls, self.proposed, committed))
-        self._write_soon()
+        self.write_soon()
         return asyncio.shield(committed)  # it is committed even if its proposer gives up
 
     # -- writing ----------------------------------------------------------------------------------------------------
 
-    def durable(self) -> None:
-        """Writes the next batch, because the previous one is on stable storage."""
-        self._write_soon()
-
-    def _write_soon(self) -> None:
+    def write_soon(self) -> None:
+        """Writes the next batch if the previous one is on stable storage."""
         if self._unwritten and not self._write_scheduled and self._log.durable_offset == self._log.end_offset:
             self._write_scheduled = True
             asyncio.get_running_loop().call_soon(self._write)
@@ -202,7 +187,7 @@ class Proposals:
         while self._uncommitted and self._uncommitted[0].image.offset < high_watermark:
             proposal = self._uncommitted.popleft()
             _resolve(proposal.committed, proposal.image)
-        self._write_soon()
+        self.write_soon()
 
 
 def _resolve(future: asyncio.Future[MetadataImage], result: MetadataImage | ApiError) -> None:
@@ -266,16 +251,13 @@ class LeaderTerm:
             return False
         if not self._leads(epoch):
             return False
-        self._tell(True)
+        self.tell(True)
         return True
 
     def _leads(self, epoch: int) -> bool:
         return self._replica.leading and self._replica.raft.epoch == epoch
 
-    def end(self) -> None:
-        self._tell(False)
-
-    def _tell(self, in_charge: bool) -> None:
+    def tell(self, in_charge: bool) -> None:
         self.in_charge = in_charge
         for tell in self._told:
             tell(in_charge)

@@ -66,14 +66,15 @@ class MetadataQuorum:
         founding: Sequence[MetadataRecord] = (),
     ) -> None:
         """A new cluster begins with its features and the `founding` records."""
-        self._me = ReplicaKey(identity.node_id, uuid_of(identity.directory_id))
+        self.me = ReplicaKey(identity.node_id, uuid_of(identity.directory_id))
+        self.node_id = identity.node_id
         self._log = metadata_log
         self._state = state
         self._clock = clock
         self._dependencies = dependencies
         self._history = MetadataHistory(identity.cluster_id)
         self._replica = QuorumReplica(
-            identity.cluster_id, self._me, metadata_log, self._history, state, clock, self._act, self._fail
+            identity.cluster_id, self.me, metadata_log, self._history, state, clock, self._act, self._fail
         )
         self._proposals = Proposals(metadata_log, self._history, clock)
         levels = state.get(INITIAL_KEY, INITIAL)
@@ -102,10 +103,6 @@ class MetadataQuorum:
     def proposed(self) -> MetadataImage:
         """The image after all proposals are committed. Use it only to decide on the next proposal."""
         return self._proposals.proposed
-
-    @property
-    def node_id(self) -> int:
-        return self._me.node_id
 
     @property
     def leading(self) -> bool:
@@ -184,8 +181,8 @@ class MetadataQuorum:
         Raises `MetadataLogError`, `FeatureError` or `ApiError` if the node cannot start from its disk."""
         self._failure = asyncio.get_running_loop().create_future()
         dependencies = self._dependencies
-        founders = Voters({} if dependencies.joining else {self._me: dependencies.my_address()})
-        state, replayed = await restore(self._log, self._state, self._history, self._me, founders)
+        founders = Voters({} if dependencies.joining else {self.me: dependencies.my_address()})
+        state, replayed = await restore(self._log, self._state, self._history, self.me, founders)
         self._snapshots.started(replayed)
         self._log.follow(self._log_advanced, self._log_rejected)
         self._replica.start(state, RaftTimeouts(), dependencies.rng.random)
@@ -221,7 +218,7 @@ class MetadataQuorum:
 
     async def _hand_over(self) -> None:
         last = self._proposals.all_committed()
-        self._proposals.refuse(_refused("this node is shutting down"))
+        self._proposals.refusal = _refused("this node is shutting down")
         try:
             async with asyncio.timeout(PATIENCE):
                 await asyncio.gather(last, return_exceptions=True)
@@ -281,10 +278,6 @@ class MetadataQuorum:
         since = self._clock.monotonic() - within - self._replica.timeouts.fetch_wait(voter=False)
         return self._replica.raft.fetching.has_caught_up(key, since)
 
-    @property
-    def me(self) -> ReplicaKey:
-        return self._me
-
     # Effects of the state machine
 
     def _act(self, effect: Effect) -> None:
@@ -310,15 +303,17 @@ class MetadataQuorum:
     def _stop_leading(self, stop: StopLeading) -> None:
         log.info("this node no longer leads the metadata quorum: %s", stop.reason)
         self._leads.clear()
-        self._proposals.close(_refused(f"node {self._me.node_id} no longer leads the metadata quorum: {stop.reason}"))
-        self._term.end()
+        self._proposals.close(_refused(f"node {self.node_id} no longer leads the metadata quorum: {stop.reason}"))
+        self._term.tell(False)
         self.service.news()
 
     def _follow_changed(self, follow: Follow) -> None:
+        why = "the metadata quorum has no leader at present: retry"
         if follow.leader_id != NOBODY:
+            why = f"node {follow.leader_id} is the controller"
             log.info("node %d leads the metadata quorum in epoch %d", follow.leader_id, follow.epoch)
         if not self._replica.leading:
-            self._proposals.refuse(_refused(_where(follow.leader_id)))
+            self._proposals.refusal = _refused(why)
         self._follower.follow(follow)
         self.service.news()
 
@@ -334,7 +329,7 @@ class MetadataQuorum:
     def _others(self) -> list[int]:
         """Returns the nodes that may know the leader."""
         told = self._dependencies.addresses.reported
-        return sorted({*self.voters.ids, *self.image.brokers, *told} - {self._me.node_id})
+        return sorted({*self.voters.ids, *self.image.brokers, *told} - {self.node_id})
 
     def _heard(self, high_watermark: int) -> None:
         """Notes the high watermark in an answer of the leader."""
@@ -347,7 +342,7 @@ class MetadataQuorum:
         if self._check_failure() or not self._replica.started:
             return
         self._replica.decide(lambda raft, now: raft.advance())
-        self._proposals.durable()
+        self._proposals.write_soon()
         self.service.news()
 
     def _log_rejected(self, first_offset: int, problem: ApiError) -> None:
@@ -368,7 +363,7 @@ class MetadataQuorum:
             self._tell(before, after)
         self.service.news()
         self._snapshots.write_if_due()
-        if self._replica.leading and self.voters_settled and self._me not in self.voters and len(self.voters):
+        if self._replica.leading and self.voters_settled and self.me not in self.voters and len(self.voters):
             self._spawn(self._resign("this node is no longer a voter"), "hand over the quorum's lead")
 
     def _tell_witnesses(self, step: Step) -> None:
@@ -428,9 +423,3 @@ class MetadataQuorum:
 
 def _refused(why: str) -> ApiError:
     return ApiError(ErrorCode.NOT_CONTROLLER, why)
-
-
-def _where(leader_id: int) -> str:
-    if leader_id == NOBODY:
-        return "the metadata quorum has no leader at present: retry"
-    return f"node {leader_id} is the controller"
