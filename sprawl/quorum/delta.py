@@ -39,7 +39,7 @@ from sprawl.quorum.records import (
     UnfenceBrokerRecord,
     UnregisterBrokerRecord,
 )
-from sprawl.quorum.security_image import SECURITY_RECORDS, SecurityDelta
+from sprawl.quorum.security_image import CopyOnWrite, SecurityDelta
 
 V = TypeVar("V")
 
@@ -58,7 +58,7 @@ def apply(
     """Raises `DeltaError`."""
     delta = _Delta(image)
     for record in records:
-        _APPLY[type(record)](delta, record)
+        _APPLY.get(type(record), _Delta.security)(delta, record)
     return delta.finish(offset, image.epoch if epoch is None else epoch)
 
 
@@ -70,14 +70,13 @@ def metric_name(topic: str) -> str:
 class _Delta:
     def __init__(self, image: MetadataImage) -> None:
         self._image = image
-        self._topics: dict[str, TopicImage] | None = None
-        self._topics_by_id: dict[UUID, TopicImage] | None = None
+        self._topics = CopyOnWrite(image.topics)
+        self._topics_by_id = CopyOnWrite(image.topics_by_id)
         self._partitions: dict[UUID, list[PartitionImage]] = {}
-        self._brokers: dict[int, BrokerImage] | None = None
-        self._configs: dict[ConfigKind, dict[str, Mapping[str, str]]] = {}
+        self._brokers = CopyOnWrite(image.brokers)
         self._settings: dict[tuple[ConfigKind, str], dict[str, str]] = {}
-        self._features: dict[str, int] | None = None
-        self._lookalikes: dict[str, frozenset[str]] | None = None
+        self._features = CopyOnWrite(image.features)
+        self._lookalikes = CopyOnWrite(image.lookalikes)
         self._next_producer_id = image.next_producer_id
         self._partition_count = image.partition_count
         self._changed: dict[str, None] = {}
@@ -87,26 +86,21 @@ class _Delta:
     def finish(self, offset: int, epoch: int) -> MetadataImage:
         image = self._image
         for topic_id, partitions in self._partitions.items():
-            by_name, by_id = self._owned_topics()
-            topic = replace(by_id[topic_id], partitions=tuple(partitions))
-            by_name[topic.name] = by_id[topic_id] = topic
-            self._changed[topic.name] = None
-        for (kind, name), settings in self._settings.items():
-            self._put_settings(kind, name, settings)
+            self._put_topic(replace(self._topics_by_id.now[topic_id], partitions=tuple(partitions)))
+        configs = self._configs()
         steps = image.steps
         if self._changed:
             steps = (*steps[-_STEPS_KEPT:], TopicsChanged(tuple(self._changed)))
-        configs = {kind: named for kind, named in {**image.configs, **self._configs}.items() if named}
         return replace(
             image,
             offset=offset,
             epoch=epoch,
-            topics=image.topics if self._topics is None else self._topics,
-            topics_by_id=image.topics_by_id if self._topics_by_id is None else self._topics_by_id,
-            brokers=image.brokers if self._brokers is None else self._brokers,
-            configs=configs if self._configs else image.configs,
-            features=image.features if self._features is None else self._features,
-            lookalikes=image.lookalikes if self._lookalikes is None else self._lookalikes,
+            topics=self._topics.now,
+            topics_by_id=self._topics_by_id.now,
+            brokers=self._brokers.now,
+            configs=configs,
+            features=self._features.now,
+            lookalikes=self._lookalikes.now,
             next_producer_id=self._next_producer_id,
             partition_count=self._partition_count,
             security=image.security if self._security is None else self._security.finish(),
@@ -116,25 +110,27 @@ class _Delta:
     # Topics and partitions
 
     def topic(self, record: TopicRecord) -> None:
-        by_name, by_id = self._owned_topics()
-        if record.name in by_name or record.topic_id in by_id:
+        if record.name in self._topics.now or record.topic_id in self._topics_by_id.now:
             raise DeltaError(f"topic {record.name!r} ({record.topic_id}) is there already")
-        topic = TopicImage(record.name, record.topic_id, (), record.name in INTERNAL_TOPICS)
-        by_name[topic.name] = by_id[topic.id] = topic
+        self._put_topic(TopicImage(record.name, record.topic_id, (), record.name in INTERNAL_TOPICS))
+        if "_" in (alike := metric_name(record.name)):
+            self._lookalikes.put(alike, self._lookalikes.now.get(alike, frozenset()) | {record.name})
+
+    def _put_topic(self, topic: TopicImage) -> None:
+        self._topics.own()[topic.name] = self._topics_by_id.own()[topic.id] = topic
         self._changed[topic.name] = None
-        self._look_alike(topic.name, lambda alike: alike | {topic.name})
 
     def remove_topic(self, record: RemoveTopicRecord) -> None:
-        by_name, by_id = self._owned_topics()
-        topic = by_id.pop(record.topic_id, None)
+        topic = self._topics_by_id.own().pop(record.topic_id, None)
         if topic is None:
             raise DeltaError(f"there is no topic with id {record.topic_id} to remove")
-        del by_name[topic.name]
+        del self._topics.own()[topic.name]
         self._changed[topic.name] = None
         touched = self._partitions.pop(topic.id, None)
         self._partition_count -= len(topic.partitions if touched is None else touched)
         self._settings[(ConfigKind.TOPIC, topic.name)] = {}
-        self._look_alike(topic.name, lambda alike: alike - {topic.name})
+        if "_" in (alike := metric_name(topic.name)):
+            self._lookalikes.put(alike, self._lookalikes.now.get(alike, frozenset()) - {topic.name})
 
     def partition(self, record: PartitionRecord) -> None:
         partitions = self._owned_partitions(record.topic_id)
@@ -198,12 +194,7 @@ class _Delta:
             settings[record.name] = record.value
 
     def feature_level(self, record: FeatureLevelRecord) -> None:
-        if self._features is None:
-            self._features = dict(self._image.features)
-        if record.feature_level:
-            self._features[record.name] = record.feature_level
-        else:
-            self._features.pop(record.name, None)
+        self._features.put(record.name, record.feature_level)
 
     def producer_ids(self, record: ProducerIdsRecord) -> None:
         if record.next_producer_id <= self._next_producer_id:
@@ -226,7 +217,7 @@ class _Delta:
     # Brokers
 
     def register_broker(self, record: RegisterBrokerRecord) -> None:
-        self._owned_brokers()[record.broker_id] = BrokerImage(
+        self._brokers.own()[record.broker_id] = BrokerImage(
             id=record.broker_id,
             listeners=tuple(
                 ListenerImage(each.name, each.host, each.port, each.security_protocol) for each in record.end_points
@@ -242,17 +233,17 @@ class _Delta:
 
     def unregister_broker(self, record: UnregisterBrokerRecord) -> None:
         self._registered(record.broker_id, record.broker_epoch)
-        del self._owned_brokers()[record.broker_id]
+        del self._brokers.own()[record.broker_id]
 
     def fence_broker(self, record: FenceBrokerRecord) -> None:
-        self._owned_brokers()[record.id] = replace(self._registered(record.id, record.epoch), fenced=True)
+        self._brokers.own()[record.id] = replace(self._registered(record.id, record.epoch), fenced=True)
 
     def unfence_broker(self, record: UnfenceBrokerRecord) -> None:
-        self._owned_brokers()[record.id] = replace(self._registered(record.id, record.epoch), fenced=False)
+        self._brokers.own()[record.id] = replace(self._registered(record.id, record.epoch), fenced=False)
 
     def broker_change(self, record: BrokerRegistrationChangeRecord) -> None:
         broker = self._registered(record.broker_id, record.broker_epoch)
-        self._owned_brokers()[broker.id] = replace(
+        self._brokers.own()[broker.id] = replace(
             broker,
             fenced=broker.fenced if record.fenced == 0 else record.fenced > 0,
             shutting_down=broker.shutting_down or record.in_controlled_shutdown == 1,
@@ -262,56 +253,30 @@ class _Delta:
     # Copies that the delta changes
 
     def _registered(self, broker_id: int, epoch: int) -> BrokerImage:
-        broker = self._owned_brokers().get(broker_id)
+        broker = self._brokers.now.get(broker_id)
         if broker is None or broker.epoch != epoch:
             raise DeltaError(f"broker {broker_id} is not registered with epoch {epoch}")
         return broker
 
-    def _owned_topics(self) -> tuple[dict[str, TopicImage], dict[UUID, TopicImage]]:
-        if self._topics is None or self._topics_by_id is None:
-            self._topics = dict(self._image.topics)
-            self._topics_by_id = dict(self._image.topics_by_id)
-        return self._topics, self._topics_by_id
-
     def _owned_partitions(self, topic_id: UUID) -> list[PartitionImage]:
         found = self._partitions.get(topic_id)
         if found is None:
-            topics = self._image.topics_by_id if self._topics_by_id is None else self._topics_by_id
-            topic = topics.get(topic_id)
+            topic = self._topics_by_id.now.get(topic_id)
             if topic is None:
                 raise DeltaError(f"there is no topic with id {topic_id}")
             found = self._partitions[topic_id] = list(topic.partitions)
         return found
 
-    def _owned_brokers(self) -> dict[int, BrokerImage]:
-        if self._brokers is None:
-            self._brokers = dict(self._image.brokers)
-        return self._brokers
-
-    def _look_alike(self, topic: str, change: Callable[[frozenset[str]], frozenset[str]]) -> None:
-        name = metric_name(topic)
-        if "_" not in name:
-            return
-        if self._lookalikes is None:
-            self._lookalikes = dict(self._image.lookalikes)
-        alike = change(self._lookalikes.get(name, frozenset()))
-        if alike:
-            self._lookalikes[name] = alike
-        else:
-            self._lookalikes.pop(name, None)
-
-    def _put_settings(self, kind: ConfigKind, name: str, settings: dict[str, str]) -> None:
-        if settings == self._image.config(kind, name):
-            return
-        if kind is ConfigKind.TOPIC:
-            self._changed[name] = None
-        of_kind = self._configs.get(kind)
-        if of_kind is None:
-            of_kind = self._configs[kind] = dict(self._image.configs.get(kind, {}))
-        if settings:
-            of_kind[name] = settings
-        else:
-            of_kind.pop(name, None)
+    def _configs(self) -> Mapping[ConfigKind, Mapping[str, Mapping[str, str]]]:
+        configs = CopyOnWrite(self._image.configs)
+        of_kinds = {kind: CopyOnWrite(configs.now.get(kind, {})) for kind, _ in self._settings}
+        for (kind, name), settings in self._settings.items():
+            if settings != self._image.config(kind, name):
+                of_kinds[kind].put(name, settings)
+                configs.put(kind, of_kinds[kind].now)
+                if kind is ConfigKind.TOPIC:
+                    self._changed[name] = None
+        return configs.now
 
 
 def _changed(value: list[V] | None, before: tuple[V, ...]) -> tuple[V, ...]:
@@ -332,5 +297,4 @@ _APPLY: Final[Mapping[type[MetadataRecord], Callable[[_Delta, Any], None]]] = {
     ProducerIdsRecord: _Delta.producer_ids,
     BrokerRegistrationChangeRecord: _Delta.broker_change,
     NoOpRecord: _Delta.no_op,
-    **dict.fromkeys(SECURITY_RECORDS, _Delta.security),
 }

@@ -6,9 +6,9 @@ and fields. `records_of_security` yields the records that rebuild an image, for 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import field
-from typing import Any, Final
+from typing import Final, Generic, TypeVar
 from uuid import UUID
 
 from sprawl.quorum.records import (
@@ -27,6 +27,8 @@ from sprawl.security.acl import AclEntry, Pattern, Permission
 from sprawl.security.scram import DelegationToken, ScramCredential, ScramMechanism
 from sprawl_protocol.dataclass import dataclass
 
+K = TypeVar("K")
+V = TypeVar("V")
 QuotaEntity = frozenset[tuple[str, str | None]]
 """Pairs of entity type (`user`, `client-id`, `ip`) and name. The name None stands for the default entity."""
 
@@ -45,105 +47,80 @@ class SecurityImage:
 NO_SECURITY: Final = SecurityImage()
 
 
-class SecurityDelta:
-    """Copies each map once, when the first record changes it. Maps without changes stay the same objects."""
+class CopyOnWrite(Generic[K, V]):
+    """A map of an image. `now` stays the same object until the first record changes the map."""
 
+    def __init__(self, original: Mapping[K, V]) -> None:
+        self.now = original
+        self._copy: dict[K, V] | None = None
+
+    def own(self) -> dict[K, V]:
+        if self._copy is None:
+            self.now = self._copy = dict(self.now)
+        return self._copy
+
+    def put(self, key: K, value: V) -> None:
+        """Removes the key if the value is empty or 0."""
+        if value:
+            self.own()[key] = value
+        else:
+            self.own().pop(key, None)
+
+
+class SecurityDelta:
     def __init__(self, image: SecurityImage) -> None:
-        self._image = image
-        self._acls: dict[UUID, AclEntry] | None = None
-        self._scram: dict[tuple[str, ScramMechanism], ScramCredential] | None = None
-        self._quotas: dict[QuotaEntity, Mapping[str, float]] | None = None
-        self._tokens: dict[str, DelegationToken] | None = None
+        self._acls = CopyOnWrite(image.acls)
+        self._scram = CopyOnWrite(image.scram)
+        self._quotas = CopyOnWrite(image.quotas)
+        self._tokens = CopyOnWrite(image.tokens)
+
+    def finish(self) -> SecurityImage:
+        return SecurityImage(self._acls.now, self._scram.now, self._quotas.now, self._tokens.now)
 
     def apply(self, record: MetadataRecord) -> None:
         """Raises `KeyError` if the record removes what is not there, `ValueError` if it holds an unknown number."""
-        _APPLY[type(record)](self, record)
+        match record:
+            case AccessControlEntryRecord():
+                self._acls.own()[record.id] = AclEntry(
+                    ResourceType(record.resource_type),
+                    record.resource_name,
+                    Pattern(record.pattern_type),
+                    record.principal,
+                    record.host,
+                    Operation(record.operation),
+                    Permission(record.permission_type),
+                )
+            case RemoveAccessControlEntryRecord():
+                del self._acls.own()[record.id]
+            case UserScramCredentialRecord():
+                self._scram.own()[record.name, ScramMechanism(record.mechanism)] = ScramCredential(
+                    bytes(record.salt), bytes(record.stored_key), bytes(record.server_key), record.iterations
+                )
+            case RemoveUserScramCredentialRecord():
+                del self._scram.own()[record.name, ScramMechanism(record.mechanism)]
+            case ClientQuotaRecord():
+                self._set_quota(record)
+            case DelegationTokenRecord():
+                self._tokens.own()[record.token_id] = DelegationToken(
+                    record.token_id,
+                    record.owner,
+                    record.requester,
+                    tuple(record.renewers),
+                    record.issue_timestamp,
+                    record.max_timestamp,
+                    record.expiration_timestamp,
+                )
+            case RemoveDelegationTokenRecord():
+                del self._tokens.own()[record.token_id]
+            case _:
+                raise AssertionError(f"{type(record).__name__} changes no part of an image")
 
-    def finish(self) -> SecurityImage:
-        image = self._image
-        return SecurityImage(
-            image.acls if self._acls is None else self._acls,
-            image.scram if self._scram is None else self._scram,
-            image.quotas if self._quotas is None else self._quotas,
-            image.tokens if self._tokens is None else self._tokens,
-        )
-
-    def _acl(self, record: AccessControlEntryRecord) -> None:
-        self._owned_acls()[record.id] = AclEntry(
-            ResourceType(record.resource_type),
-            record.resource_name,
-            Pattern(record.pattern_type),
-            record.principal,
-            record.host,
-            Operation(record.operation),
-            Permission(record.permission_type),
-        )
-
-    def _remove_acl(self, record: RemoveAccessControlEntryRecord) -> None:
-        del self._owned_acls()[record.id]
-
-    def _owned_acls(self) -> dict[UUID, AclEntry]:
-        if self._acls is None:
-            self._acls = dict(self._image.acls)
-        return self._acls
-
-    def _scram_credential(self, record: UserScramCredentialRecord) -> None:
-        self._owned_scram()[record.name, ScramMechanism(record.mechanism)] = ScramCredential(
-            bytes(record.salt), bytes(record.stored_key), bytes(record.server_key), record.iterations
-        )
-
-    def _remove_scram_credential(self, record: RemoveUserScramCredentialRecord) -> None:
-        del self._owned_scram()[record.name, ScramMechanism(record.mechanism)]
-
-    def _owned_scram(self) -> dict[tuple[str, ScramMechanism], ScramCredential]:
-        if self._scram is None:
-            self._scram = dict(self._image.scram)
-        return self._scram
-
-    def _quota(self, record: ClientQuotaRecord) -> None:
-        if self._quotas is None:
-            self._quotas = dict(self._image.quotas)
+    def _set_quota(self, record: ClientQuotaRecord) -> None:
         entity = frozenset((each.entity_type, each.entity_name) for each in record.entity)
-        quotas = dict(self._quotas.get(entity, {}))
+        quotas = {**self._quotas.now.get(entity, {}), record.key: record.value}
         if record.remove:
-            quotas.pop(record.key, None)
-        else:
-            quotas[record.key] = record.value
-        if quotas:
-            self._quotas[entity] = quotas
-        else:
-            self._quotas.pop(entity, None)
-
-    def _token(self, record: DelegationTokenRecord) -> None:
-        self._owned_tokens()[record.token_id] = DelegationToken(
-            record.token_id,
-            record.owner,
-            record.requester,
-            tuple(record.renewers),
-            record.issue_timestamp,
-            record.max_timestamp,
-            record.expiration_timestamp,
-        )
-
-    def _remove_token(self, record: RemoveDelegationTokenRecord) -> None:
-        del self._owned_tokens()[record.token_id]
-
-    def _owned_tokens(self) -> dict[str, DelegationToken]:
-        if self._tokens is None:
-            self._tokens = dict(self._image.tokens)
-        return self._tokens
-
-
-_APPLY: Final[Mapping[type[MetadataRecord], Callable[[SecurityDelta, Any], None]]] = {
-    AccessControlEntryRecord: SecurityDelta._acl,
-    RemoveAccessControlEntryRecord: SecurityDelta._remove_acl,
-    UserScramCredentialRecord: SecurityDelta._scram_credential,
-    RemoveUserScramCredentialRecord: SecurityDelta._remove_scram_credential,
-    ClientQuotaRecord: SecurityDelta._quota,
-    DelegationTokenRecord: SecurityDelta._token,
-    RemoveDelegationTokenRecord: SecurityDelta._remove_token,
-}
-SECURITY_RECORDS: Final = frozenset(_APPLY)
+            del quotas[record.key]
+        self._quotas.put(entity, quotas)
 
 
 def records_of_security(image: SecurityImage) -> Iterator[MetadataRecord]:
