@@ -29,7 +29,6 @@ from sprawl.quorum.mirrors import (
     promoted_setting,
 )
 from sprawl.quorum.records import (
-    NO_ID,
     ConfigRecord,
     FeatureLevelRecord,
     MetadataRecord,
@@ -41,6 +40,7 @@ from sprawl.quorum.records import (
 from sprawl.quorum.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import NO_ID
 
 PAUSED: Final = "paused"
 EPOCHS_AHEAD: Final = 10

@@ -16,10 +16,11 @@ from typing import Final
 
 from sprawl.quorum.image import MetadataImage, Move, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.quorum.leadership import RulesOf, all_partitions, changed, is_active
-from sprawl.quorum.records import NO_CHANGE, NO_ID, NO_LEADER, MetadataRecord, PartitionChangeRecord
+from sprawl.quorum.records import NO_CHANGE, NO_LEADER, MetadataRecord, PartitionChangeRecord
 from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import NO_ID
 
 MOST_AT_ONCE: Final = 1000
 """Leaders that return in one go, as in Kafka: each is a moment's pause for its clients."""

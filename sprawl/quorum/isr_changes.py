@@ -10,9 +10,10 @@ from uuid import UUID
 
 from sprawl.quorum.image import LOST, OFFLINE, MetadataImage, PartitionImage, TopicImage
 from sprawl.quorum.leadership import RulesOf, changed, is_active
-from sprawl.quorum.records import NO_ID, MetadataRecord, PartitionChangeRecord
+from sprawl.quorum.records import MetadataRecord, PartitionChangeRecord
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import NO_ID
 
 ANY_EPOCH = -1
 

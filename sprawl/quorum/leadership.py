@@ -27,12 +27,12 @@ from typing import Final
 
 from sprawl.quorum.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.quorum.records import (
-    NO_ID,
     NO_LEADER,
     MetadataRecord,
     PartitionChangeRecord,
 )
 from sprawl_protocol.dataclass import dataclass
+from sprawl_protocol.primitives import NO_ID
 
 _UNCHANGED: Final = PartitionChangeRecord()
 Active = Callable[[int], bool]

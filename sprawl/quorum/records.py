@@ -40,10 +40,9 @@ from sprawl_protocol.messages import (
     SnapshotHeaderRecord,
     VotersRecord,
 )
-from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.primitives import NO_ID, Buffer
 from sprawl_protocol.records import Record, build_batch, check_crc, headers, records_of
 
-NO_ID: Final = UUID(int=0)
 FRAME_VERSION: Final = 1
 NO_CHANGE: Final = -2
 """A `PartitionChangeRecord.leader` that leaves the leader as it is."""
@@ -71,6 +70,10 @@ class NewerRecordError(UnreadableRecordError):
     """Raised for a whole record of a kind or version that this node does not know."""
 
 
+RECORDS: Final[dict[int, type[MetadataRecord]]] = {}
+"""All kinds of records, by their numbers."""
+
+
 class MetadataRecord(Struct):
     """A kind of record. It is written in its `MAX_VERSION`."""
 
@@ -80,6 +83,7 @@ class MetadataRecord(Struct):
     def __init_subclass__(cls, key: int, **other: object) -> None:
         super().__init_subclass__(**other)  # type: ignore[arg-type]
         cls.RECORD_KEY = key
+        RECORDS[key] = cls
 
 
 class BrokerEndpoint(Struct):
@@ -272,33 +276,6 @@ class RemoveUserScramCredentialRecord(MetadataRecord, key=22, versions="0", flex
 
 class RemoveDelegationTokenRecord(MetadataRecord, key=26, versions="0", flexible="0+"):
     token_id: str = field(string, default="")
-
-
-RECORDS: Final[dict[int, type[MetadataRecord]]] = {
-    kind.RECORD_KEY: kind
-    for kind in (
-        RegisterBrokerRecord,
-        UnregisterBrokerRecord,
-        TopicRecord,
-        PartitionRecord,
-        ConfigRecord,
-        PartitionChangeRecord,
-        FenceBrokerRecord,
-        UnfenceBrokerRecord,
-        RemoveTopicRecord,
-        DelegationTokenRecord,
-        UserScramCredentialRecord,
-        FeatureLevelRecord,
-        ClientQuotaRecord,
-        ProducerIdsRecord,
-        BrokerRegistrationChangeRecord,
-        AccessControlEntryRecord,
-        RemoveAccessControlEntryRecord,
-        NoOpRecord,
-        RemoveUserScramCredentialRecord,
-        RemoveDelegationTokenRecord,
-    )
-}
 
 
 def encode(record: MetadataRecord) -> bytes:

@@ -17,7 +17,6 @@ from sprawl.quorum import requests
 from sprawl.quorum.addresses import AddressBook
 from sprawl.quorum.decisions import FetchAnswer, FetchVerdict, VoteAnswer
 from sprawl.quorum.raft import Raft
-from sprawl.quorum.records import NO_ID
 from sprawl.quorum.replica import QuorumReplica
 from sprawl.quorum.snapshots import MetadataSnapshotId
 from sprawl.quorum.voters import NOBODY, Address, ReplicaKey, Voters
@@ -44,6 +43,7 @@ from sprawl_protocol.messages import (
     VoteResponse,
 )
 from sprawl_protocol.messages import SnapshotId as WireSnapshotId
+from sprawl_protocol.primitives import NO_ID
 
 _MAX_FETCH_BYTES: Final = 16 * 1024 * 1024
 _MAX_WAIT: Final = 5.0

@@ -31,7 +31,6 @@ from sprawl.quorum.image import (
 )
 from sprawl.quorum.metadata_log import MetadataLog
 from sprawl.quorum.records import (
-    NO_ID,
     ConfigRecord,
     FeatureLevelRecord,
     MetadataRecord,
@@ -49,6 +48,7 @@ from sprawl.tiers.restore import OFFSETS_TOPIC, RestoredPartition, RestorePlan, 
 from sprawl.tiers.topic import CONFIGS, PARTITIONS, partition_of
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.identifiers import new_uuid, uuid_of
+from sprawl_protocol.primitives import NO_ID
 from sprawl_protocol.records import Record, build_batch, headers
 
 _SYNCED: Final = replace(TopicConfig(), retention_ms=-1, retention_bytes=-1, sprawl_durability=Durability.FSYNC)

@@ -11,9 +11,10 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.quorum.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
 from sprawl.quorum.features import REGISTERED
 from sprawl.quorum.image import BrokerImage, ConfigKind, MetadataImage
-from sprawl.quorum.records import NO_ID, ConfigRecord
+from sprawl.quorum.records import ConfigRecord
 from sprawl.quorum.topic_changes import Ground, WantedTopic, create_topic
 from sprawl_protocol.errors import ApiError
+from sprawl_protocol.primitives import NO_ID
 from tests.quorum.placed import at, placed
 from tests.quorum.world import Spread
 

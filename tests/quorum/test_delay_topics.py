@@ -13,7 +13,7 @@ from sprawl.quorum.config_changes import ConfigChange, ConfigOperation, ConfigTa
 from sprawl.quorum.delta import apply
 from sprawl.quorum.features import REGISTERED
 from sprawl.quorum.image import BrokerImage, ConfigKind, MetadataImage
-from sprawl.quorum.records import NO_ID, ConfigRecord, MetadataRecord
+from sprawl.quorum.records import ConfigRecord, MetadataRecord
 from sprawl.quorum.topic_changes import (
     Ground,
     NewPartitions,
@@ -23,6 +23,7 @@ from sprawl.quorum.topic_changes import (
     delete_topic,
 )
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import NO_ID
 
 LATER = {"sprawl.deliver.to": "orders"}
 

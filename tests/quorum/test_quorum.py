@@ -17,11 +17,12 @@ from sprawl.quorum.features import INITIAL, INITIAL_KEY, initial_levels
 from sprawl.quorum.history import Step
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.leadership import all_partitions
-from sprawl.quorum.records import NO_ID, FeatureLevelRecord, MetadataBatch, PartitionRecord, TopicRecord, read_batches
+from sprawl.quorum.records import FeatureLevelRecord, MetadataBatch, PartitionRecord, TopicRecord, read_batches
 from sprawl.quorum.topic_changes import WantedTopic
 from sprawl.quorum.voters import Address, ReplicaKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import KRaftVersionRecord, LeaderChangeMessage, VotersRecord
+from sprawl_protocol.primitives import NO_ID
 from tests.quorum.world import DIRECTORY, Member, start
 from tools.simulated_runtime import Simulation
 
