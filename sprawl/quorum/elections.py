@@ -12,6 +12,7 @@ import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence, Set
 from enum import IntEnum
+from itertools import islice
 from typing import Final
 
 from sprawl.quorum.image import MetadataImage, Move, PartitionImage, TopicIdPartition, TopicImage
@@ -87,18 +88,15 @@ def relieve(image: MetadataImage, brokers: Set[int]) -> list[MetadataRecord]:
 def return_leaders(
     image: MetadataImage, rules_of: RulesOf, limit: int = MOST_AT_ONCE, but: Set[int] = frozenset()
 ) -> list[MetadataRecord]:
-    """Let preferred leaders lead that are in sync and do not, `but` for these brokers."""
+    """Returns leadership to preferred leaders that are in sync, except to the brokers in `but`."""
     active = is_active(image)
-    records: list[MetadataRecord] = []
-    for topic, partition in all_partitions(image):
-        if len(records) == limit:
-            break
-        preferred = partition.replicas[0]
-        if partition.leader not in (NO_LEADER, preferred) and preferred not in but and _may_return(image, partition):
-            record = changed(topic, partition, rules_of(topic), active, prefer_first=True)
-            if record is not None:
-                records.append(record)
-    return records
+    returning = (
+        changed(topic, partition, rules_of(topic), active, prefer_first=True)
+        for topic, partition in all_partitions(image)
+        if partition.leader not in (NO_LEADER, partition.replicas[0])
+        if partition.replicas[0] not in but and _may_return(image, partition)
+    )
+    return list(islice(filter(None, returning), limit))
 
 
 def _may_return(image: MetadataImage, partition: PartitionImage) -> bool:

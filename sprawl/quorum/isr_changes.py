@@ -48,7 +48,6 @@ def alter_partition(
     _check_standing(topic, partition, broker_id, request)
     isr = tuple(broker for broker, _ in request.isr)
     _check_members(image, topic, partition, broker_id, request)
-
     record = changed(topic, partition, rules_of(topic), is_active(image), isr=isr)
     if record is None:
         return []

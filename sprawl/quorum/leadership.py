@@ -65,20 +65,16 @@ def changed(
     move: Move | None = None,
     without: Collection[int] = (),
     prefer_first: bool = False,
-    new_epoch: bool = False,
     unclean: bool | None = None,
 ) -> PartitionChangeRecord | None:
     """The record that brings a partition in line; None if nothing changes.
 
     `isr`: as the leader wants it. `move`: other replicas. `without`: replicas that lost what they had. `prefer_first`:
-    let the first replica lead if it may. `new_epoch`: begin another leader epoch in any case. `unclean`: overrides the
-    topic's rule.
+    let the first replica lead if it may. `unclean`: overrides the topic's rule.
     """
     move = move or Move.of(partition)
     if rules.diskless_hosts is not None:
-        return _changed_candidates(
-            topic, partition, move, rules.diskless_hosts, active, prefer_first=prefer_first, new_epoch=new_epoch
-        )
+        return _changed_candidates(topic, partition, move, rules.diskless_hosts, active, prefer_first=prefer_first)
     wanted = partition.isr if isr is None else tuple(isr)
     caught_up = () if isr is None else wanted
     without = {*without, *(each for each in partition.lost if each not in caught_up)}
@@ -95,11 +91,10 @@ def changed(
         recovering = leader != NO_LEADER
     if leader != NO_LEADER and leader not in in_sync:
         in_sync = (leader,)
-        eligible = () if recovering else tuple(each for each in eligible if each != leader)
-        if recovering or len(in_sync) >= rules.min_isr(members):
-            eligible = ()
+        enough = recovering or len(in_sync) >= rules.min_isr(members)
+        eligible = () if enough else tuple(each for each in eligible if each != leader)
     record = PartitionChangeRecord()
-    if leader != partition.leader or new_epoch or not set(partition.replicas) <= set(members):
+    if leader != partition.leader or not set(partition.replicas) <= set(members):
         record.leader = leader
     if in_sync != partition.isr:
         record.isr = list(in_sync)
@@ -119,7 +114,6 @@ def _changed_candidates(
     active: Active,
     *,
     prefer_first: bool,
-    new_epoch: bool,
 ) -> PartitionChangeRecord | None:
     """Does what `changed` does, for a diskless topic."""
     alive = [each for each in hosts if active(each)]
@@ -129,7 +123,7 @@ def _changed_candidates(
     in_sync = tuple(each for each in members if each in alive)
     leader = partition.leader if partition.leader in in_sync and not prefer_first else next(iter(in_sync), NO_LEADER)
     record = PartitionChangeRecord()
-    if leader != partition.leader or new_epoch:
+    if leader != partition.leader:
         record.leader = leader
     if in_sync != partition.isr:
         record.isr = list(in_sync)
@@ -228,13 +222,12 @@ def broker_gone(
 def disk_lost(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
     """Removes a broker that returned with another disk from all sets, even where only this broker had the records."""
     active = is_active(image, broker_id)
-    records: list[MetadataRecord] = []
-    for topic, partition in all_partitions(image):
-        if broker_id in partition.replicas:
-            record = changed(topic, partition, rules_of(topic), active, without=(broker_id,))
-            if record is not None:
-                records.append(record)
-    return records
+    lost = (
+        changed(topic, partition, rules_of(topic), active, without=(broker_id,))
+        for topic, partition in all_partitions(image)
+        if broker_id in partition.replicas
+    )
+    return list(filter(None, lost))
 
 
 def broker_back(
@@ -276,23 +269,15 @@ def in_line(image: MetadataImage, topics: Iterable[TopicImage], rules_of: RulesO
     without a leader may get one.
     """
     active = is_active(image)
-    records: list[MetadataRecord] = []
-    for topic in topics:
-        for partition in topic.partitions:
-            if partition.eligible_leader_replicas or partition.leader == NO_LEADER:
-                record = changed(topic, partition, rules_of(topic), active)
-                if record is not None:
-                    records.append(record)
-    return records
+    behind = (
+        changed(topic, partition, rules_of(topic), active)
+        for topic in topics
+        for partition in topic.partitions
+        if partition.eligible_leader_replicas or partition.leader == NO_LEADER
+    )
+    return list(filter(None, behind))
 
 
 def leads_what_others_could(image: MetadataImage, broker_id: int) -> bool:
-    return any(
-        partition.leader == broker_id and any(_may(image, other) for other in partition.isr if other != broker_id)
-        for _, partition in all_partitions(image)
-    )
-
-
-def _may(image: MetadataImage, broker_id: int) -> bool:
-    broker = image.brokers.get(broker_id)
-    return broker is not None and broker.active
+    other = is_active(image, but=broker_id)
+    return any(each.leader == broker_id and any(map(other, each.isr)) for _, each in all_partitions(image))

@@ -126,7 +126,6 @@ class VoterChanges:
             quorum.me,
             caught_up=lambda key: key not in self._unwanted and caught_up(key),
             gone=lambda node_id: now - self._away.get(node_id, now) > self._grace,
-            address_of=peer_address,
             limit=self._most,
             keep=self._wanted,
         )
@@ -188,7 +187,6 @@ def next_voters(
     *,
     caught_up: Callable[[ReplicaKey], bool],
     gone: Callable[[int], bool],
-    address_of: Callable[[BrokerImage], Address | None],
     limit: int,
     keep: Collection[ReplicaKey] = (),
 ) -> Voters | None:
@@ -205,8 +203,7 @@ def next_voters(
     would not tolerate more failures, and a single voter's decisions are on one disk only.
 
     `caught_up`: whether a replica of the metadata has everything. `gone`: whether a node has been away for so long that
-    it is not expected back. `address_of`: where the other nodes find a broker. `keep`: voters that go last, where there
-    are too many.
+    it is not expected back. `keep`: voters that go last if there are too many.
     """
     registered = {broker.id: broker for broker in brokers}
     lost = sorted(key for key in voters.keys if key != me and _is_lost(key, registered, gone))
@@ -221,7 +218,7 @@ def next_voters(
         for candidate in sorted(registered.values(), key=lambda broker: broker.id):
             fresh = _key_of(candidate)
             if fresh is not None and candidate.active and voters.key_of(candidate.id) is None and caught_up(fresh):
-                return voters.with_voter(fresh, address_of(candidate))
+                return voters.with_voter(fresh, peer_address(candidate))
     if len(voters) > size:
         if leaving == {me} and not lost:
             # The next leader removes it, if the others can elect one without it.

@@ -7,7 +7,7 @@ from uuid import UUID
 
 from sprawl.quorum.image import BrokerImage, ListenerImage
 from sprawl.quorum.voter_changes import next_voters, wanted_size
-from sprawl.quorum.voters import Address, ReplicaKey, Voters
+from sprawl.quorum.voters import ReplicaKey, Voters
 
 ME = ReplicaKey(1, UUID(int=1))
 
@@ -38,7 +38,6 @@ def advised(now: Voters, brokers: Collection[BrokerImage], *gone: int, limit: in
         ME,
         caught_up=lambda key: True,
         gone=lambda node_id: node_id in gone,
-        address_of=lambda each: Address(each.host, each.port),
         limit=limit,
     )
     return None if wanted is None else sorted(wanted.ids)
