@@ -122,13 +122,11 @@ GROUP_DEFINITIONS: Final[Mapping[str, Definition]] = {
 }
 
 
-def validate_group_config(name: str, value: str | None) -> None:
+def validate_group_config(name: str, value: str) -> None:
     """Raises `ApiError`."""
     definition = GROUP_DEFINITIONS.get(name)
     if definition is None:
         raise ApiError(ErrorCode.INVALID_CONFIG, f"Unknown group config name: {name}.")
-    if value is None:
-        raise ApiError(ErrorCode.INVALID_CONFIG, f"{name}: a value is needed; delete the key to unset it.")
     try:
         definition.parse(value)
     except InvalidValueError as problem:

@@ -32,8 +32,8 @@ def know_peers(addresses: AddressBook, quorum: MetadataQuorum, state: SmallState
             known = known_brokers[node_id] = (broker, peer_address(broker))
         return known[1]
 
-    addresses.ask_also(in_image)
-    addresses.ask_also(lambda node_id: quorum.voters.address_of(node_id))
+    addresses.sources.append(in_image)
+    addresses.sources.append(lambda node_id: quorum.voters.address_of(node_id))
     for node_id, (host, port) in state.get(_PEERS, {}).items():
         addresses.learn(int(node_id), Address(host, port))
 

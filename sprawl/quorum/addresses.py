@@ -61,21 +61,18 @@ def start_command(broker: BrokerImage) -> str:
 class AddressBook:
     def __init__(self, me: int, seeds: Iterable[Address] = ()) -> None:
         self._me = me
-        self._sources: list[Source] = []
-        self._reported: dict[int, Address] = {}
+        self.sources: list[Source] = []
+        """Each is asked for the addresses that earlier ones lack."""
+        self.reported: dict[int, Address] = {}
         self._met: dict[int, tuple[Address, Address | None]] = {}
         """The address at which a node proved its identity, and the address that the sources gave at that time."""
         self.seeds = tuple(seeds)
         """Addresses of nodes that are not known by number."""
 
-    def ask_also(self, source: Source) -> None:
-        """Adds a source for the addresses that earlier sources lack."""
-        self._sources.append(source)
-
     def learn(self, node_id: int, address: Address) -> None:
         """Another node says so: used where no source knows better."""
         if node_id != self._me and address.host and 0 < address.port < 1 << 16:
-            self._reported[node_id] = address
+            self.reported[node_id] = address
 
     def met(self, node_id: int, address: Address) -> None:
         """A node proved its identity there, or leads the metadata quorum from there. This outranks every source
@@ -83,19 +80,15 @@ class AddressBook:
         if node_id != self._me:
             self._met[node_id] = (address, self._recorded(node_id))
 
-    @property
-    def reported(self) -> dict[int, Address]:
-        return dict(self._reported)
-
     def of(self, node_id: int) -> Address | None:
         recorded = self._recorded(node_id)
         met, recorded_then = self._met.get(node_id, (None, None))
         if met is not None and recorded == recorded_then:
             return met
-        return recorded or self._reported.get(node_id)
+        return recorded or self.reported.get(node_id)
 
     def _recorded(self, node_id: int) -> Address | None:
-        for source in self._sources:
+        for source in self.sources:
             found = source(node_id)
             if found is not None:
                 return found

@@ -6,7 +6,7 @@ contradict each other are refused whichever of them is set last.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Set
+from collections.abc import Iterable, Mapping, Set
 from enum import IntEnum
 from typing import Final
 
@@ -48,7 +48,6 @@ _MIN_IN_SYNC: Final = "min.insync.replicas"
 _PER_ADDRESS: Final = "max.connections.per.ip"
 _BYTES_MOST: Final = 32_767
 """Greatest length of a value, as in Kafka: older versions of DescribeConfigs have no room for more."""
-_Check = Callable[[MetadataImage, BrokerConfig, str, Mapping[str, str]], None]
 
 
 class ConfigOperation(IntEnum):
@@ -160,7 +159,12 @@ def _records(
     image: MetadataImage, static: BrokerConfig, target: ConfigTarget, wanted: Mapping[str, str]
 ) -> list[MetadataRecord]:
     wanted = {name: value.strip() for name, value in wanted.items()}
-    _CHECKS[target.kind](image, static, target.name, wanted)
+    if target.kind is ConfigKind.CLIENT_METRICS:
+        for key, value in wanted.items():
+            check_client_metrics_config(key, value)
+    else:
+        checks = {ConfigKind.TOPIC: _check_topic, ConfigKind.BROKER: _check_broker, ConfigKind.GROUP: _check_group}
+        checks[target.kind](image, static, target.name, wanted)
     present = image.config(target.kind, target.name)
     changed = {name: value for name, value in wanted.items() if present.get(name) != value}
     for name, value in changed.items():
@@ -267,16 +271,3 @@ def _check_group(image: MetadataImage, static: BrokerConfig, name: str, wanted: 
                 ErrorCode.UNSUPPORTED_VERSION,
                 f"Broker {', '.join(map(str, old))} runs an older version, which would ignore {key}: upgrade it first.",
             )
-
-
-def _check_client_metrics(image: MetadataImage, static: BrokerConfig, name: str, wanted: Mapping[str, str]) -> None:
-    for key, value in wanted.items():
-        check_client_metrics_config(key, value)
-
-
-_CHECKS: Final[Mapping[ConfigKind, _Check]] = {
-    ConfigKind.TOPIC: _check_topic,
-    ConfigKind.BROKER: _check_broker,
-    ConfigKind.GROUP: _check_group,
-    ConfigKind.CLIENT_METRICS: _check_client_metrics,
-}

@@ -7,6 +7,7 @@ take part, the levels of a new cluster, and the records that change a level.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from sprawl.config.definitions import ConfigError
@@ -40,18 +41,11 @@ TRANSACTION_VERSION: Final = "transaction.version"
 """Level 2 makes clients use the transaction protocol of KIP-890. The broker still serves older clients."""
 
 GROUP_VERSION: Final = "group.version"
-CONSUMER_GROUPS_SINCE: Final = 1
-"""The cluster serves groups of the consumer protocol (KIP-848) from this level of `group.version` on."""
-
 SHARE_VERSION: Final = "share.version"
-SHARE_GROUPS_SINCE: Final = 1
-"""The cluster serves share groups from this level of `share.version` on."""
+STREAMS_VERSION: Final = "streams.version"
+"""From level 1 on, the cluster serves consumer (KIP-848), share and streams groups (KIP-1071)."""
 DEAD_LETTERS_SINCE: Final = 2
 """Share groups have dead-letter queues from this level of `share.version` on."""
-
-STREAMS_VERSION: Final = "streams.version"
-STREAMS_GROUPS_SINCE: Final = 1
-"""The cluster serves streams groups (KIP-1071) from this level of `streams.version` on."""
 
 DISKLESS: Final = "sprawl.diskless"
 """Brokers that can lead diskless topics register with this feature."""
@@ -129,32 +123,19 @@ def check_features(finalized: Mapping[str, int]) -> None:
 
 
 def has_share_groups(finalized: Mapping[str, int]) -> bool:
-    return finalized.get(SHARE_VERSION, 0) >= SHARE_GROUPS_SINCE
+    return finalized.get(SHARE_VERSION, 0) > 0
 
 
-def check_share_groups(finalized: Mapping[str, int]) -> None:
-    """Raises `ApiError` while the cluster does not serve share groups."""
-    if not has_share_groups(finalized):
-        raise _switched_off("share groups", SHARE_VERSION)
+def _check_on(subject: str, feature: str, finalized: Mapping[str, int]) -> None:
+    """Raises `ApiError` while the cluster does not serve a kind of groups."""
+    if finalized.get(feature, 0) < 1:
+        off = f"{subject} are off because the feature {feature} is at level 0"
+        raise ApiError(ErrorCode.UNSUPPORTED_VERSION, f"{off}: raise it with `sprawl-admin feature alter`")
 
 
-def check_consumer_groups(finalized: Mapping[str, int]) -> None:
-    """Raises `ApiError` while the cluster does not serve groups of the consumer protocol."""
-    if finalized.get(GROUP_VERSION, 0) < CONSUMER_GROUPS_SINCE:
-        raise _switched_off("groups of the consumer protocol", GROUP_VERSION)
-
-
-def check_streams_groups(finalized: Mapping[str, int]) -> None:
-    """Raises `ApiError` while the cluster does not serve streams groups."""
-    if finalized.get(STREAMS_VERSION, 0) < STREAMS_GROUPS_SINCE:
-        raise _switched_off("streams groups", STREAMS_VERSION)
-
-
-def _switched_off(subject: str, feature: str) -> ApiError:
-    return ApiError(
-        ErrorCode.UNSUPPORTED_VERSION,
-        f"{subject} are off because the feature {feature} is at level 0: raise it with `sprawl-admin feature alter`",
-    )
+check_share_groups = partial(_check_on, "share groups", SHARE_VERSION)
+check_consumer_groups = partial(_check_on, "groups of the consumer protocol", GROUP_VERSION)
+check_streams_groups = partial(_check_on, "streams groups", STREAMS_VERSION)
 
 
 def check_all_support(brokers: Iterable[BrokerImage], level: int) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import field, replace
 from enum import StrEnum
 from ipaddress import ip_address
@@ -98,12 +98,8 @@ def is_valid_token(token: DelegationToken, now_ms: int) -> bool:
 
 
 def expired_tokens(image: MetadataImage, now_ms: int) -> list[MetadataRecord]:
-    def expired() -> Iterator[MetadataRecord]:
-        for token in image.security.tokens.values():
-            if not is_valid_token(token, now_ms):
-                yield RemoveDelegationTokenRecord(token_id=token.id)
-
-    return list(expired())[:_TOKENS_AT_ONCE]
+    expired = [each for each in image.security.tokens.values() if not is_valid_token(each, now_ms)]
+    return [RemoveDelegationTokenRecord(token_id=each.id) for each in expired[:_TOKENS_AT_ONCE]]
 
 
 def _check_still_valid(token: DelegationToken, now_ms: int) -> None:
@@ -181,14 +177,8 @@ class QuotaKey(StrEnum):
     CONNECTIONS = "connection_creation_rate"
 
 
-_OF_CLIENTS: Final[Mapping[str, bool]] = {
-    QuotaKey.PRODUCED_BYTES: True,
-    QuotaKey.FETCHED_BYTES: True,
-    QuotaKey.REQUEST_TIME: False,
-    QuotaKey.MUTATIONS: False,
-}
-"""Quotas of users and clients, and whether their values are whole numbers."""
-_OF_ADDRESSES: Final[Mapping[str, bool]] = {QuotaKey.CONNECTIONS: True}
+_WHOLE: Final = (QuotaKey.PRODUCED_BYTES, QuotaKey.FETCHED_BYTES, QuotaKey.CONNECTIONS)
+"""Quotas whose values are whole numbers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,7 +195,8 @@ def alter_quotas(image: MetadataImage, change: QuotaChange) -> list[MetadataReco
     """Raises `ApiError`."""
     check_all_support(image.brokers.values(), SECURITY_RECORDS_LEVEL)
     entity = frozenset(_checked_entity(change.entity))
-    keys = _OF_ADDRESSES if any(kind == IP for kind, _ in entity) else _OF_CLIENTS
+    is_address = any(kind == IP for kind, _ in entity)
+    keys = {QuotaKey.CONNECTIONS} if is_address else set(QuotaKey) - {QuotaKey.CONNECTIONS}
     present = image.security.quotas.get(entity, {})
     records: list[MetadataRecord] = []
     seen: set[str] = set()
@@ -248,15 +239,15 @@ def _check_address(name: str) -> None:
         raise _invalid(f"{name!r} is no IP address.") from None
 
 
-def _check_value(keys: Mapping[str, bool], key: str, value: float) -> None:
+def _check_value(keys: Collection[str], key: str, value: float) -> None:
     if key not in keys:
         raise _invalid(f"Quota {key!r} does not exist for this entity; use one of: {', '.join(sorted(keys))}.")
     if not math.isfinite(value) or value <= 0:
         raise _invalid(f"Quota {key} must be greater than 0, not {value}.")
-    if keys[key] and value % 1 > 1e-6:
+    if key in _WHOLE and value % 1 > 1e-6:
         raise _invalid(f"Quota {key} must be a whole number, not {value}.")
     most = _CONNECTIONS_MOST if key == QuotaKey.CONNECTIONS else _RATE_MOST
-    if keys[key] and value > most:
+    if key in _WHOLE and value > most:
         raise _invalid(f"Quota {key} must be at most {most}, not {value}.")
 
 

@@ -302,21 +302,8 @@ def describe(raft: Raft, voters: Voters, end_offset: int, clock: Clock) -> Quoru
 
     `end_offset`: of this node's own log.
     """
-    now = clock.monotonic()
-    state = _states(raft, end_offset, now, clock.wall_ms())
-    observers = sorted(
-        k for k, p in raft.fetching.progress.items() if k not in voters and now - p.last_fetch <= _OBSERVED
-    )
-    return QuorumDescription(
-        leader_id=raft.leader_id,
-        epoch=raft.epoch,
-        high_watermark=raft.high_watermark,
-        voters=tuple(state(key) for key in sorted(voters.keys)),
-        observers=tuple(state(key) for key in observers),
-    )
+    now, now_ms = clock.monotonic(), clock.wall_ms()
 
-
-def _states(raft: Raft, end_offset: int, now: float, now_ms: int) -> Callable[[ReplicaKey], ReplicaProgress]:
     def state(key: ReplicaKey) -> ReplicaProgress:
         if key == raft.me:
             return ReplicaProgress(key.node_id, key.directory_id, end_offset, now_ms, now_ms)
@@ -328,4 +315,13 @@ def _states(raft: Raft, end_offset: int, now: float, now_ms: int) -> Callable[[R
         )
         return ReplicaProgress(key.node_id, key.directory_id, known.end_offset, fetched, caught_up)
 
-    return state
+    observers = sorted(
+        k for k, p in raft.fetching.progress.items() if k not in voters and now - p.last_fetch <= _OBSERVED
+    )
+    return QuorumDescription(
+        leader_id=raft.leader_id,
+        epoch=raft.epoch,
+        high_watermark=raft.high_watermark,
+        voters=tuple(state(key) for key in sorted(voters.keys)),
+        observers=tuple(state(key) for key in observers),
+    )

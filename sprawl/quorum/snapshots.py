@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
 from sprawl.quorum.delta import DeltaError, apply
@@ -64,18 +65,9 @@ def write_snapshot(snapshot: Snapshot, now_ms: int) -> bytes:
     epoch = snapshot.image.epoch
     header = SnapshotHeaderRecord(last_contained_log_timestamp=now_ms)
     parts = [control_batch([header], 0, epoch, now_ms)]
-    parts.append(
-        control_batch([KRaftVersionRecord(k_raft_version=KRAFT_VERSION), snapshot.voters], 1, epoch, now_ms),
-    )
-    offset = 3
-    chunk: list[MetadataRecord] = []
-    for record in records_of_image(snapshot.image):
-        chunk.append(record)
-        if len(chunk) == _RECORDS_PER_BATCH:
-            parts.append(data_batch(chunk, offset, epoch, now_ms))
-            offset += len(chunk)
-            chunk = []
-    if chunk:
+    parts.append(control_batch([KRaftVersionRecord(k_raft_version=KRAFT_VERSION), snapshot.voters], 1, epoch, now_ms))
+    offset, records = 3, records_of_image(snapshot.image)
+    while chunk := list(islice(records, _RECORDS_PER_BATCH)):
         parts.append(data_batch(chunk, offset, epoch, now_ms))
         offset += len(chunk)
     parts.append(control_batch([SnapshotFooterRecord()], offset, epoch, now_ms))

@@ -141,9 +141,10 @@ def _more_partitions(ground: Ground, request: NewPartitions) -> list[MetadataRec
         )
     else:
         if len(request.assignments) != additional:
+            only = "only " if len(request.assignments) < additional else ""
             raise ApiError(
                 ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-                f"Attempted to add {additional} additional partition(s), but {_only(request.assignments, additional)} "
+                f"Attempted to add {additional} additional partition(s), but {only}{len(request.assignments)} "
                 "assignment(s) were specified.",
             )
         _check_limits(ground, additional)
@@ -243,10 +244,6 @@ def _assigned(ground: Ground, request: WantedTopic) -> list[tuple[int, ...]]:
             f"The assignment has {sorted(homes)}, but partitions should be a consecutive 0-based integer sequence.",
         )
     return [homes[index] for index in range(len(homes))]
-
-
-def _only(assignments: Sequence[object], wanted: int) -> str:
-    return f"only {len(assignments)}" if len(assignments) < wanted else str(len(assignments))
 
 
 def _check_assignment(image: MetadataImage, brokers: Sequence[int], replication_factor: int | None) -> None:

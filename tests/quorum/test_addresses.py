@@ -30,7 +30,7 @@ def test_a_node_that_proved_itself_at_a_new_address_is_found_there_until_the_rec
     old, new, later = Address("10.0.0.2", 9092), Address("10.9.9.2", 9092), Address("10.0.0.3", 9092)
     recorded = {2: old}
     book = AddressBook(1)
-    book.ask_also(recorded.get)
+    book.sources.append(recorded.get)
     assert book.of(2) == old
     book.met(2, new)
     assert book.of(2) == new
