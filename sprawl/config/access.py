@@ -299,11 +299,11 @@ def _entry(reader: _JaasReader) -> JaasEntry:
     if reader.word("`required`").lower() not in _FLAGS:
         raise JaasError(f"`required` must follow {module}")
     options: dict[str, str] = {}
-    while not reader.takes(";"):
+    while not reader.take(";"):
         if reader.at_end:
             raise JaasError("a semicolon must end the entry")
         name = reader.word("an option, or a semicolon")
-        if not reader.takes("="):
+        if not reader.take("="):
             raise JaasError(f"`=` must follow the option {name}")
         options[name] = reader.value(name)
     return JaasEntry(module, options)
@@ -313,42 +313,30 @@ class _JaasReader:
     def __init__(self, text: str) -> None:
         self._text = text
         self._at = 0
-        self._skip_space()
+        self.take(_SPACE)
 
     @property
     def at_end(self) -> bool:
         return self._at >= len(self._text)
 
-    def takes(self, mark: str) -> bool:
-        if not self._text.startswith(mark, self._at):
-            return False
-        self._at += len(mark)
-        self._skip_space()
-        return True
+    def take(self, pattern: re.Pattern[str] | str) -> re.Match[str] | None:
+        """Moves behind the match and the space that follows it."""
+        found = re.compile(pattern).match(self._text, self._at)
+        if found is not None:
+            self._at = (_SPACE.match(self._text, found.end()) or found).end()
+        return found
 
     def word(self, expected: str) -> str:
-        found = _WORD.match(self._text, self._at)
+        found = self.take(_WORD)
         if found is None:
             raise JaasError(f"{expected} is missing at character {self._at + 1}")
-        self._at = found.end()
-        self._skip_space()
         return found[0]
 
     def value(self, option: str) -> str:
-        found = _VALUE.match(self._text, self._at)
+        found = self.take(_VALUE)
         if found is None:
             raise JaasError(f"the option {option} has no value, or a quote is not closed")
-        self._at = found.end()
-        self._skip_space()
-        if found[3] is not None:
-            return found[3]
-        quoted = found[1] if found[1] is not None else found[2]
-        return _ESCAPE.sub(lambda escape: _ESCAPES.get(escape[1], escape[1]), quoted)
-
-    def _skip_space(self) -> None:
-        found = _SPACE.match(self._text, self._at)
-        assert found is not None, "the pattern matches the empty text"
-        self._at = found.end()
+        return found[3] or _ESCAPE.sub(lambda escape: _ESCAPES.get(escape[1], escape[1]), found[1] or found[2] or "")
 
 
 _AUTHORIZERS: Final = frozenset(

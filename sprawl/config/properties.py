@@ -27,6 +27,9 @@ class PropertiesError(ValueError):
 _BLANKS: Final = " \t\f"
 _CONTINUED: Final = re.compile(r"(?<!\\)((?:\\\\)*)\\\r?\n[ \t\f]*")
 """Matches the end of a line that a backslash continues."""
+_ENTRY: Final = re.compile(r"((?:\\.?|[^\\=: \t\f])*)[ \t\f]*[=:]?[ \t\f]*(.*)", re.DOTALL)
+"""Matches any line: a key, a separator and a value."""
+_ESCAPE: Final = re.compile(r"\\(u[0-9a-fA-F]{4}|.)", re.DOTALL)
 _ESCAPES: Final = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 
 
@@ -41,12 +44,9 @@ def parse_properties(text: str) -> Iterator[PropertyLine]:
 def entries_and_errors(text: str) -> Iterator[PropertyLine | PropertiesError]:
     """A line that is wrong does not keep the others from being read."""
     for number, line in _logical_lines(text):
-        key_end = _end_of_key(line)
-        rest = line[key_end:].lstrip(_BLANKS)
-        if rest[:1] in ("=", ":"):
-            rest = rest[1:].lstrip(_BLANKS)
+        _, key, value, _ = _ENTRY.split(line, maxsplit=1)
         try:
-            yield PropertyLine(_unescape(line[:key_end], number), _unescape(rest, number), number)
+            yield PropertyLine(_unescape(key, number), _unescape(value, number), number)
         except PropertiesError as problem:
             yield problem
 
@@ -76,45 +76,16 @@ def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
         yield start, held
 
 
-def _end_of_key(line: str) -> int:
-    position = 0
-    while position < len(line):
-        if line[position] == "\\":
-            position += 2
-            continue
-        if line[position] in "=:" or line[position] in _BLANKS:
-            return position
-        position += 1
-    return len(line)
-
-
 def _unescape(text: str, line: int) -> str:
     if "\\" not in text:
         return text
-    out: list[str] = []
-    position = 0
-    while position < len(text):
-        char = text[position]
-        position += 1
-        if char != "\\" or position >= len(text):
-            out.append(char)
-            continue
-        char = text[position]
-        position += 1
-        if char == "u":
-            digits = text[position : position + 4]
-            if len(digits) < 4 or any(digit not in "0123456789abcdefABCDEF" for digit in digits):
-                raise PropertiesError(f"line {line}: \\u must be followed by four hexadecimal digits")
-            out.append(chr(int(digits, 16)))
-            position += 4
-        else:
-            out.append(_ESCAPES.get(char, char))
-    return _joined_surrogates("".join(out), line)
 
+    def character(escape: re.Match[str]) -> str:
+        if escape[1] == "u":
+            raise PropertiesError(f"line {line}: \\u must be followed by four hexadecimal digits")
+        return chr(int(escape[1][1:], 16)) if len(escape[1]) > 1 else _ESCAPES.get(escape[1], escape[1])
 
-def _joined_surrogates(text: str, line: int) -> str:
-    """Java writes an emoji as two escapes, one for each half of its surrogate pair."""
-    try:
-        return text.encode("utf-16", "surrogatepass").decode("utf-16")
+    try:  # Java writes an emoji as two escapes, one for each half of its surrogate pair
+        return _ESCAPE.sub(character, text).encode("utf-16", "surrogatepass").decode("utf-16")
     except UnicodeDecodeError:
         raise PropertiesError(f"line {line}: \\u names one half of a surrogate pair without the other") from None
