@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from sprawl.config.definitions import BOOLEAN, INT, LONG, STRING, Allowed, at_least, setting
+from sprawl.config.definitions import BOOLEAN, INT, LONG, STRING, Allowed, at_least, parses, setting
 from sprawl_protocol.dataclass import dataclass
 
 
@@ -19,11 +19,7 @@ class BalancerMode(Enum):
 def _can_be_split(command: str) -> bool:
     from shlex import split  # few nodes have a command
 
-    try:
-        split(command)
-    except ValueError:
-        return False
-    return True
+    return parses(split, command)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -33,7 +33,6 @@ from sprawl.config.definitions import (
     at_least,
     attribute,
     definitions_of,
-    enums_of,
     one_of,
     setting,
 )
@@ -604,10 +603,9 @@ def _parsed(given: Mapping[str, str], sources: Mapping[str, str], prefix: str = 
         except InvalidValueError as problem:
             shown = "(hidden)" if definition.sensitive else text
             raise ConfigError(prefix + name, shown, f"{problem}.", sources.get(name, "")) from None
-        values[attribute(name)] = _ENUMS[name](value) if name in _ENUMS else value
+        values[attribute(name)] = value if definition.enum is None else definition.enum(value)
     return values
 
 
 BROKER_DEFINITIONS: Final[Mapping[str, Definition]] = definitions_of(BrokerConfig)
 """The broker keys declared here, by name: those that act, and the defaults of topic settings."""
-_ENUMS: Final = enums_of(BrokerConfig)

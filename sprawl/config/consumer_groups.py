@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import StrEnum
+from math import inf
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -56,12 +57,19 @@ class GroupSettingChecks:
         return int(own.get(name, getattr(self, attribute(f"group.{name}"))))
 
     def _out_of_limits(self, own: Mapping[str, str], *names: str) -> tuple[str, str] | None:
+        """The reasons begin with the words that Kafka's tools print. Some settings have only one limit."""
         for name in names:
-            kind, _, rest = name.partition(".")
-            limits = f"group.{kind}.min.{rest}", f"group.{kind}.max.{rest}"
-            least, greatest = (getattr(self, attribute(limit)) for limit in limits)
-            if not least <= self._of_group(own, name) <= greatest:
-                return f"group.{name}", in_range(least, greatest, *limits)
+            kind, _, rest = name.replace(".num.", ".").partition(".")
+            low, high, value = f"group.{kind}.min.{rest}", f"group.{kind}.max.{rest}", self._of_group(own, name)
+            least, greatest = getattr(self, attribute(low), -inf), getattr(self, attribute(high), inf)
+            if least <= value <= greatest:
+                continue
+            if least == -inf:
+                return f"group.{name}", f"must be less than or equal to {greatest}. Limit: {high} ({greatest})."
+            if greatest == inf:
+                return f"group.{name}", f"must be greater than or equal to {least}. Limit: {low} ({least})."
+            limits = f"{low} ({least}) and {high} ({greatest})"
+            return f"group.{name}", f"must be in the range {least} to {greatest} inclusive. Limits: {limits}."
         return None
 
     def _rare_heartbeats(self, own: Mapping[str, str], kind: str) -> tuple[str, str] | None:
@@ -70,11 +78,6 @@ class GroupSettingChecks:
         if self._of_group(own, interval) < session_timeout_ms:
             return None
         return f"group.{kind}.session.timeout.ms", f"must be greater than {interval}. It is {session_timeout_ms}."
-
-
-def in_range(least: int, greatest: int, low: str, high: str) -> str:
-    """Begins with the words that Kafka's tools print. `low` and `high` are the settings with the limits."""
-    return f"must be in the range {least} to {greatest} inclusive. Limits: {low} ({least}) and {high} ({greatest})."
 
 
 def lowest(default: int, name: str, allowed: Allowed = _ONE, *, internal: bool = False) -> Any:

@@ -7,10 +7,11 @@ the field's name with dots for underscores. Definitions do not know the source o
 
 from __future__ import annotations
 
+import builtins
 import dataclasses
 import inspect
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from enum import Enum, IntEnum
 from typing import Any, Final
 
@@ -66,6 +67,15 @@ def list_of(*choices: str) -> Allowed:
     return Allowed("a list of " + ", ".join(choices), lambda value: all(item in choices for item in value))
 
 
+def parses(parse: Callable[[str], object], *texts: str) -> bool:
+    try:
+        for text in texts:
+            parse(text)
+    except (ValueError, OverflowError):
+        return False
+    return True
+
+
 UNSET_OR_POSITIVE: Final = Allowed("-1 or at least 1", lambda value: value == -1 or value >= 1)
 HOURS: Final = 3_600_000
 MINUTES: Final = 60_000
@@ -102,6 +112,7 @@ class Definition:
     """True if a running broker takes a new value (Kafka's update mode "cluster-wide")."""
     topic_key: str = ""
     """The topic key that has its default from this key of a broker."""
+    enum: builtins.type[Enum] | None = None
 
     @property
     def acts(self) -> bool:
@@ -205,9 +216,8 @@ def setting(
     if enum is not None and allowed is None:
         allowed = one_of(*(str(member.value) for member in enum))
     text = default.value if isinstance(default, Enum) else default
-    definition = Definition("", kind, text, doc, allowed, (), inert, internal, dynamic, topic_key)
-    metadata = {_KEY: definition, "enum": enum}
-    return dataclasses.field(default=default, repr=kind is not ConfigType.PASSWORD, metadata=metadata)
+    definition = Definition("", kind, text, doc, allowed, (), inert, internal, dynamic, topic_key, enum)
+    return dataclasses.field(default=default, repr=kind is not ConfigType.PASSWORD, metadata={_KEY: definition})
 
 
 def definitions_of(settings: type[Any]) -> dict[str, Definition]:
@@ -216,27 +226,14 @@ def definitions_of(settings: type[Any]) -> dict[str, Definition]:
     found: dict[str, Definition] = {}
     for each in (name for kind in settings.__mro__ for name in inspect.get_annotations(kind)):
         if each in fields and _KEY in fields[each].metadata:
-            name = _key(each)
+            name = each.replace("__", "-").replace("_", ".")
             found[name] = dataclasses.replace(fields[each].metadata[_KEY], name=name)
     return found
-
-
-def enums_of(settings: type[Any]) -> Mapping[str, type[Enum]]:
-    """The keys whose values are members of an enum."""
-    return {
-        _key(field.name): field.metadata["enum"]
-        for field in dataclasses.fields(settings)
-        if field.metadata.get("enum") is not None
-    }
 
 
 def attribute(name: str) -> str:
     """The attribute that holds the key `name`."""
     return name.replace("-", "__").replace(".", "_")
-
-
-def _key(attribute: str) -> str:
-    return attribute.replace("__", "-").replace("_", ".")
 
 
 class ConfigError(ValueError):

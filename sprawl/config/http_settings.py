@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import Final
 from urllib.parse import quote, unquote
 
-from sprawl.config.definitions import INT, LIST, PASSWORD, STRING, Allowed, at_least, setting
+from sprawl.config.definitions import INT, LIST, PASSWORD, STRING, Allowed, at_least, parses, setting
 from sprawl_protocol.dataclass import dataclass
 
 
@@ -37,7 +37,7 @@ class HttpConfig:
         (),
         "Alerts that are not sent to the webhook until a time: `NAME@TIME` or `NAME/SUBJECT@TIME`. `sprawl-admin alert "
         "silence` changes it.",
-        Allowed("a list of NAME@TIME or NAME/SUBJECT@TIME", lambda value: all(map(is_silence, value))),
+        Allowed("a list of NAME@TIME or NAME/SUBJECT@TIME", lambda value: parses(AlertSilence.parse, *value)),
         dynamic=True,
     )
     sprawl_masked_fields: tuple[str, ...] = setting(
@@ -45,7 +45,7 @@ class HttpConfig:
         (),
         "Fields that the console and the HTTP API show only to users who may alter the topic: `TOPIC:PATH`, such as "
         "`customers.*:value.card.number`.",
-        Allowed("a list of TOPIC:PATH", lambda value: all(map(is_masked_field, value))),
+        Allowed("a list of TOPIC:PATH", lambda value: parses(MaskedField.parse, *value)),
         dynamic=True,
     )
     sprawl_schema_registry_url: str = setting(
@@ -105,14 +105,6 @@ def silenced_until(silences: Iterable[AlertSilence], name: str, subject: str, no
     return last if last > now_ms else None
 
 
-def is_silence(text: str) -> bool:
-    try:
-        AlertSilence.parse(text)
-    except (ValueError, OverflowError):
-        return False
-    return True
-
-
 _PARTS: Final = ("key", "value", "headers")
 
 
@@ -138,11 +130,3 @@ class MaskedField:
 
     def is_in(self, topic: str) -> bool:
         return topic.startswith(self.topic[:-1]) if self.topic.endswith("*") else topic == self.topic
-
-
-def is_masked_field(text: str) -> bool:
-    try:
-        MaskedField.parse(text)
-    except ValueError:
-        return False
-    return True

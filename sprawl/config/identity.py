@@ -79,9 +79,7 @@ def identity_in(state: SmallState) -> Identity | None:
     return None if found is None else Identity(**found)
 
 
-def establish(
-    state: SmallState, runtime: Runtime, *, node_id: int | None = None, default_node_id: int = 1, cluster_id: str = ""
-) -> Identity:
+def establish(state: SmallState, runtime: Runtime, *, node_id: int | None = None, cluster_id: str = "") -> Identity:
     """The identity in `state`, made if there is none. `node_id` and `cluster_id` must agree with it if they are given.
 
     Raises `ConfigError`.
@@ -90,7 +88,7 @@ def establish(
     if found is None:
         found = Identity(
             cluster_id=check_cluster_id(cluster_id) if cluster_id else text_of(new_uuid(runtime.token_bytes)),
-            node_id=default_node_id if node_id is None else node_id,
+            node_id=1 if node_id is None else node_id,
             directory_id=text_of(new_uuid(runtime.token_bytes)),
         )
         state[_KEY] = asdict(found)

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
-from sprawl.config.consumer_groups import GroupSettingChecks, highest, in_range, lowest
-from sprawl.config.definitions import BOOLEAN, INT, LIST, LONG, Allowed, at_least, attribute, setting
+from sprawl.config.consumer_groups import GroupSettingChecks, highest, lowest
+from sprawl.config.definitions import BOOLEAN, INT, LIST, LONG, Allowed, at_least, setting
 from sprawl_protocol.dataclass import dataclass
 
 SESSION_TIMEOUT: Final = "streams.session.timeout.ms"
@@ -23,16 +23,6 @@ RECOVERY_LAG: Final = "streams.acceptable.recovery.lag"
 """Settings that a single group may have too. A broker's have the prefix `group.`."""
 STICKY: Final = "sticky"
 NO_WARM_UP: Final = "streams groups have no warm-up tasks, as in Apache Kafka 4.4"
-
-_LIMITS: Final[Mapping[str, tuple[str, str]]] = {
-    SESSION_TIMEOUT: ("group.streams.min.session.timeout.ms", "group.streams.max.session.timeout.ms"),
-    HEARTBEAT_INTERVAL: ("group.streams.min.heartbeat.interval.ms", "group.streams.max.heartbeat.interval.ms"),
-    ASSIGNMENT_INTERVAL: ("group.streams.min.assignment.interval.ms", "group.streams.max.assignment.interval.ms"),
-    STANDBY_REPLICAS: ("", "group.streams.max.standby.replicas"),
-    WARM_UP_REPLICAS: ("", "group.streams.max.warmup.replicas"),
-    TASK_OFFSET_INTERVAL: ("group.streams.min.task.offset.interval.ms", ""),
-}
-"""The settings that bound another one, the least value first. An empty name stands for no limit."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -98,15 +88,5 @@ class StreamsGroupConfig(GroupSettingChecks):
 
         `own` are the settings of one group, by their names without `group.`.
         """
-        for name, (least, greatest) in _LIMITS.items():
-            value = self._of_group(own, name)
-            low = getattr(self, attribute(least)) if least else value
-            high = getattr(self, attribute(greatest)) if greatest else value
-            if low <= value <= high:
-                continue
-            if least and greatest:
-                return f"group.{name}", in_range(low, high, least, greatest)
-            if least:
-                return f"group.{name}", f"must be greater than or equal to {low}. Limit: {least} ({low})."
-            return f"group.{name}", f"must be less than or equal to {high}. Limit: {greatest} ({high})."
-        return self._rare_heartbeats(own, "streams")
+        bounded = SESSION_TIMEOUT, HEARTBEAT_INTERVAL, ASSIGNMENT_INTERVAL, STANDBY_REPLICAS, WARM_UP_REPLICAS
+        return self._out_of_limits(own, *bounded, TASK_OFFSET_INTERVAL) or self._rare_heartbeats(own, "streams")

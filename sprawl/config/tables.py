@@ -89,10 +89,6 @@ def column_problem(text: str) -> str:
     return ""
 
 
-def are_column_types(text: str) -> bool:
-    return not column_problem(text)
-
-
 def has_table(given: Mapping[str, str]) -> bool:
     """`given` are the settings of a topic."""
     return given.get("sprawl.table.mode", "off") != "off"

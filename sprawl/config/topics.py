@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from enum import Enum
 from functools import cached_property
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from sprawl.config.definitions import (
     BOOLEAN,
@@ -33,13 +33,12 @@ from sprawl.config.definitions import (
     attribute,
     between,
     definitions_of,
-    enums_of,
     list_of,
     one_of,
     setting,
 )
 from sprawl.config.delays import LONGEST_DELAY_MS
-from sprawl.config.tables import OTHER_TABLES, are_column_types, column_problem
+from sprawl.config.tables import OTHER_TABLES, column_problem
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -64,13 +63,6 @@ class Durability(Enum):
 
 
 SET_BY_USERS: Final = one_of(*(each.value for each in (Durability.FSYNC, Durability.DISK, Durability.MEMORY)))
-
-
-class BrokerDefaults(Protocol):
-    """The settings of a broker (`BrokerConfig`), which has a default for each setting of a topic."""
-
-    @property
-    def log_cleanup_policy(self) -> tuple[str, ...]: ...
 
 
 class _Derives:
@@ -285,7 +277,11 @@ class TopicConfig(_Derives):
         "",
         "Types of JSON fields in the table, in place of those that follow from their values: `amount decimal(10,2), "
         "customer.since timestamptz`.",
-        Allowed("a list of NAME TYPE, such as `amount double, created timestamptz`", are_column_types, column_problem),
+        Allowed(
+            "a list of NAME TYPE, such as `amount double, created timestamptz`",
+            lambda text: not column_problem(text),
+            column_problem,
+        ),
     )
     sprawl_table_invalid_record_action: str = setting(
         STRING,
@@ -395,17 +391,22 @@ class TopicConfig(_Derives):
                 return None
 
     @classmethod
-    def of(cls, overrides: Mapping[str, str], broker: BrokerDefaults | None = None) -> TopicConfig:
+    def of(cls, overrides: Mapping[str, str], broker: TopicDefaults | None = None) -> TopicConfig:
         """The topic's own values over the broker's. Raises `ApiError(INVALID_CONFIG)`."""
         values = dict(_defaults(broker))
         for name, text in overrides.items():
             values[attribute(name)] = _parse(name, text)
         config = cls(**values)
-        _check_together(config)
+        if config.min_compaction_lag_ms > config.max_compaction_lag_ms:
+            raise ApiError(
+                ErrorCode.INVALID_CONFIG,
+                f"min.compaction.lag.ms ({config.min_compaction_lag_ms}) is above "
+                f"max.compaction.lag.ms ({config.max_compaction_lag_ms}).",
+            )
         return config
 
     @classmethod
-    def accepted(cls, overrides: Mapping[str, str], broker: BrokerDefaults) -> TopicConfig:
+    def accepted(cls, overrides: Mapping[str, str], broker: TopicDefaults) -> TopicConfig:
         """As `of`, for values that the cluster has accepted before. Never raises.
 
         The broker's defaults may have changed since, and contradict them. Values that this version does not allow are
@@ -423,16 +424,14 @@ class TopicConfig(_Derives):
 
 
 _OWN: Final = definitions_of(TopicConfig)
-_ENUMS: Final = enums_of(TopicConfig)
 _UNITS: Final = {"minutes": MINUTES, "hours": HOURS}
 
 
 def _default(topic_key: str, value: Any = ..., kind: ConfigType | None = None) -> Any:
     """A broker's key for the default of a topic key, with the same type and value, unless others are given."""
     topic = _OWN[topic_key]
-    enum = _ENUMS.get(topic_key)
     if value is ...:
-        value = topic.default if enum is None else enum(topic.default)
+        value = topic.default if topic.enum is None else topic.enum(topic.default)
     return setting(
         kind or topic.type,
         value,
@@ -440,14 +439,14 @@ def _default(topic_key: str, value: Any = ..., kind: ConfigType | None = None) -
         UNSET_OR_POSITIVE if topic_key == "retention.ms" else topic.allowed,
         inert=topic.inert,
         dynamic=True,
-        enum=enum,
+        enum=topic.enum,
         topic_key=topic_key,
     )
 
 
 @dataclass(frozen=True, kw_only=True)
 class TopicDefaults:
-    """Kafka's other names for settings of `topics.py`."""
+    """A broker's defaults for the settings of topics."""
 
     log_cleanup_policy: tuple[str, ...] = _default("cleanup.policy")
     compression_type: str = _default("compression.type")
@@ -512,17 +511,12 @@ def _parse(name: str, text: str) -> Any:
             hint = " Use sprawl.table.mode."
         raise ApiError(ErrorCode.INVALID_CONFIG, f"Unknown topic config name: {name}.{hint}")
     try:
-        value = definition.parse(text)
-        _check_meaning(name, value)
+        value: Any = definition.parse(text)
+        if name.endswith("throttled.replicas") and not _throttle_list(value):
+            raise InvalidValueError("must be * or a list of partition:broker pairs, such as 0:1,1:2")
     except InvalidValueError as problem:
         raise ApiError(ErrorCode.INVALID_CONFIG, f"Invalid value {text} for configuration {name}: {problem}.") from None
-    return _ENUMS[name](value) if name in _ENUMS else value
-
-
-def _check_meaning(name: str, value: Any) -> None:
-    """Refuses unsupported values, and lists in the wrong form."""
-    if name.endswith("throttled.replicas") and not _throttle_list(value):
-        raise InvalidValueError("must be * or a list of partition:broker pairs, such as 0:1,1:2")
+    return value if definition.enum is None else definition.enum(value)
 
 
 def _throttle_list(items: tuple[str, ...]) -> bool:
@@ -531,16 +525,7 @@ def _throttle_list(items: tuple[str, ...]) -> bool:
     return all(len(pair := item.split(":")) == 2 and pair[0].isdecimal() and pair[1].isdecimal() for item in items)
 
 
-def _check_together(config: TopicConfig) -> None:
-    if config.min_compaction_lag_ms > config.max_compaction_lag_ms:
-        raise ApiError(
-            ErrorCode.INVALID_CONFIG,
-            f"min.compaction.lag.ms ({config.min_compaction_lag_ms}) is above "
-            f"max.compaction.lag.ms ({config.max_compaction_lag_ms}).",
-        )
-
-
-def _defaults(broker: BrokerDefaults | None) -> Mapping[str, Any]:
+def _defaults(broker: TopicDefaults | None) -> Mapping[str, Any]:
     """Returns the broker's defaults for topics: the first value that is set among the synonyms of each key."""
     if broker is None:
         return {}

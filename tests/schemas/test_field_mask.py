@@ -6,7 +6,8 @@ import json
 
 import pytest
 
-from sprawl.config.http_settings import MaskedField, is_masked_field
+from sprawl.config.definitions import parses
+from sprawl.config.http_settings import MaskedField
 from sprawl.schemas.avro import AvroCodec
 from sprawl.schemas.field_mask import HIDDEN, FieldMask
 from sprawl.schemas.record_matching import LoadedCodecs, SchemaNeeded
@@ -65,4 +66,4 @@ def test_a_path_needs_no_types_of_a_union() -> None:
 def test_rules_name_topics_and_paths() -> None:
     rule = MaskedField.parse("customers.*:value.card.number")
     assert [rule.is_in(each) for each in ("customers.eu", "customers", "orders")] == [True, False, False]
-    assert not any(map(is_masked_field, ("value.card", ":value.x", "a:body.x", "a:value..x")))
+    assert not any(parses(MaskedField.parse, each) for each in ("value.card", ":value.x", "a:body.x", "a:value..x"))
