@@ -7,7 +7,7 @@ with `sprawl-admin user`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from sprawl.config.definitions import ConfigError
@@ -23,8 +23,13 @@ _KEY: Final = "sprawl.initial.users.file"
 async def initial_users(path: str, runtime: Runtime) -> list[MetadataRecord]:
     """Raises `ConfigError`."""
     users = read_users(path, runtime)
-    salts = [runtime.token_bytes(SALT_BYTES) for _ in range(len(users) * len(ScramMechanism))]
-    return await runtime.in_thread(lambda: list(_records(users, iter(salts))))
+    salts = {(name, mechanism): runtime.token_bytes(SALT_BYTES) for name in users for mechanism in ScramMechanism}
+
+    def record(name: str, mechanism: ScramMechanism) -> MetadataRecord:
+        salted = salted_password(mechanism, users[name], salts[name, mechanism], LEAST_ITERATIONS)
+        return scram_record(name, mechanism, credential_of(mechanism, salted, salts[name, mechanism], LEAST_ITERATIONS))
+
+    return await runtime.in_thread(lambda: [record(*each) for each in salts])
 
 
 def read_users(path: str, runtime: Runtime) -> Mapping[str, str]:
@@ -47,11 +52,3 @@ def parse_users(text: str, path: str) -> Mapping[str, str]:
             raise ConfigError(_KEY, path, problem)
         found[name] = password
     return found
-
-
-def _records(users: Mapping[str, str], salts: Iterator[bytes]) -> Iterator[MetadataRecord]:
-    for name, password in users.items():
-        for mechanism in ScramMechanism:
-            salt = next(salts)
-            salted = salted_password(mechanism, password, salt, LEAST_ITERATIONS)
-            yield scram_record(name, mechanism, credential_of(mechanism, salted, salt, LEAST_ITERATIONS))

@@ -148,23 +148,24 @@ class Listeners:
         return self._listeners[0].tls if self._listeners else None
 
     @property
-    def pair(self) -> tuple[str, int]:
+    def address(self) -> Address:
         """Address for other nodes. It is not the advertised one, which may be a proxy in front of all nodes."""
         endpoint = self._config.endpoints[0]
         if endpoint.host not in _WILDCARDS:
-            return endpoint.host, self.port
+            return Address(endpoint.host, self.port)
         if self._config.sprawl_routing is Routing.DIRECT:
-            return endpoint.advertised_host, endpoint.advertised_port or self.port
-        return self._config.sprawl_host, self.port
-
-    @property
-    def address(self) -> Address:
-        return Address(*self.pair)
+            return Address(endpoint.advertised_host, endpoint.advertised_port or self.port)
+        return Address(self._config.sprawl_host, self.port)
 
     def images(self) -> tuple[ListenerImage, ...]:
         """Returns the addresses for clients and for other nodes, and labels that other nodes need while this one is
         down."""
-        endpoints = self._endpoints
+        config, endpoints = self._config, self._endpoints
+        labels = {
+            HOST_LABEL: config.sprawl_host,
+            WEIGHT_LABEL: str(config.sprawl_weight),
+            START_LABEL: config.sprawl_start_command,
+        }
         return (
             *(
                 ListenerImage(
@@ -175,17 +176,9 @@ class Listeners:
                 )
                 for endpoint, listener in zip(endpoints, self._listeners, strict=True)
             ),
-            ListenerImage(PEER_LISTENER, *self.pair, PROTOCOLS.index(endpoints[0].protocol)),
-            *(ListenerImage(name, label, 0, 0) for name, label in self._labels().items() if label),
+            ListenerImage(PEER_LISTENER, *self.address, PROTOCOLS.index(endpoints[0].protocol)),
+            *(ListenerImage(name, label, 0, 0) for name, label in labels.items() if label),
         )
-
-    def _labels(self) -> dict[str, str]:
-        config = self._config
-        return {
-            HOST_LABEL: config.sprawl_host,
-            WEIGHT_LABEL: str(config.sprawl_weight),
-            START_LABEL: config.sprawl_start_command,
-        }
 
 
 def _connection_limits(config: BrokerConfig, endpoint: ListenerEndpoint) -> ConnectionLimits:

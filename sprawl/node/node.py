@@ -16,7 +16,7 @@ import logging
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, suppress
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from sprawl import __version__
 from sprawl.config.broker import BrokerConfig
@@ -65,10 +65,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 _BOOT_ID = "boot_id"
 _CLOCK = "clock"
-_WILDCARDS = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - recognised, not bound to
 _NO_CONTROLLER = (
     "waiting for the controller: start voters until a majority runs, or repair the network between them and this node"
 )
@@ -178,7 +176,7 @@ class BrokerNode:
         stored = await self._restored() if config.sprawl_diskless_node else None
         identity, state = self._open_directory()
         if stored is not None:
-            self._watch(self._until_taken_over(stored, state))
+            self._run(self._until_taken_over(stored, state), "the watch for a successor")
         me = PeerIdentity(identity.node_id, identity.directory_id, identity.cluster_id)
         secret = self._secret()
         early = ApiVersionsHandlers(
@@ -213,17 +211,24 @@ class BrokerNode:
 
         runtime.clock.await_comparison(state.get(_CLOCK))
         self._undo.callback(_remember_clock, state, runtime)
+        storage = StorageSettings(
+            memory_bytes=config.sprawl_memory_bytes,
+            disk_reserve_bytes=config.sprawl_disk_reserve_bytes,
+            retention_check_ms=config.log_retention_check_interval_ms,
+            producer_expiration_ms=config.producer_id_expiration_ms,
+            tier_idle_ms=config.sprawl_tier_idle_ms,
+        )
         logs = LogManager(
             runtime,
             config.data_dir,
-            _storage_settings(config),
+            storage,
             power_failed=_power_failed(state, runtime),
             frames=self._frames,
             keep_in_store=None if stored is None else stored.keep_log,
         )
         await logs.start()
         self._undo.push_async_callback(logs.close)
-        self._watch(_completed(logs.failed))
+        self._run(_completed(logs.failed), "the watch of the logs")
 
         quorum = await self._start_quorum(identity, me, state, logs, links, addresses)
         services = self._services = Services(
@@ -423,7 +428,7 @@ class BrokerNode:
         self._quorum = quorum
         await quorum.start()
         self._undo.push_async_callback(quorum.stop)
-        self._watch(quorum.failed())
+        self._run(quorum.failed(), "the watch of the metadata")
         return quorum
 
     def _serve_here(self, me: PeerIdentity) -> ServeHere:
@@ -442,7 +447,7 @@ class BrokerNode:
 
     def _membership(self, services: Services, secret: bytes, state: SmallState) -> Membership:
         config, runtime, identity = self._config, self._runtime, services.identity
-        meter, here = LoadMeter(), self._listeners.pair
+        meter, here = LoadMeter(), self._listeners.address
         me = GossipMember(
             identity.node_id,
             identity.directory_id,
@@ -479,38 +484,18 @@ class BrokerNode:
 
     # -- tasks ----------------------------------------------------------------------------------------------------
 
-    def _run(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        """Runs a task until the node stops. If the task ends or fails before, the node fails."""
+    def _run(self, work: Coroutine[Any, Any, str | None], name: str) -> None:
+        """Runs a task until the node stops. If the task ends before, the node fails with the reason that it returns."""
 
-        def reason(ended: asyncio.Task[None]) -> str:
-            problem = ended.exception()
-            return f"{name} ended" if problem is None else f"{name} failed: {problem!r}"
-
-        self._own(asyncio.create_task(work, name=name), reason)
-
-    def _watch(self, failure: Coroutine[Any, Any, str]) -> None:
-        def reason(ended: asyncio.Task[str]) -> str:
-            problem = ended.exception()
-            return ended.result() if problem is None else f"the watch for failures ended: {problem!r}"
-
-        self._own(asyncio.create_task(failure, name="watch for failure"), reason)
-
-    def _own(self, task: asyncio.Task[T], reason: Callable[[asyncio.Task[T]], str]) -> None:
-        """Cancels `task` when the node stops. If the task ends earlier, the node fails with `reason`."""
-
-        def ended(task: asyncio.Task[T]) -> None:
+        def ended(task: asyncio.Task[str | None]) -> None:
             if not task.cancelled() and not self._failure.done():
-                self._failure.set_result(reason(task))
+                problem = task.exception()
+                reason = f"{name} failed: {problem!r}" if problem is not None else task.result() or f"{name} ended"
+                self._failure.set_result(reason)
 
-        async def end() -> None:
-            await cancel_all([task])
-
+        task = asyncio.create_task(work, name=name)
         task.add_done_callback(ended)
-        self._undo.push_async_callback(end)
-
-
-async def _completed(future: asyncio.Future[str]) -> str:
-    return await asyncio.shield(future)
+        self._undo.push_async_callback(cancel_all, [task])
 
 
 def _free_bytes(runtime: Runtime, directory: str) -> int | None:
@@ -533,11 +518,5 @@ def _power_failed(state: SmallState, runtime: Runtime) -> bool | None:
     return state.get(_BOOT_ID) != runtime.boot_id if runtime.boot_id else None
 
 
-def _storage_settings(config: BrokerConfig) -> StorageSettings:
-    return StorageSettings(
-        memory_bytes=config.sprawl_memory_bytes,
-        disk_reserve_bytes=config.sprawl_disk_reserve_bytes,
-        retention_check_ms=config.log_retention_check_interval_ms,
-        producer_expiration_ms=config.producer_id_expiration_ms,
-        tier_idle_ms=config.sprawl_tier_idle_ms,
-    )
+async def _completed(future: asyncio.Future[str]) -> str:
+    return await asyncio.shield(future)
