@@ -23,8 +23,7 @@ from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.tiers_feature import TiersFeature
 from sprawl.partitions.fetch_sessions import FetchSessions
-from sprawl.partitions.fetcher import FetchPace
-from sprawl.partitions.fetchers import ReplicaFetchers
+from sprawl.partitions.fetcher import FetchPace, ReplicaFetcher, ReplicaFetchers
 from sprawl.partitions.isr_keeper import IsrKeeper
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.repair import DirectoryReports, Repair, SegmentRepair
@@ -100,6 +99,11 @@ class RecordsFeature(NodeFeature):
             clock.monotonic,
             config.sprawl_rebuild_bytes_per_second,
         )
+
+        def new_fetcher(leader: int) -> ReplicaFetcher:
+            pace = _pace(config)
+            return ReplicaFetcher(node_id, leader, node.links, clock, lambda: self.lifecycle.epoch, throttle, pace)
+
         return PartitionManager(
             node_id,
             node.logs,
@@ -107,7 +111,7 @@ class RecordsFeature(NodeFeature):
             node.settings.log_config,
             kept=frozenset({METADATA_TOPIC}),
             cold=lambda topic_id, index: None if tiering is None else tiering.cold(topic_id, index),
-            fetchers=ReplicaFetchers(node_id, node.links, clock, lambda: self.lifecycle.epoch, throttle, _pace(config)),
+            fetchers=ReplicaFetchers(node_id, new_fetcher),
             isr_due=lambda replica: self._isr_keeper.due(replica),
             damaged=lambda: self._repair.due(),
             surely_leading=lambda: self.lifecycle.surely_active,

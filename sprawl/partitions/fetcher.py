@@ -19,9 +19,11 @@ from sprawl.partitions.fetch_requests import FetchPlace, FetchRequests
 from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.partitions.insync import NO_ROOM
 from sprawl.partitions.partition import Partition
+from sprawl.partitions.replica import NO_LEADER, Replica
 from sprawl.partitions.throttle import ReplicationThrottle
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
+from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import PeerLinks
 from sprawl_protocol.batches import empty_batch
@@ -392,3 +394,56 @@ def _append_rest(partition: Partition, header: BatchHeader) -> None:
     """
     rest = memoryview(empty_batch(partition.log.log_end_offset, header.next_offset, header.partition_leader_epoch))
     partition.log.append_replicated(rest, [(0, read_header(rest, 0))])
+
+
+class ReplicaFetchers:
+    """Owns the fetchers of a node: one for each other node that leads a partition which is replicated here."""
+
+    def __init__(self, node_id: int, new_fetcher: Callable[[int], ReplicaFetcher]) -> None:
+        """`new_fetcher` gets the leader to follow."""
+        self._node_id = node_id
+        self._new_fetcher = new_fetcher
+        self._running: dict[int, tuple[ReplicaFetcher, asyncio.Task[None]]] = {}
+        self._leader_of: dict[Partition, int] = {}
+
+    def update(self, partition: Partition) -> None:
+        """Follows the present leader, if it is another node."""
+        replica = partition.replica
+        leader = NO_LEADER if partition.leading or replica.leader == self._node_id else replica.leader
+        before = self._leader_of.get(partition, NO_LEADER)
+        if before not in (NO_LEADER, leader):
+            self.remove(partition)
+        if leader != NO_LEADER:
+            self._leader_of[partition] = leader
+            self._fetcher(leader).add(partition)
+
+    def remove(self, partition: Partition) -> None:
+        """Stops fetching a partition that this node no longer has."""
+        leader = self._leader_of.pop(partition, NO_LEADER)
+        if leader != NO_LEADER and leader in self._running:
+            self._running[leader][0].remove(partition)
+
+    def log_changed(self, replica: Replica) -> None:
+        """Tells the leader of a change that did not come from it, with the next fetch."""
+        running = self._running.get(replica.leader)
+        if running is not None:
+            running[0].log_changed((replica.log.topic_id, replica.log.partition))
+
+    def _fetcher(self, leader: int) -> ReplicaFetcher:
+        running = self._running.get(leader)
+        if running is None:
+            fetcher = self._new_fetcher(leader)
+            task = asyncio.create_task(fetcher.run(), name=f"follow node {leader}")
+            task.add_done_callback(_report)
+            running = self._running[leader] = (fetcher, task)
+        return running[0]
+
+    async def stop(self) -> None:
+        tasks = [task for _, task in self._running.values()]
+        self._running.clear()
+        await cancel_all(tasks)
+
+
+def _report(task: asyncio.Task[None]) -> None:
+    if not task.cancelled() and task.exception() is not None:
+        log.critical("following a leader broke; this is a bug", exc_info=task.exception())

@@ -16,7 +16,7 @@ from typing import Final, Protocol, TypeVar
 from uuid import UUID
 
 from sprawl.config.topics import TopicConfig
-from sprawl.partitions.fetchers import ReplicaFetchers
+from sprawl.partitions.fetcher import ReplicaFetchers
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import Replica, ReplicaEvents
 from sprawl.partitions.unified_log import RemoteLog
@@ -262,7 +262,9 @@ class PartitionManager:
 
     async def _work(self) -> None:
         while True:
-            await self._change_or_retry()
+            if not await set_within(self._changed, _RETRY_SECONDS if self._unopenable else None):
+                log_.debug("opening %d logs again", len(self._unopenable))  # the disk may have been full, for example
+            self._changed.clear()
             image = self._wanted
             assert image is not None
             await self._apply(image)
@@ -275,13 +277,6 @@ class PartitionManager:
     def _wake_all(self) -> None:
         for key in tuple(self._awaited):
             self._wake(key)
-
-    async def _change_or_retry(self) -> None:
-        """Waits for a new image. If a log did not open, for example because of a full disk, waits until the next
-        try."""
-        if not await set_within(self._changed, _RETRY_SECONDS if self._unopenable else None):
-            log_.debug("opening %d logs again", len(self._unopenable))
-        self._changed.clear()
 
     async def _apply(self, image: MetadataImage) -> None:
         before = self._applied

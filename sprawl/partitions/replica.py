@@ -260,9 +260,9 @@ class Replica:
             commit.settle(None)
         elif all_replicas:
             commit.by_replicas = self.insync is not None and len(self.insync.isr) > 1
-            self.waiting.for_commit(commit)
+            self.waiting.commits.append(commit)
         else:
-            self.waiting.for_write(commit)
+            self.waiting.writes.append(commit)
         return commit
 
     @property

@@ -159,14 +159,6 @@ class WaitingRoom:
 
     # -- arriving ---------------------------------------------------------------------------------------------
 
-    def for_commit(self, commit: Commit) -> None:
-        """Adds a commit that waits for the high watermark."""
-        self.commits.append(commit)
-
-    def for_write(self, commit: Commit) -> None:
-        """Adds a commit that waits for `written`."""
-        self.writes.append(commit)
-
     def for_records(self, waiter: RecordsWaiter) -> None:
         self.fetches[waiter] = None
 

@@ -10,8 +10,7 @@ from typing import Any
 
 import pytest
 
-from sprawl.partitions.fetcher import FetchPace, ReplicaFetcher, append_fetched
-from sprawl.partitions.fetchers import ReplicaFetchers
+from sprawl.partitions.fetcher import FetchPace, ReplicaFetcher, ReplicaFetchers, append_fetched
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import ReplicaEvents
 from sprawl.partitions.throttle import ReplicationThrottle
@@ -197,7 +196,7 @@ async def test_the_leader_is_told_of_a_log_start_that_retention_has_moved(tmp_pa
     clock = RealRuntime().clock
     leader = Quiet(9, lambda: found.log.advance_log_start(1))
     throttle = ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)
-    fetchers = ReplicaFetchers(1, leader, clock, lambda: 7, throttle, FetchPace())  # type: ignore[arg-type]
+    fetchers = ReplicaFetchers(1, lambda node: ReplicaFetcher(1, node, leader, clock, lambda: 7, throttle, FetchPace()))  # type: ignore[arg-type]
     async with partition(tmp_path, (1, 2), (1, 2), events=ReplicaEvents(log_changed=fetchers.log_changed)) as found:
         send(found)
         await found.replica.until_durable()
