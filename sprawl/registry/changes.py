@@ -151,7 +151,7 @@ class RegistryChanges:
             self._check_new(subject, given)
             problems = [] if force else self.problems(subject, wanted, parsed, alive)
             if problems:
-                raise refusals.incompatible(subject, problems)
+                raise refusals.incompatible(subject, ", ".join(problems))
         made = self._made(subject, wanted, max([each.version for each in versions], default=0) + 1, importing=importing)
         records = [] if name.context in (DEFAULT_CONTEXT, *state.contexts) else [_context_record(name.context)]
         records += [
