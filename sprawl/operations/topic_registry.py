@@ -15,7 +15,7 @@ from sprawl.operations.offsets import leaders_of
 from sprawl.operations.record_reading import Reader, StartPosition, begins
 from sprawl.operations.record_schemas import RecordSchemas
 from sprawl.registry.rest import RegistryApi, RestRequest
-from sprawl.registry.service import NodeItself
+from sprawl.registry.service import RegistryCaller
 from sprawl.registry.state import RegistryState
 from sprawl.registry.subject_access import SubjectAccess
 from sprawl.routing.own_topics import SCHEMAS_TOPIC
@@ -89,7 +89,7 @@ class TopicRegistry:
         except (ClusterRefusedError, ClientError) as problem:
             raise OSError(str(problem)) from None
         path, _, query = target.partition("?")
-        access = SubjectAccess(AllowAll(), NodeItself(ANONYMOUS))  # the user has read the whole topic
+        access = SubjectAccess(AllowAll(), RegistryCaller(ANONYMOUS))  # the user has read the whole topic
         answer = RegistryApi(self._state, "", "").answer(RestRequest("GET", path, query), access)
         return HttpAnswer(answer.status, answer.body.encode())
 

@@ -22,7 +22,7 @@ from sprawl.registry.rules import (
     same_metadata,
     with_version,
 )
-from sprawl.registry.state import RegistryState, deleted
+from sprawl.registry.state import RegistryState
 from sprawl.registry.stored_records import (
     AVRO,
     JsonObject,
@@ -32,13 +32,12 @@ from sprawl.registry.stored_records import (
     StoredKind,
     guid_of,
     metadata_of,
-    references_of,
     rules_of,
 )
 from sprawl.registry.subject_name import DEFAULT_CONTEXT, GLOBAL_CONTEXT, SubjectName
 from sprawl.registry.tags import Place, tags_in, with_tags
 from sprawl.schemas.errors import SchemaError
-from sprawl.schemas.registry import Reference
+from sprawl.schemas.registry import Reference, references_of
 from sprawl_protocol.dataclass import dataclass
 
 MODES: Final = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT", "FORWARD")
@@ -153,7 +152,10 @@ class RegistryChanges:
             if problems:
                 raise refusals.incompatible(subject, ", ".join(problems))
         made = self._made(subject, wanted, max([each.version for each in versions], default=0) + 1, importing=importing)
-        records = [] if name.context in (DEFAULT_CONTEXT, *state.contexts) else [_context_record(name.context)]
+        context = SchemaRecord(
+            StoredKey(StoredKind.CONTEXT, name.context), {"tenant": "default", "context": name.context}
+        )
+        records = [] if name.context in (DEFAULT_CONTEXT, *state.contexts) else [context]
         records += [
             SchemaRecord(each.key, None)
             for each in versions
@@ -404,7 +406,7 @@ class RegistryChanges:
             raise refusals.referenced(subject, found.version)
         if permanent and not found.deleted:
             raise refusals.version_not_deleted(subject, version)
-        records = self._removal(subject, [found]) if permanent else [deleted(found).record()]
+        records = self._removal(subject, [found]) if permanent else [replace(found, deleted=True).record()]
         return RegistryChange(found.version, records)
 
     def delete_context(self, context: str) -> RegistryChange:
@@ -505,10 +507,6 @@ class RegistryChanges:
         records = [SchemaRecord(StoredKey(StoredKind.MODE, each), None) for each in [subject, *within * recursive]]
         former = modes.get(subject) or (self._state.mode(None) if subject is None else None)
         return RegistryChange({} if former is None else {"mode": former}, records)
-
-
-def _context_record(context: str) -> SchemaRecord:
-    return SchemaRecord(StoredKey(StoredKind.CONTEXT, context), {"tenant": "default", "context": context})
 
 
 def _meant(given: GivenSchema, alive: Sequence[RegisteredSchema]) -> Sequence[RegisteredSchema]:

@@ -11,6 +11,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
+from operator import gt, lt
 from typing import Any, Final
 
 from sprawl.registry.formats import ParsedSchema
@@ -143,12 +144,12 @@ class _JsonComparison:
             yield "COMBINED_TYPE_SUBSCHEMAS_CHANGED", ()
 
     def _limits(self, new: JsonShape, old: JsonShape) -> Iterator[Difference]:
-        for limits, worse in ((_UPPER, "DECREASED"), (_LOWER, "INCREASED")):
+        for limits, is_worse, worse in ((_UPPER, lt, "DECREASED"), (_LOWER, gt, "INCREASED")):
             for name in limits.get(new.kind, ()):
                 limit, before = _number(new.source.get(name)), _number(old.source.get(name))
                 if limit is not None and before is None:
                     yield f"{_constant(name)}_ADDED", (name,)
-                elif limit is not None and before is not None and _is_worse(limit, before, worse):
+                elif limit is not None and before is not None and is_worse(limit, before):
                     yield f"{_constant(name)}_{worse}", (name,)
         if new.kind == "string" and "pattern" in new.source and new.source["pattern"] != old.source.get("pattern"):
             yield f"PATTERN_{'CHANGED' if 'pattern' in old.source else 'ADDED'}", ("pattern",)
@@ -171,25 +172,25 @@ class _JsonComparison:
                 yield from self._removed(path, old.part(before[name]), _further_property(new, name), "PROPERTY")
             elif name not in before:
                 schema = new.part(properties[name])
-                needed = name in required and not _has_default(properties[name])
-                yield from self._added_property(path, schema, _further_property(old, name), needed=needed)
+                need = "REQUIRED_" if name in required and not _has_default(properties[name]) else "OPTIONAL_"
+                yield from self._added(path, schema, _further_property(old, name), "PROPERTY", need)
             else:
                 yield from self._within(path, new.part(properties[name]), old.part(before[name]))
         yield from self._dependencies(new, old)
         yield from self._further(new, old, "additionalProperties")
         yield from self._unevaluated(new, old, "unevaluatedProperties")
 
-    def _added_property(
-        self, path: Path, schema: JsonShape, former: JsonShape, *, needed: bool
+    def _added(
+        self, path: Path, schema: JsonShape, former: JsonShape, what: str, need: str = ""
     ) -> Iterator[Difference]:
-        """`former` is what the older schema says about properties that it does not name."""
+        """`former` is what the older schema says about properties or items that it does not name."""
         if former.kind == "any":
             if schema.kind != "any":
-                yield f"{'REQUIRED' if needed else 'OPTIONAL'}_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", path
+                yield f"{need}{what}_ADDED_TO_OPEN_CONTENT_MODEL", path
             return
         if former.kind != "none":
-            yield from self._covered(path, schema, former, "PROPERTY_ADDED")
-        if needed:
+            yield from self._covered(path, schema, former, f"{what}_ADDED")
+        if need == "REQUIRED_":
             yield "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", path
 
     def _covered(self, path: Path, new: JsonShape, old: JsonShape, change: str) -> Iterator[Difference]:
@@ -259,22 +260,11 @@ class _JsonComparison:
             elif at < len(former_items):
                 yield from self._within(path, new.part(items[at]), old.part(former_items[at]))
             else:
-                yield from self._added_item(path, new.part(items[at]), _further_item(old))
+                yield from self._added(path, new.part(items[at]), _further_item(old), "ITEM")
         yield from self._further(new, old, "additionalItems")
         yield from self._unevaluated(new, old, "unevaluatedItems")
         if new.source.get("uniqueItems") and not old.source.get("uniqueItems"):
             yield "UNIQUE_ITEMS_ADDED", ("uniqueItems",)
-
-    def _added_item(self, path: Path, schema: JsonShape, former: JsonShape) -> Iterator[Difference]:
-        if former.kind == "any":
-            if schema.kind != "any":
-                yield "ITEM_ADDED_TO_OPEN_CONTENT_MODEL", path
-        elif former.kind != "none":
-            yield from self._covered(path, schema, former, "ITEM_ADDED")
-
-
-def _is_worse(limit: Decimal, before: Decimal, worse: str) -> bool:
-    return limit < before if worse == "DECREASED" else limit > before
 
 
 def _values(kind: str, new: Mapping[str, Any], old: Mapping[str, Any]) -> Iterator[Difference]:

@@ -42,11 +42,11 @@ def proto_text(file: FileDescriptorProto) -> str | None:
     options = [f"option {each};" for each in _options(file.options)]
     lines += ["", *options] if options else []
     for message in file.message_type:
-        lines += ["", *_message(message, proto2=proto2)]
+        lines += ["", *_block(f"message {message.name}", _message_body(message, proto2=proto2))]
     for enum in file.enum_type:
-        lines += ["", *_enum(enum)]
+        lines += ["", *_block(f"enum {enum.name}", _enum_body(enum))]
     for service in file.service:
-        lines += ["", *_service(service)]
+        lines += ["", *_block(f"service {service.name}", _methods(service))]
     return "\n".join(lines) + "\n"
 
 
@@ -80,10 +80,6 @@ def _block(head: str, body: Lines) -> Lines:
     yield "}"
 
 
-def _message(message: DescriptorProto, *, proto2: bool) -> Lines:
-    return _block(f"message {message.name}", _message_body(message, proto2=proto2))
-
-
 def _message_body(message: DescriptorProto, *, proto2: bool) -> Lines:
     yield from (f"option {each};" for each in _options(message.options))
     yield from _reserved(message.reserved_range, message.reserved_name, 1, _LAST_FIELD)
@@ -100,10 +96,10 @@ def _message_body(message: DescriptorProto, *, proto2: bool) -> Lines:
     for nested in message.nested_type:
         if not nested.options.map_entry:
             yield ""
-            yield from _message(nested, proto2=proto2)
+            yield from _block(f"message {nested.name}", _message_body(nested, proto2=proto2))
     for enum in message.enum_type:
         yield ""
-        yield from _enum(enum)
+        yield from _block(f"enum {enum.name}", _enum_body(enum))
 
 
 def _field(
@@ -139,10 +135,6 @@ def json_name_of(name: str) -> str:
     return first + "".join(each[:1].upper() + each[1:] for each in others)
 
 
-def _enum(enum: EnumDescriptorProto) -> Lines:
-    return _block(f"enum {enum.name}", _enum_body(enum))
-
-
 def _enum_body(enum: EnumDescriptorProto) -> Lines:
     yield from (f"option {each};" for each in _options(enum.options))
     yield from _reserved(enum.reserved_range, enum.reserved_name, 0, _LAST_ENUM)
@@ -168,11 +160,8 @@ def _span(start: int, end: int, last: int) -> str:
     return str(start) if start == end else f"{start} to {'max' if end >= last else end}"
 
 
-def _service(service: ServiceDescriptorProto) -> Lines:
-    def methods() -> Lines:
-        for each in service.method:
-            asked = f"{'stream ' if each.client_streaming else ''}{each.input_type}"
-            answer = f"{'stream ' if each.server_streaming else ''}{each.output_type}"
-            yield f"rpc {each.name} ({asked}) returns ({answer});"
-
-    return _block(f"service {service.name}", methods())
+def _methods(service: ServiceDescriptorProto) -> Lines:
+    for each in service.method:
+        asked = f"{'stream ' if each.client_streaming else ''}{each.input_type}"
+        answer = f"{'stream ' if each.server_streaming else ''}{each.output_type}"
+        yield f"rpc {each.name} ({asked}) returns ({answer});"

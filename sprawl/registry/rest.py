@@ -31,7 +31,6 @@ from sprawl_protocol.dataclass import dataclass
 _MOST_SCHEMAS: Final = 1000
 """Schemas in one answer; clients ask for further ones with `offset`."""
 _LONG: Final = 64 * 1024
-_TRUE: Final = "true"
 _OF_READERS: Final = ("ts", "deleted")
 """Parts of a version that a client knows already if it has sent the schema."""
 _ANY: Final = "-"
@@ -59,7 +58,7 @@ class RestAnswer:
     @property
     def body(self) -> str:
         if isinstance(self.content, _PlainText):
-            return self.content.text
+            return str(self.content)
         return "" if self.content is None else write_json(self.content)
 
     @property
@@ -81,7 +80,7 @@ class RestCall:
         return self.query.get(name, [""])[0]
 
     def flag(self, name: str) -> bool:
-        return self.text(name).lower() == _TRUE
+        return self.text(name).lower() == "true"
 
     def page(self, found: Iterable[Any], most: int | None = None) -> list[Any]:
         """Returns the part of a list that `offset` and `limit` ask for."""
@@ -573,11 +572,8 @@ class RegistryApi:
         }
 
 
-@dataclass(frozen=True, slots=True)
-class _PlainText:
+class _PlainText(str):
     """An answer that is a schema by itself, and not JSON about it."""
-
-    text: str
 
 
 def _without(found: JsonObject, *names: str) -> JsonObject:

@@ -133,8 +133,8 @@ def _import_leader() -> type[RegistryLeader]:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeItself:
-    """Asks for schemas on behalf of a user whose right to read the records was checked."""
+class RegistryCaller:
+    """The caller of a request, for the authorizer."""
 
     principal: Principal
     client_host: str = ""
@@ -148,7 +148,8 @@ class OwnRegistry:
 
     def __init__(self, registry: RegistryService, node_id: int) -> None:
         self._registry = registry
-        self._node = NodeItself(Principal(NODE, str(node_id)))
+        self._node = RegistryCaller(Principal(NODE, str(node_id)))
+        """Asks for schemas on behalf of a user whose right to read the records was checked."""
 
     @property
     def has_schemas(self) -> bool:

@@ -70,7 +70,7 @@ class RegistryState:
             case StoredKind.DELETE_SUBJECT:
                 for each in self.versions(str(value["subject"])):
                     if each.version <= value["version"]:
-                        self._replace(each.subject, each.version, deleted(each))
+                        self._replace(each.subject, each.version, replace(each, deleted=True))
             case StoredKind.CLEAR_SUBJECT:
                 for each in [each for each in self.matching(value.get("subject")) if each.deleted]:
                     self._replace(each.subject, each.version, None)
@@ -169,10 +169,6 @@ class RegistryState:
         for scope in (subject, context, _GLOBAL):
             if scope in settings:
                 yield settings[scope]
-
-
-def deleted(schema: RegisteredSchema) -> RegisteredSchema:
-    return replace(schema, deleted=True)
 
 
 def _targets(schema: RegisteredSchema) -> Iterator[tuple[str, int]]:

@@ -13,7 +13,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from sprawl.schemas.exact_json import COMPACT
-from sprawl.schemas.registry import Reference
+from sprawl.schemas.registry import Reference, references_of
 from sprawl_protocol.dataclass import dataclass
 
 AVRO: Final = "AVRO"
@@ -124,11 +124,6 @@ def read_key(data: bytes) -> StoredKey | None:
     kind = StoredKind(found["keytype"])
     subject = found.get("context" if kind is StoredKind.CONTEXT else "subject")
     return StoredKey(kind, None if subject is None else str(subject), int(found.get("version") or 0))
-
-
-def references_of(given: list[JsonObject] | None) -> tuple[Reference, ...]:
-    """Raises `KeyError`, `TypeError`, `ValueError`."""
-    return tuple(Reference(str(each["name"]), str(each["subject"]), int(each["version"])) for each in given or ())
 
 
 def metadata_of(given: JsonObject | None) -> JsonObject | None:

@@ -35,7 +35,8 @@ def with_tags(
     for place in dict.fromkeys([*added, *gone]):
         part = parts.get(place)
         if part is None and kind == "AVRO":  # the namespace may be missing
-            part = next((each for (what, path), each in parts.items() if _is_short(place, what, path)), None)
+            ending = f".{place[1]}"
+            part = next((each for at, each in parts.items() if at[0] == place[0] and at[1].endswith(ending)), None)
         if part is None:
             raise SchemaError(f"No matching path '{place[1]}' found in the schema")
         tags = dict.fromkeys([*part.get(_TAGS, []), *added.get(place, [])])
@@ -43,10 +44,6 @@ def with_tags(
         if not part[_TAGS]:
             del part[_TAGS]
     return write_json(schema, COMPACT)
-
-
-def _is_short(place: Place, what: str, path: str) -> bool:
-    return place[0] == what and path.endswith(f".{place[1]}")
 
 
 def _read(kind: str, text: str) -> Any:

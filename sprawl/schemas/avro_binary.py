@@ -66,10 +66,6 @@ def write_long(number: int, out: bytearray) -> None:
     out.append(left)
 
 
-def _read_boolean(source: AvroInput) -> bool:
-    return source.take(1) != b"\0"
-
-
 def _read_text(source: AvroInput) -> str:
     try:
         return source.take(source.long()).decode()
@@ -101,7 +97,7 @@ def _writes(layout: str) -> Callable[[Any, bytearray], None]:
 
 READERS: Final[dict[str, Callable[[AvroInput], Any]]] = {
     "null": lambda source: None,
-    "boolean": _read_boolean,
+    "boolean": lambda source: source.take(1) != b"\0",
     "int": AvroInput.long,
     "long": AvroInput.long,
     "float": _reads("<f"),

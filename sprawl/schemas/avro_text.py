@@ -165,7 +165,7 @@ def _read_time(digits: int, given: str) -> int:
     hours, minutes, seconds = (int(each or 0) for each in found.groups()[:3]) if found else (24, 0, 0)
     if found is None or hours > 23 or minutes > 59 or seconds > 59:
         raise ValueError(f"{given!r} is no time such as 12:30:00.250")
-    return (hours * 3600 + minutes * 60 + seconds) * _power(digits) + _fraction(digits, found[4])
+    return (hours * 3600 + minutes * 60 + seconds) * int(10**digits) + _fraction(digits, found[4])
 
 
 def _show_local(digits: int, number: int) -> str | int:
@@ -189,11 +189,7 @@ def _read_moment(digits: int, given: str) -> int:
     moment = datetime.fromisoformat(found[1] + (found[3] or ""))
     if moment.tzinfo is not None:
         moment = moment.astimezone(UTC).replace(tzinfo=None)
-    return (moment - _EPOCH) // timedelta(seconds=1) * _power(digits) + _fraction(digits, found[2])
-
-
-def _power(digits: int) -> int:
-    return int(10**digits)
+    return (moment - _EPOCH) // timedelta(seconds=1) * int(10**digits) + _fraction(digits, found[2])
 
 
 def _fraction(digits: int, text: str | None) -> int:

@@ -24,12 +24,9 @@ def parts_of(schema: Any, root: Any, others: Mapping[str, Any]) -> Iterator[Json
         yield part, root
         if "$ref" in part:
             left.append(_referred(part["$ref"], root, others))
-        choices = [each for each in part.get("oneOf") or part.get("anyOf") or () if not _is_null(each)]
+        choices = part.get("oneOf") or part.get("anyOf") or ()
+        choices = [each for each in choices if not isinstance(each, dict) or each.get("type") != "null"]
         left += [(each, root) for each in (*part.get("allOf", ()), *(choices if len(choices) == 1 else ()))]
-
-
-def _is_null(schema: Any) -> bool:
-    return isinstance(schema, dict) and schema.get("type") == "null"
 
 
 def _referred(reference: str, root: Any, others: Mapping[str, Any]) -> tuple[Any, Any]:

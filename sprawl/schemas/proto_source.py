@@ -76,10 +76,10 @@ class _ProtoParser:
             match self._next():
                 case "syntax":
                     self._expect("=")
-                    self._file.syntax = self._text()
+                    self._file.syntax = _unquoted(self._next())
                 case "edition":
                     self._expect("=")
-                    edition = self._text()
+                    edition = _unquoted(self._next())
                     self._file.syntax = "editions"
                     self._set_option(self._file, ["edition", "=", f"EDITION_{edition}"])
                 case "package":
@@ -89,7 +89,7 @@ class _ProtoParser:
                         kind = self._next()
                         if kind == "public":
                             self._file.public_dependency.append(len(self._file.dependency))
-                    self._file.dependency.append(self._text())
+                    self._file.dependency.append(_unquoted(self._next()))
                 case "option":
                     self._option(self._file.options)
                 case "message":
@@ -216,8 +216,7 @@ class _ProtoParser:
 
     def _option(self, options: Message) -> None:
         """`packed = true;`, or `(custom) = { ... };`"""
-        value = list(self._until(";"))
-        self._set_option(options, value)
+        self._set_option(options, list(self._until(";")))
 
     def _field_options(self, each: FieldDescriptorProto) -> None:
         self._next()
@@ -276,9 +275,6 @@ class _ProtoParser:
         token = self._next()
         if token != wanted:
             raise SchemaError(f"{self._file.name}: {wanted!r} is due in the .proto file, not {token!r}")
-
-    def _text(self) -> str:
-        return _unquoted(self._next())
 
     def _number(self) -> int:
         sign = self._next() if self._peek() == "-" else ""

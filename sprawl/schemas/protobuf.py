@@ -129,9 +129,6 @@ def _read_indexes(source: AvroInput) -> tuple[int, ...]:
 
 def _write_indexes(indexes: tuple[int, ...]) -> bytes:
     out = bytearray()
-    if indexes == _FIRST:
-        write_long(0, out)
-    else:
-        for number in (len(indexes), *indexes):
-            write_long(number, out)
+    for number in (0,) if indexes == _FIRST else (len(indexes), *indexes):
+        write_long(number, out)
     return bytes(out)

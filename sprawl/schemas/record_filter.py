@@ -125,8 +125,7 @@ class _FilterParser:
             options.append(self._all())
         if len(options) == 1:
             return options[0]
-        tests = tuple(each.matches for each in options)
-        return RecordFilter(lambda record: any(test(record) for test in tests))
+        return RecordFilter(lambda record: any(each.matches(record) for each in options))
 
     def _all(self) -> RecordFilter:
         parts = [self._one()]
@@ -134,8 +133,8 @@ class _FilterParser:
             parts.append(self._one())
         if len(parts) == 1:
             return parts[0]
-        tests = tuple(each.matches for each in parts)
-        return RecordFilter(lambda record: all(test(record) for test in tests), max((e.needle for e in parts), key=len))
+        needle = max((each.needle for each in parts), key=len)
+        return RecordFilter(lambda record: all(each.matches(record) for each in parts), needle)
 
     def _one(self) -> RecordFilter:
         self._depth += 1

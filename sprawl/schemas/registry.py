@@ -201,12 +201,14 @@ def subject_path(subject: str, version: int | None = None) -> str:
     return f"/subjects/{quote(subject, safe='')}/versions/{version or 'latest'}?{_REFERENCES}"
 
 
+def references_of(given: list[dict[str, Any]] | None) -> tuple[Reference, ...]:
+    """Raises `KeyError`, `TypeError`, `ValueError`."""
+    return tuple(Reference(str(each["name"]), str(each["subject"]), int(each["version"])) for each in given or ())
+
+
 def _schema(found: Mapping[str, Any]) -> Schema:
     """Raises `KeyError`, `TypeError`, `ValueError` for what is no schema."""
-    references = tuple(
-        Reference(str(each["name"]), str(each["subject"]), int(each["version"]))
-        for each in found.get("references") or ()
-    )
+    references = references_of(found.get("references"))
     number = found.get("id")
     return Schema(found.get("schemaType") or "AVRO", str(found["schema"]), references, number and int(number))
 

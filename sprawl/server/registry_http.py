@@ -11,24 +11,15 @@ from typing import Any, Final, Protocol
 
 from sprawl.api.problems import Problem
 from sprawl.observability.http import HttpPage, HttpRequest
+from sprawl.registry.service import RegistryCaller
 from sprawl.security.access import Principal, Requester
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _TYPE: Final = "application/vnd.schemaregistry.v1+json"
 _TYPES: Final = ("", "application/json", "application/octet-stream", "application/vnd.schemaregistry+json", _TYPE)
 _PATHS: Final = ("subjects", "schemas", "compatibility", "config", "mode", "contexts", "associations")
 _SERVER_PATHS: Final = ("/v1/metadata/id", "/v1/metadata/version", "/v1/metadata/deployment")
-
-
-@dataclass(frozen=True, slots=True)
-class RegistryCaller:
-    """The caller of a request, for the authorizer."""
-
-    principal: Principal
-    client_host: str
-    listener: str = "http"
 
 
 class AnyRegistry(Protocol):
@@ -80,7 +71,7 @@ class RegistryHttp:
         registry = self._registry()
         if registry is None:
             raise Problem(503, "this node is still starting", Retry_After="1")
-        caller = RegistryCaller(await self._identify(request), request.client_host)
+        caller = RegistryCaller(await self._identify(request), request.client_host, "http")
         asked = {"method": request.method, "path": request.path.removeprefix(self._prefix), "query": request.query}
         try:
             asked["body"] = request.body.decode("utf-8-sig")

@@ -15,8 +15,8 @@ from sprawl.config.tables import TABLES_EXTRA, has_table
 from sprawl.objects.errors import StoreError
 from sprawl.observability.http import HttpPage, HttpRequest
 from sprawl.quorum.image import ConfigKind
+from sprawl.registry.service import RegistryCaller
 from sprawl.security.access import Operation, Principal, Requester, topic
-from sprawl.server.registry_http import RegistryCaller
 
 if TYPE_CHECKING:
     from sprawl.node.services import Services
@@ -59,7 +59,7 @@ class TablesHttp:
         if request.headers.get("authorization") == _NO_LOGIN:
             others = {name: value for name, value in request.headers.items() if name != "authorization"}
             request = replace(request, headers=others)
-        caller = RegistryCaller(await self._identify(request), request.client_host)
+        caller = RegistryCaller(await self._identify(request), request.client_host, "http")
         tables = await services.tables.begun()
         if tables is None:
             raise Problem(503, _NO_TABLES)

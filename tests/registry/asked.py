@@ -6,10 +6,10 @@ import json
 from typing import Any
 
 from sprawl.registry.rest import RegistryApi, RestRequest
+from sprawl.registry.service import RegistryCaller
 from sprawl.registry.state import RegistryState
 from sprawl.registry.subject_access import SubjectAccess
 from sprawl.security.access import ANONYMOUS, AllowAll, Authorizer, Principal
-from sprawl.server.registry_http import RegistryCaller
 
 
 class AskedRegistry:

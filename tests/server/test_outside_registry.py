@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from sprawl.registry.service import RegistryCaller
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import ANONYMOUS, AllowAll, Operation, Requester, Resource
 from sprawl.server.outside_registry import OutsideRegistry
-from sprawl.server.registry_http import RegistryCaller
 from tests.schemas.loopback_registry import loopback_registry
 
 SCHEMA = {"schema": '"string"'}
