@@ -6,7 +6,7 @@ A union of null and one type is shown as its value. A value of another union nam
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import field
 from typing import Any, Protocol
 
@@ -24,11 +24,8 @@ class AvroType(Protocol):
     def read(self, source: AvroInput) -> Any:
         """Raises `SchemaError`."""
 
-    def write(self, given: Any, out: bytearray) -> None:
-        """Raises `SchemaError`."""
-
-    def write_default(self, given: Any, out: bytearray) -> None:
-        """Writes a default of the schema, in which bytes are letters of ISO 8859-1. Raises `SchemaError`."""
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
+        """`default`: the value is from the schema, where bytes are letters of ISO 8859-1. Raises `SchemaError`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,14 +38,9 @@ class AvroPrimitive:
     def read(self, source: AvroInput) -> Any:
         return self.text.show(READERS[self.name](source))
 
-    def write(self, given: Any, out: bytearray) -> None:
-        WRITERS[self.name](_read_back(self.text, given), out)
-
-    def write_default(self, given: Any, out: bytearray) -> None:
-        if self.name == "bytes":
-            WRITERS[self.name](str(given).encode("latin-1"), out)
-        else:
-            self.write(given, out)
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
+        value = _default_bytes(given) if default and self.name == "bytes" else _read_back(self.text, given)
+        WRITERS[self.name](value, out)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,11 +52,8 @@ class AvroFixed:
     def read(self, source: AvroInput) -> Any:
         return self.text.show(source.take(self.size))
 
-    def write(self, given: Any, out: bytearray) -> None:
-        out += _read_back(self.text, given)
-
-    def write_default(self, given: Any, out: bytearray) -> None:
-        out += str(given).encode("latin-1")
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
+        out += _default_bytes(given) if default else _read_back(self.text, given)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,12 +67,10 @@ class AvroEnum:
             raise SchemaError(f"{self.name} has no symbol number {number}")
         return self.symbols[number]
 
-    def write(self, given: Any, out: bytearray) -> None:
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
         if given not in self.symbols:
             raise SchemaError(f"{given!r} is none of {', '.join(self.symbols)}")
         write_long(self.symbols.index(given), out)
-
-    write_default = write
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,21 +81,14 @@ class AvroArray:
     def read(self, source: AvroInput) -> Any:
         return [self.items.read(source) for _ in _counted(source)]
 
-    def write(self, given: Any, out: bytearray) -> None:
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
         if not isinstance(given, list):
             raise SchemaError(f"{given!r} is no list")
         if given:
             write_long(len(given), out)
         for at, each in enumerate(given):
             with _Within(str(at)):
-                self.items.write(each, out)
-        write_long(0, out)
-
-    def write_default(self, given: Any, out: bytearray) -> None:
-        if given:
-            write_long(len(given), out)
-        for each in given:
-            self.items.write_default(each, out)
+                self.items.write(each, out, default)
         write_long(0, out)
 
 
@@ -120,7 +100,7 @@ class AvroMap:
     def read(self, source: AvroInput) -> Any:
         return {READERS["string"](source): self.values.read(source) for _ in _counted(source)}
 
-    def write(self, given: Any, out: bytearray) -> None:
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
         if not isinstance(given, dict):
             raise SchemaError(f"{given!r} is no object")
         if given:
@@ -128,15 +108,7 @@ class AvroMap:
         for key, each in given.items():
             WRITERS["string"](key, out)
             with _Within(key):
-                self.values.write(each, out)
-        write_long(0, out)
-
-    def write_default(self, given: Any, out: bytearray) -> None:
-        if given:
-            write_long(len(given), out)
-        for key, each in given.items():
-            WRITERS["string"](key, out)
-            self.values.write_default(each, out)
+                self.values.write(each, out, default)
         write_long(0, out)
 
 
@@ -158,27 +130,19 @@ class AvroRecord:
     def read(self, source: AvroInput) -> Any:
         return {each.name: each.type.read(source) for each in self.fields}
 
-    def write(self, given: Any, out: bytearray) -> None:
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
         if not isinstance(given, dict):
             raise SchemaError(f"{given!r} is no object: it must have the fields of {self.name}")
         unknown = given.keys() - {each.name for each in self.fields}
-        if unknown:
+        if unknown and not default:
             known = ", ".join(each.name for each in self.fields)
             raise SchemaError(f"{self.name} has no field {min(unknown)}; it has {known}")
-        self._write(given, out, defaults=False)
-
-    def write_default(self, given: Any, out: bytearray) -> None:
-        self._write(given, out, defaults=True)
-
-    def _write(self, given: Mapping[str, Any], out: bytearray, *, defaults: bool) -> None:
         for each in self.fields:
             with _Within(each.name):
-                if each.name in given and not defaults:
-                    each.type.write(given[each.name], out)
-                elif each.name in given:
-                    each.type.write_default(given[each.name], out)
+                if each.name in given:
+                    each.type.write(given[each.name], out, default)
                 elif each.default:
-                    each.type.write_default(each.default[0], out)
+                    each.type.write(each.default[0], out, True)
                 else:
                     raise SchemaError("is missing, and has no default")
 
@@ -196,8 +160,9 @@ class AvroUnion:
         value = branch.read(source)
         return value if branch.name == "null" or self._plain else {branch.name: value}
 
-    def write(self, given: Any, out: bytearray) -> None:
-        named = self._named(given)
+    def write(self, given: Any, out: bytearray, default: bool = False) -> None:
+        """A default belongs to the first type that takes it."""
+        named = None if default else self._named(given)
         if named is not None and not self._plain:
             self._write_named(named, given, out)
             return
@@ -207,13 +172,15 @@ class AvroUnion:
             written = bytearray()
             write_long(number, written)
             try:
-                branch.write(given, written)
+                branch.write(given, written, default)
             except SchemaError as refusal:
                 problem = refusal if branch.name != "null" else problem
             else:
                 fitting.append(written)
-        if len(fitting) == 1:
+        if len(fitting) == 1 or (fitting and default):
             out += fitting[0]
+        elif default:
+            raise SchemaError(f"no type of the union takes the default {given!r}")
         elif named is not None:
             self._write_named(named, given, out)
         elif self._plain:
@@ -228,19 +195,6 @@ class AvroUnion:
         branch = self.branches[number]
         write_long(number, out)
         branch.write(given[branch.name], out)
-
-    def write_default(self, given: Any, out: bytearray) -> None:
-        """A default belongs to the first type that takes it."""
-        for number, branch in enumerate(self.branches):
-            written = bytearray()
-            write_long(number, written)
-            try:
-                branch.write_default(given, written)
-            except (SchemaError, TypeError, AttributeError):
-                continue
-            out += written
-            return
-        raise SchemaError(f"no type of the union takes the default {given!r}")
 
     @property
     def _plain(self) -> bool:
@@ -277,6 +231,12 @@ class FieldError(SchemaError):
         super().__init__(f"{path}: {reason}")
         self.path = path
         self.reason = reason
+
+
+def _default_bytes(given: Any) -> bytes:
+    if not isinstance(given, str) or max(given, default="") > "\xff":
+        raise SchemaError(f"the default {given!r} is no string of letters of ISO 8859-1")
+    return given.encode("latin-1")
 
 
 def _read_back(text: JsonText, given: Any) -> Any:

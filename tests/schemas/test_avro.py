@@ -198,3 +198,17 @@ def test_a_schema_that_makes_no_sense_is_an_error() -> None:
     for schema in ("Missing", {"type": "record", "name": "R"}, 5):
         with pytest.raises(SchemaError):
             codec(schema)
+
+
+@pytest.mark.parametrize(
+    ("union", "default", "data"),
+    [
+        (["bytes", "null"], None, b"\x02"),
+        ([{"type": "fixed", "name": "F", "size": 4}, "null"], None, b"\x02"),
+        ([{"type": "array", "items": "int"}, {"type": "map", "values": "int"}], {}, b"\x02\x00"),
+        (["int", "long"], 1, b"\x00\x02"),
+    ],
+)
+def test_a_default_belongs_to_the_first_branch_that_it_fits(union: list[Any], default: Any, data: bytes) -> None:
+    schema = {"type": "record", "name": "R", "fields": [{"name": "a", "type": union, "default": default}]}
+    assert codec(schema).encode({}, "")[1] == data
