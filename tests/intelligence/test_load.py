@@ -36,18 +36,19 @@ class Partition:
 def test_traffic_before_first_measurement_is_not_reported() -> None:
     meter, partition = TrafficMeter(), Partition(appends=5, bytes_in=5000)
     finish(meter.looking(100, [partition], 1.0, {}))
-    assert not meter.spans
+    assert meter.close_minute() == Span(0, None, {(ORDERS, 0): Carried()})
     partition.appends, partition.bytes_in, partition.bytes_out = 7, 6000, 300
     finish(meter.looking(110, [partition], 3.5, {}))
-    assert list(meter.spans) == [Span(10, 2.5, {(ORDERS, 0): Carried(1000, 300, 2, 0)})]
+    assert meter.close_minute() == Span(10, 2.5, {(ORDERS, 0): Carried(1000, 300, 2, 0)})
 
 
 def test_a_partition_without_traffic_costs_nothing() -> None:
     meter, idle = TrafficMeter(), Partition()
     for now in range(0, 60, 10):
         finish(meter.looking(now, [idle], None, {}))
-    assert [dict(span.partitions) for span in meter.spans] == [{}] * 5
     assert meter.close_minute() == Span(50, None, {(ORDERS, 0): Carried()}), "that it is led is told once"
+    finish(meter.looking(60, [idle], None, {}))
+    assert not meter.close_minute().partitions
 
 
 def test_a_partition_that_is_led_elsewhere_by_now_is_told_to_the_end() -> None:

@@ -8,7 +8,6 @@ this node began or ceased to lead. All other led partitions had no traffic. Lags
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import field
 from typing import Final, NamedTuple, Protocol
@@ -22,8 +21,6 @@ Lags = Mapping[TopicIdPartition, int]
 """Largest lag of any group, in records. Partitions without a group are missing."""
 
 SPAN_SECONDS: Final = 10
-SPANS_KEPT: Final = 30
-MINUTES_KEPT: Final = 60
 
 
 class Counting(Protocol):
@@ -78,8 +75,6 @@ class _Seen(NamedTuple):
 
 class TrafficMeter:
     def __init__(self) -> None:
-        self.spans: deque[Span] = deque(maxlen=SPANS_KEPT)
-        self.minutes: deque[Span] = deque(maxlen=MINUTES_KEPT)
         self._open: list[Span] = []
         """Spans of the present minute."""
         self._seen: dict[int, _Seen] = {}
@@ -122,14 +117,11 @@ class TrafficMeter:
         cpu = None if cpu_seconds is None or cpu_before is None else max(0.0, cpu_seconds - cpu_before)
         span = Span(max(seconds or 0.0, 0.0), cpu, carried, _changed(self.lags, lags))
         self.lags = lags
-        if seconds is not None:
-            self.spans.append(span)
         self._open.append(span)
 
     def close_minute(self) -> Span:
         """Returns the span since the last call."""
         minute, self._open = joined(self._open), []
-        self.minutes.append(minute)
         return minute
 
     def led(self) -> Iterable[TopicIdPartition]:
