@@ -103,7 +103,7 @@ class LoadMonitor:
 
     def past(self) -> Past:
         """Returns the usage of all nodes since this time yesterday; empty on nodes other than the controller."""
-        return {} if self._cluster_load is None else self._cluster_load.past(self._clock.wall_ms())
+        return {} if self._cluster_load is None else self._cluster_load.course.past(self._clock.wall_ms())
 
     def errors(self) -> Mapping[str, float]:
         """Returns the recent errors of forecasts (`Expectation.errors`); empty if unknown."""

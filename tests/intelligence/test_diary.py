@@ -96,7 +96,7 @@ def test_new_controller_restores_cluster_load_from_stored_reports(tmp_path: Path
     picture.take(data, now * 60_000)
     found = picture.outlook(now * 60_000, image(1))
     assert found is not None
-    past = picture.past(now * 60_000)["network"]
+    past = picture.course.past(now * 60_000)["network"]
     assert 24 * 6 + 3 < len(past) <= 25 * 6 + 1
     assert {round(used, -1) for _, used in past} == {1000}
     assert ClusterLoad().outlook(0, MetadataImage("a")) is None

@@ -109,7 +109,8 @@ def test_without_lightgbm_baselines_serve_and_say_why(monkeypatch: pytest.Monkey
     def missing() -> None:
         raise trees.TreesUnavailableError("libgomp.so.1 is missing")
 
-    monkeypatch.setattr(trees, "_library", missing)
+    monkeypatch.setattr(trees, "load_library", missing)
+    monkeypatch.setattr("sprawl.intelligence.forecast.forecaster.load_library", missing)
     forecaster = Forecaster()
     assert "libgomp" in messages.lesson(forecaster(messages.pack(Begin(100, "=== horizon 0 quantile 0.5\n")))).problem
     tell(forecaster, range(BEGIN, BEGIN + DAY, 5), 5)

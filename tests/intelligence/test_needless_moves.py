@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from sprawl.intelligence.balancer.cluster import ClusterArrays, disk_move
-from sprawl.intelligence.balancer.move_journal import BalancerMove, Mover
+from sprawl.intelligence.balancer.move_journal import BalancerMove, make_move
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
 from sprawl.quorum.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -41,5 +41,5 @@ async def test_nothing_is_moved_to_a_node_that_stops_or_has_stopped(state: dict[
         "a-0", "a", 0, "orders", 0, MoveKind.LEADER, Goal.LEADERS, 1, 2, before=(1, 2), after=(2, 1), reason=""
     )
     with pytest.raises(ApiError, match="node 2, which is not active") as refusal:
-        await Mover(NOBODY, NOBODY).make(image, move, 0)
+        await make_move(NOBODY, NOBODY, image, move)
     assert refusal.value.code is ErrorCode.BROKER_NOT_AVAILABLE

@@ -72,11 +72,8 @@ class ClusterArrays:
         """Moves a replica from node `gone` to node `come`. If it led, the new replica leads."""
         replicas = self.replicas.copy()
         replicas[partition] = np.where(replicas[partition] == gone, come, replicas[partition])
-        leader = self.leader
-        if leader[partition] == gone:
-            leader = leader.copy()
-            leader[partition] = come
-        return replace(self, replicas=replicas, leader=leader)
+        moved = replace(self, replicas=replicas)
+        return moved.with_leader(partition, come) if self.leader[partition] == gone else moved
 
 
 @dataclass(frozen=True, slots=True)

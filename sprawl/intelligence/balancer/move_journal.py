@@ -172,37 +172,28 @@ class MoveJournal:
         return {each.undoes for each in self._made.values() if each.undoes}
 
 
-class Mover:
-    """Has the controller carry out a move of the balancer, and records it as an event.
+async def make_move(controller: Controller, events: EventLog, image: MetadataImage, move: BalancerMove) -> None:
+    """Has the controller carry out a move of the balancer, and records it as an event. Raises `ApiError`.
 
     To move a leader, another replica becomes the preferred one and is elected. The regular return of preferred leaders
     therefore does not undo the move. A replica is moved by an ordinary reassignment: copied first, with the throttle
     for rebuilt replicas.
     """
-
-    def __init__(self, controller: Controller, events: EventLog) -> None:
-        self._controller = controller
-        self._events = events
-
-    async def make(self, image: MetadataImage, move: BalancerMove, now_ms: int) -> BalancerMove:
-        """Carries out a move and returns it with its time. Raises `ApiError`."""
-        _, partition = find(image, move.topic, move.partition)
-        if set(Move.of(partition).target) != set(move.before):
-            raise ApiError(
-                ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
-                f"{move.subject} is no longer on nodes {list(move.before)}: it was moved since the plan was made",
-            )
-        target = image.brokers.get(move.target)
-        if target is None or not target.active:
-            raise ApiError(
-                ErrorCode.BROKER_NOT_AVAILABLE, f"{move.subject} cannot go to node {move.target}, which is not active"
-            )
-        (refusal,) = await self._controller.reassign([Reassignment(move.topic, move.partition, move.after)])
-        if refusal is None and move.what is MoveKind.LEADER:
-            election = Election(move.topic, move.partition, ElectionType.PREFERRED)
-            (refusal,) = await self._controller.elect_leaders([election])
-        if refusal is not None and refusal.code is not ErrorCode.ELECTION_NOT_NEEDED:
-            raise refusal
-        made = replace(move, time_ms=now_ms)
-        self._events.note(MOVED, made.subject, made.reason, **made.event_fields())
-        return made
+    _, partition = find(image, move.topic, move.partition)
+    if set(Move.of(partition).target) != set(move.before):
+        raise ApiError(
+            ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
+            f"{move.subject} is no longer on nodes {list(move.before)}: it was moved since the plan was made",
+        )
+    target = image.brokers.get(move.target)
+    if target is None or not target.active:
+        raise ApiError(
+            ErrorCode.BROKER_NOT_AVAILABLE, f"{move.subject} cannot go to node {move.target}, which is not active"
+        )
+    (refusal,) = await controller.reassign([Reassignment(move.topic, move.partition, move.after)])
+    if refusal is None and move.what is MoveKind.LEADER:
+        election = Election(move.topic, move.partition, ElectionType.PREFERRED)
+        (refusal,) = await controller.elect_leaders([election])
+    if refusal is not None and refusal.code is not ErrorCode.ELECTION_NOT_NEEDED:
+        raise refusal
+    events.note(MOVED, move.subject, move.reason, **move.event_fields())

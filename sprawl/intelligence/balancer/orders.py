@@ -5,8 +5,8 @@ The active controller answers; other nodes forward the request (`handlers/forwar
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -16,31 +16,33 @@ if TYPE_CHECKING:
     from sprawl.intelligence.balancer.service import BalancerService, Evaluation, PlanResult
     from sprawl.intelligence.scaling.service import ScalingService
 
+_READS: Final = ("state", "history", "plan")
+_CHANGES: Final = ("approve", "undo", "pause")
+
 
 class Orders:
     def __init__(self, balancer: BalancerService, scaling: ScalingService, authorizer: Authorizer) -> None:
         self._balancer = balancer
         self._scaling = scaling
         self._authorizer = authorizer
-        self._known: dict[str, tuple[Operation, Callable[[Mapping[str, Any]], Awaitable[Any]]]] = {
-            "state": (Operation.DESCRIBE, self._state),
-            "history": (Operation.DESCRIBE, self._history),
-            "plan": (Operation.DESCRIBE, self._plan),
-            "approve": (Operation.ALTER, self._approve),
-            "undo": (Operation.ALTER, self._undo),
-            "pause": (Operation.ALTER, self._pause),
-        }
 
     async def do(self, requester: Requester, given: Mapping[str, Any]) -> Any:
         """Raises `ApiError`, `ClientError`."""
-        if given.get("order") not in self._known:
-            raise ApiError(ErrorCode.INVALID_REQUEST, f"unknown balancer request; known: {', '.join(self._known)}")
-        operation, do = self._known[given["order"]]
-        check_access(self._authorizer, requester, operation, CLUSTER)
-        return await do(given)
-
-    async def _state(self, _: Mapping[str, Any]) -> dict[str, Any]:
-        balancer = self._balancer
+        order, balancer, known = given.get("order"), self._balancer, _READS + _CHANGES
+        if order not in known:
+            raise ApiError(ErrorCode.INVALID_REQUEST, f"unknown balancer request; known: {', '.join(known)}")
+        check_access(self._authorizer, requester, Operation.DESCRIBE if order in _READS else Operation.ALTER, CLUSTER)
+        match order:
+            case "history":
+                return [_move(each) for each in (await balancer.history())[-int(given["limit"]) :]]
+            case "approve":
+                return _done(await balancer.approve(str(given["plan"])))
+            case "undo":
+                return _done(await balancer.undo())
+            case "plan":
+                await balancer.plan()
+            case "pause":
+                await balancer.pause(bool(given["paused"]))
         return {
             "mode": balancer.mode.value,
             "paused": balancer.paused,
@@ -55,24 +57,6 @@ class Orders:
             return None
         hours = [{"in": hour, "nodes": nodes} for hour, nodes in sorted(advice.hours.items())]
         return {"nodes": self._scaling.nodes, "advised": advice.nodes, "reason": advice.reason, "hours": hours}
-
-    async def _plan(self, _: Mapping[str, Any]) -> dict[str, Any]:
-        await self._balancer.plan()
-        return await self._state({})
-
-    async def _history(self, given: Mapping[str, Any]) -> list[dict[str, Any]]:
-        made = await self._balancer.history()
-        return [_move(each) for each in made[-int(given["limit"]) :]]
-
-    async def _approve(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        return _done(await self._balancer.approve(str(given["plan"])))
-
-    async def _undo(self, _: Mapping[str, Any]) -> dict[str, Any]:
-        return _done(await self._balancer.undo())
-
-    async def _pause(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        await self._balancer.pause(bool(given["paused"]))
-        return await self._state({})
 
 
 def _look(look: Evaluation | None) -> dict[str, Any]:

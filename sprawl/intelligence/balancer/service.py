@@ -89,12 +89,9 @@ class BalancerService:
         """Allows one evaluation or plan at a time."""
         self.last: Evaluation | None = None
         """The last evaluation; None before the first one of this term."""
+        self.node_id = self._quorum.node_id
         self.outlook = outlook
         self.looked = looked
-
-    @property
-    def node_id(self) -> int:
-        return self._quorum.node_id
 
     @property
     def mode(self) -> BalancerMode:
@@ -213,12 +210,13 @@ class BalancerService:
 
     async def _make(self, moves: Iterable[BalancerMove]) -> PlanResult:
         """Carries out moves and withdraws the present plan, because the cluster has changed."""
-        from sprawl.intelligence.balancer.move_journal import Mover
+        from sprawl.intelligence.balancer.move_journal import make_move
 
-        balancer, mover, done = await self._of_this_term(), Mover(self._controller, self._events), PlanResult()
+        balancer, done = await self._of_this_term(), PlanResult()
         for move in moves:
+            made = replace(move, time_ms=self._runtime.clock.wall_ms())
             try:
-                made = await mover.make(self._quorum.image, move, self._runtime.clock.wall_ms())
+                await make_move(self._controller, self._events, self._quorum.image, made)
             except ApiError as refusal:
                 log.warning("%s: move refused, rest of the plan dropped: %s", move.subject, refusal)
                 done.refused = str(refusal)

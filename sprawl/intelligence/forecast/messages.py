@@ -10,7 +10,7 @@ from __future__ import annotations
 import io
 import json
 from dataclasses import asdict, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
 import numpy as np
@@ -69,23 +69,24 @@ class Expectation:
     """Recent errors of the `followed` forecasts, the `model` and the best `baseline`, as parts of the actual load."""
 
 
-_QUESTIONS: Final[dict[str, type[Question]]] = {each.__name__: each for each in (Begin, Take, Foresee, Learn)}
-_BODIES: Final = {"Begin": "trees", "Take": "batches", "Lesson": "trees"}
-"""The field of each message that follows the JSON line as bytes."""
-T = TypeVar("T")
-
-
 def pack(message: Question | Lesson) -> bytes:
-    kind, fields = type(message).__name__, asdict(message)
-    body = fields.pop(_BODIES.get(kind, ""), b"")
-    return _line({"kind": kind, **fields}) + (body.encode() if isinstance(body, str) else body)
+    """Trees and batches follow the JSON line as bytes."""
+    fields = asdict(message)
+    body: bytes = fields.pop("batches", b"") or fields.pop("trees", "").encode()
+    return _line({"kind": type(message).__name__, **fields}) + body
 
 
 def question(data: bytes) -> Question:
     """Raises `ValueError`."""
     fields, body = _split(data)
-    kind = fields.pop("kind")
-    return _QUESTIONS[kind](**fields, **_body_of(kind, body))
+    match fields["kind"]:
+        case "Begin":
+            return Begin(fields["most"], body.decode())
+        case "Take":
+            return Take(fields["now_ms"], body)
+        case "Foresee":
+            return Foresee(fields["now_ms"])
+    return Learn()
 
 
 def lesson(data: bytes) -> Lesson:
@@ -130,8 +131,3 @@ def _split(data: bytes) -> tuple[dict[str, Any], bytes]:
     line, _, body = data.partition(b"\n")
     fields: dict[str, Any] = json.loads(line)
     return fields, body
-
-
-def _body_of(kind: str, body: bytes) -> dict[str, Any]:
-    name = _BODIES.get(kind)
-    return {} if name is None else {name: body if name == "batches" else body.decode()}

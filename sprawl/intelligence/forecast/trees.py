@@ -93,7 +93,7 @@ class Trees:
 
     @classmethod
     def from_text(cls, text: str) -> Trees:
-        library = _library()
+        library = load_library()
         boosted, _, summed = text.partition(_SUMMED)
         parts = _HEAD.split(boosted)[1:]
         if not parts:
@@ -110,7 +110,7 @@ def learn(horizons: Sequence[TreeRows], rounds: int) -> Trees:
 
 def learnt_by_horizon(horizons: Sequence[TreeRows], rounds: int) -> Iterator[Trees]:
     """Trains one horizon after the other, so that callers can do other work in between. The last result is complete."""
-    library = _library()
+    library = load_library()
     boosters = {}
     logs = [rows.logs for rows in horizons if rows.logs is not None]
     weights = sums.learn(logs) if len(logs) == len(horizons) else None
@@ -123,12 +123,8 @@ def learnt_by_horizon(horizons: Sequence[TreeRows], rounds: int) -> Iterator[Tre
         yield Trees(boosters, weights)
 
 
-def load_library() -> None:
+def load_library() -> Any:
     """Raises `TreesUnavailableError`."""
-    _library()
-
-
-def _library() -> Any:
     try:
         import lightgbm
     except (ImportError, OSError) as error:

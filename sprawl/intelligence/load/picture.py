@@ -70,7 +70,7 @@ class ClusterUsage:
 class ClusterLoad:
     def __init__(self) -> None:
         self._present: Present | None = None
-        self._course = ClusterUsage()
+        self.course = ClusterUsage()
 
     @property
     def prepared(self) -> bool:
@@ -102,12 +102,9 @@ class ClusterLoad:
         """Returns None while nothing is known."""
         return None if self._present is None else self._present.outlook(now_ms, image)
 
-    def past(self, now_ms: int) -> Past:
-        return self._course.past(now_ms)
-
     def _note(self, report: LoadReport, now: int) -> None:
         if report.minute <= now + _AHEAD:
-            self._course.take(report)
+            self.course.take(report)
             if report.minute >= now - _PRESENT_MINUTES:
                 self.prepare().take(report)
 

@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import math
 import struct
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Generator, Iterable
 from dataclasses import replace
 from heapq import nlargest
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 from sprawl.intelligence.load.meter import Carried, Counting, Lags, Span, TrafficMeter
-from sprawl.quorum.image import TopicIdPartition
 from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
@@ -46,7 +45,11 @@ HOUR: Final = 60
 
 def pack(node: int, minute: int, span: Span) -> bytes:
     """`minute` is counted from 1970."""
-    chosen, lags = _busiest(span.partitions), _longest(span.lags)
+    chosen, lags = span.partitions, span.lags
+    if len(chosen) > MOST_ENTRIES:
+        chosen = dict(nlargest(MOST_ENTRIES, chosen.items(), key=lambda item: item[1].bytes_in + item[1].bytes_out))
+    if len(lags) > MOST_LAGS:
+        lags = dict(nlargest(MOST_LAGS, lags.items(), key=lambda item: math.inf if item[1] is None else item[1]))
     topics = {topic: number for number, topic in enumerate(sorted({topic for topic, _ in (*chosen, *lags)}))}
     entries = sorted(chosen, key=lambda key: (topics[key[0]], key[1]))
     carried = [chosen[key] for key in entries]
@@ -74,18 +77,6 @@ def pack(node: int, minute: int, span: Span) -> bytes:
             ),
         )
     )
-
-
-def _busiest(partitions: Mapping[TopicIdPartition, Carried]) -> Mapping[TopicIdPartition, Carried]:
-    if len(partitions) <= MOST_ENTRIES:
-        return partitions
-    return dict(nlargest(MOST_ENTRIES, partitions.items(), key=lambda item: item[1].bytes_in + item[1].bytes_out))
-
-
-def _longest(lags: Mapping[TopicIdPartition, int | None]) -> Mapping[TopicIdPartition, int | None]:
-    if len(lags) <= MOST_LAGS:
-        return lags
-    return dict(nlargest(MOST_LAGS, lags.items(), key=lambda item: math.inf if item[1] is None else item[1]))
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from sprawl.config.broker import BrokerConfig
-from sprawl.intelligence.scaling.steps import CallCommand, DrainNode, ForgetNode, KeepNode, Nodes, Step, Steps
+from sprawl.intelligence.scaling.steps import CallCommand, DrainNode, ForgetNode, KeepNode, Nodes, Steps
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import ConfigKind
 from sprawl.quorum.quorum import MetadataQuorum
@@ -117,12 +117,7 @@ class ScalingService:
     async def _follow(self, advice: Advice) -> None:
         if self._steps is None:
             self._steps = Steps(_leaving(await self._events.past(_PAST)))
-        step = self._steps.next(self._runtime.clock.monotonic(), self._nodes(), advice.nodes)
-        if step is not None:
-            await self._take(step, advice)
-
-    async def _take(self, step: Step, advice: Advice) -> None:
-        match step:
+        match step := self._steps.next(self._runtime.clock.monotonic(), self._nodes(), advice.nodes):
             case DrainNode(node):
                 self._events.note(STEP, f"node {node}", f"draining: {advice.reason}", act="drain", broker=node)
                 await self._weigh(node, "0")
