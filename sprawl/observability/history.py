@@ -10,6 +10,7 @@ from array import array
 from bisect import bisect_right
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import pairwise
 from typing import Final
 
 from sprawl.observability.alerts import Alert
@@ -71,9 +72,6 @@ class Series:
         began, ended = times[after - 1], times[after]
         part = (time - began) / (ended - began)
         return tuple(column[after - 1] + part * (column[after] - column[after - 1]) for column in self._columns)
-
-
-_NO_SAMPLES: Final = Series(3)
 
 
 class NodeHistory:
@@ -139,16 +137,16 @@ class NodeHistory:
 
         None: before the first sample.
         """
-        series = self._total if topic is None else self._topics.get(topic)
-        if series is None:
-            series = _NO_SAMPLES
+        series = self._total if topic is None else self._topics.get(topic, Series(3))
         found: list[Counts | None] = []
-        before: tuple[float, tuple[float, ...]] | None = None
-        for number, time in enumerate(times):
-            now = series.at(time)
-            if number:
-                found.append(None if now is None or before is None else _rates(before, (time, now)))
-            before = None if now is None else (time, now)
+        for (began, before), (ended, after) in pairwise((time, series.at(time)) for time in times):
+            if before is None or after is None:
+                found.append(None)
+                continue
+            bytes_in, bytes_out, records = (
+                (now - then) / (ended - began) for now, then in zip(after, before, strict=True)
+            )
+            found.append((bytes_in, bytes_out, records))
         return found
 
     def lag_of(self, group: str) -> list[tuple[float, int, float]]:
@@ -158,12 +156,6 @@ class NodeHistory:
             return []
         rows = (series.row(index) for index in range(len(series.times)))
         return [(at, int(records), seconds) for at, (records, seconds) in zip(series.times, rows, strict=True)]
-
-
-def _rates(before: tuple[float, tuple[float, ...]], after: tuple[float, tuple[float, ...]]) -> Counts:
-    seconds = after[0] - before[0]
-    bytes_in, bytes_out, records = ((now - then) / seconds for now, then in zip(after[1], before[1], strict=True))
-    return bytes_in, bytes_out, records
 
 
 _MOST_TOPICS: Final = 1000

@@ -20,12 +20,6 @@ from sprawl_protocol.dataclass import dataclass
 
 log = logging.getLogger(__name__)
 
-LEVELS: Final = {
-    "debug": logging.DEBUG,
-    "info": logging.INFO,
-    "warning": logging.WARNING,
-    "error": logging.ERROR,
-}
 _KEPT_CHARACTERS: Final = 512 * 1024
 """A few thousand lines. They become one answer of the HTTP API, which must not hold up the event loop."""
 
@@ -39,7 +33,7 @@ def configure(level: str, stream: TextIO | None = None) -> logging.Handler:
     for old in root.handlers[:]:
         root.removeHandler(old)
     root.addHandler(handler)
-    root.setLevel(LEVELS[level])
+    root.setLevel(level.upper())
     logging.raiseExceptions = False  # if the log's disk is full, logging errors must not fill it further
     return handler
 

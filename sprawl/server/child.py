@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator
 from typing import Final
 
 from sprawl.runtime import collector
@@ -23,18 +22,12 @@ def main() -> int:
     from sprawl.config.members import taken_over
     from sprawl.server.process import run
 
-    line = b"".join(_up_to_newline(_STDIN))
+    line = b""  # read without a buffer, because the end of the pipe is awaited on the descriptor itself
+    while not line.endswith(b"\n") and (piece := os.read(_STDIN, 65536)):
+        line += piece
     if not line.endswith(b"\n"):
         return 1  # the supervisor ended before it sent the settings
     return run(Loaded(taken_over(line), ()), lifeline=_STDIN)
-
-
-def _up_to_newline(fd: int) -> Iterator[bytes]:
-    """Reads no further than the newline, because the end of the pipe is awaited on the descriptor itself."""
-    while piece := os.read(fd, 65536):
-        yield piece
-        if piece.endswith(b"\n"):
-            return
 
 
 if __name__ == "__main__":

@@ -61,8 +61,9 @@ class HttpServer:
         self._runtime = runtime
         self._node = node
         self._environment = environment if _wants_otel(environment) else {}
-        self._built_parts: tuple[Services, dict[ApiKey, Handler], Listeners] | None = None
-        self._logins: HttpLogins | None = None
+        self._services: Services | None = None
+        self._logins: HttpLogins
+        """Exists with the services. No request gets that far before."""
         self._tls: ListenerTls | None = None
         self._watch = Watch(
             node.metrics,
@@ -80,17 +81,16 @@ class HttpServer:
         self._outside_registry: AnyRegistry | None = None
         if config.http is not None:
             self.service = ApiService(
-                __version__, identify=self._identify, renewal=self._renewal, in_thread=runtime.in_thread
+                __version__,
+                identify=self._identify,
+                renewal=lambda headers: self._logins.renewal(headers),
+                in_thread=runtime.in_thread,
             )
             self.front = self._front(
                 config.http,
                 RegistryHttp(self._registry, self._identify),
                 RegistryHttp(self._used_registry, self._identify, prefix="/v1/schema-registry"),
-                TablesHttp(
-                    lambda: None if self._built_parts is None else self._built_parts[0],
-                    self._identify,
-                    self._bearer_token,
-                ),
+                TablesHttp(lambda: self._services, self._identify, lambda request: self._logins.token(request)),
                 self.service,
             )
         if config.http_listeners or config.sprawl_alerts_webhook_url or self._environment:
@@ -121,7 +121,7 @@ class HttpServer:
         """Starts the API, the registry's own port and the monitoring, once clients are served. Raises `ConfigError`,
         `OSError`."""
         otel = _otel(self._node, self._config, self._runtime, self._environment) if self._environment else None
-        if self.service is not None and self._built_parts is not None:
+        if self.service is not None and self._services is not None:
             if self._schema_registry():  # its address must be right
                 self.service.set_operations(await self._operations())
             else:
@@ -144,42 +144,30 @@ class HttpServer:
         log.info("schema registry on %s://%s", "https" if where.encrypted else "http", address(where.host, port))
 
     def _registry(self) -> RegistryService | None:
-        return None if self._built_parts is None else self._built_parts[0].registry.service
+        return None if self._services is None else self._services.registry.service
 
     def _used_registry(self) -> AnyRegistry | None:
         """Returns the registry whose schemas the records of this cluster have."""
-        if self._built_parts is None or not self._schema_registry():
+        if self._services is None or not self._schema_registry():
             return self._registry()
         if self._outside_registry is None:
             from sprawl.server.outside_registry import OutsideRegistry
 
-            authorizer = self._built_parts[0].metadata.authorizer
+            authorizer = self._services.metadata.authorizer
             self._outside_registry = OutsideRegistry(self._schema_registry(), self._runtime, authorizer)
         return self._outside_registry
 
     def _schema_registry(self) -> str:
-        assert self._built_parts is not None, "the node has started"
-        services, _, _ = self._built_parts
-        return services.settings.broker(services.image()).sprawl_schema_registry_url
+        return "" if self._services is None else self._services.present().sprawl_schema_registry_url
 
     async def _operations(self) -> list[HttpOperation]:
         """Raises `ConfigError`."""
-        assert self._built_parts is not None and self._logins is not None, "the node has started"
-        services, routes, listeners = self._built_parts
+        assert self._services is not None, "the node has started"
         all_operations = await self._runtime.in_thread(_import_operations)
-        return all_operations(self._logins, services, routes, listeners, self._runtime)
+        return all_operations(self._logins, self._services, self._routes, self._listeners, self._runtime)
 
     async def _identify(self, request: HttpRequest) -> Principal:
-        assert self._logins is not None, "operations exist only with the services"
         return await self._logins.identify(request)
-
-    async def _bearer_token(self, request: HttpRequest) -> str:
-        assert self._logins is not None, "operations exist only with the services"
-        return await self._logins.token(request)
-
-    def _renewal(self, headers: Mapping[str, str]) -> str:
-        assert self._logins is not None, "operations exist only with the services"
-        return self._logins.renewal(headers)
 
     def _built(self, services: Services, routes: dict[ApiKey, Handler], listeners: Listeners) -> None:
         config = self._config
@@ -196,7 +184,7 @@ class HttpServer:
             cookie=f"sprawl-{services.identity.cluster_id}",
         )
         self._watch.installed(services, routes, listeners)
-        self._built_parts = services, routes, listeners
+        self._services, self._routes, self._listeners = services, routes, listeners
         self._receive_client_metrics(services.monitoring.client_telemetry)
 
     def _receive_client_metrics(self, telemetry: ClientTelemetry) -> None:

@@ -19,9 +19,9 @@ import re
 import signal
 import sys
 from asyncio.subprocess import PIPE, STDOUT, Process
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final, Literal
+from typing import Final, Literal
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
@@ -30,7 +30,8 @@ from sprawl.config.loading import Loaded
 from sprawl.config.members import directory_of, handover, members_of
 from sprawl.monitoring.cpu_limit import cpu_limit
 from sprawl.observability import logs
-from sprawl.runtime.pauses import Backoff
+from sprawl.runtime.pauses import Backoff, set_within
+from sprawl.runtime.tasks import cancel_all
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
 
@@ -138,7 +139,7 @@ class Supervisor:
                 return False
             delay = backoff.after(lived)
             log.error("%s %s after %.1f s; restarting it in %g s", name, _ending(code), lived, delay, extra=_LOUD)
-            if await _within(delay, self._stop.wait()):
+            if await set_within(self._stop, delay):
                 return False
 
     async def _once(self, member: BrokerConfig) -> int:
@@ -168,25 +169,27 @@ class Supervisor:
             return await node.wait()
         finally:
             node.stdin.close()
-            if not await _within(1.0, asyncio.shield(relaying)):
-                relaying.cancel()  # another process still holds the pipe
+            await asyncio.wait([relaying], timeout=1.0)
+            relaying.cancel()  # another process may still hold the pipe
 
     async def _until_ended(self, node: Process, member: BrokerConfig) -> None:
-        """Returns when the process has ended, by itself or after a stop was requested."""
-        ended = asyncio.create_task(node.wait())
+        """Returns when the process has ended by itself, or was stopped or killed on request."""
+        ended, stop, kill = (asyncio.create_task(each.wait()) for each in (node, self._stop, self._kill))
         try:
-            await _first_of(ended, self._stop.wait())
+            await asyncio.wait((ended, stop), return_when=asyncio.FIRST_COMPLETED)
             if ended.done():
                 return
-            _send(node, signal.SIGTERM)
+            with suppress(ProcessLookupError):
+                node.terminate()
             timeout = member.sprawl_shutdown_timeout_ms / 1000 + self._grace
-            if not await _within(timeout, _first_of(ended, self._kill.wait())):
+            done, _ = await asyncio.wait((ended, kill), timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+            if not done:
                 log.error("%s did not stop within %g s; killing it", _name(member), timeout, extra=_LOUD)
             if not ended.done():
-                _send(node, signal.SIGKILL)
-            await ended
+                with suppress(ProcessLookupError):
+                    node.kill()
         finally:
-            ended.cancel()
+            await cancel_all((ended, stop, kill))
 
     async def _relay(self, source: asyncio.StreamReader, prefix: bytes) -> None:
         """Relays the output of a node line by line. Overlong lines are split."""
@@ -252,30 +255,6 @@ def ports_in_use(members: Sequence[BrokerConfig]) -> str:
                     if problem.errno == errno.EADDRINUSE:
                         taken.append(address(host, port))
     return f"{', '.join(taken)} {'is' if len(taken) == 1 else 'are'}" if taken else ""
-
-
-async def _first_of(one: asyncio.Task[Any], other: Coroutine[Any, Any, Any]) -> None:
-    """Returns when either has ended, and cancels the second."""
-    waiting = asyncio.create_task(other)
-    try:
-        await asyncio.wait((one, waiting), return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        waiting.cancel()
-
-
-async def _within(seconds: float, work: Coroutine[Any, Any, Any] | asyncio.Future[Any]) -> bool:
-    """Returns True if `work` ended in time."""
-    try:
-        async with asyncio.timeout(seconds):
-            await work
-    except TimeoutError:
-        return False
-    return True
-
-
-def _send(node: Process, number: signal.Signals) -> None:
-    with suppress(ProcessLookupError):
-        node.send_signal(number)
 
 
 def _ending(code: int) -> str:
