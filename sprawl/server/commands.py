@@ -98,7 +98,8 @@ def start(
     follow: Annotated[
         str | None,
         typer.Option(
-            help="Follow all topics of another Kafka cluster, from the first start on. Names its brokers.",
+            help="Follow all topics of another Kafka cluster, from the first start on. Names its brokers. Without "
+            "--http, the node serves HTTP on 127.0.0.1, 552 ports above its first listener: 9644 for 9092.",
             metavar="HOST:PORT[,...]",
         ),
     ] = None,

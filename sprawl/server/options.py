@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -19,6 +20,8 @@ USAGE: Final = 2
 HTTP_VARIABLE: Final = "SPRAWL_HTTP"
 """Names the HTTP address of a node, for `sprawl status` as for `sprawl-admin`."""
 HTTP_ADDRESS: Final = "127.0.0.1:9644"
+_HTTP_ABOVE: Final = 9644 - 9092
+"""Distance of the usual HTTP port from the usual port of clients."""
 STATUS_TIMEOUT: Final = 3.0
 """Seconds that `sprawl status` waits for an answer."""
 
@@ -52,13 +55,20 @@ def load_start(file: str | None, pairs: Iterable[str], options: Mapping[str, str
         for name, value in options.items()
         if value is not None
     ]
-    return load(
+    load_with = partial(
+        load,
         file=None if file is None else (file, read(file)),
         environment=os.environ,
-        arguments=[*given, *(parse_pair(pair) for pair in pairs)],
         host_name=_host_name,
         placeholders=placeholders(),
     )
+    given += map(parse_pair, pairs)
+    loaded = load_with(arguments=given)
+    if (options.get("follow") or options.get("follow_config")) and KEYS["http"] not in loaded.config.given:
+        port = loaded.config.endpoints[0].port + _HTTP_ABOVE  # `sprawl-admin link` needs the HTTP API
+        if _HTTP_ABOVE < port < 2**16:
+            return load_with(arguments=[*given, Setting(KEYS["http"], f"127.0.0.1:{port}", "--follow")])
+    return loaded
 
 
 def status_address() -> str:

@@ -408,3 +408,17 @@ def test_sigterm_before_first_import_stops_the_start(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "sprawl.server.cli", "start", "--data-dir", str(tmp_path / "data")]
     assert subprocess.run(command, preexec_fn=told_to_stop, timeout=60).returncode == 0
     assert not (tmp_path / "data").exists()
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({"follow": "127.0.0.1:1"}, "127.0.0.1:9644"),
+        ({"follow_config": "client.properties", "listeners": "PLAINTEXT://127.0.0.1:9192"}, "127.0.0.1:9744"),
+        ({"follow": "127.0.0.1:1", "http": "127.0.0.1:8080"}, "127.0.0.1:8080"),
+        ({"follow": "127.0.0.1:1", "http": ""}, ""),
+        ({"follow": None}, ""),
+    ],
+)
+def test_a_node_that_follows_serves_the_http_api_for_the_link_commands(options, expected) -> None:
+    assert load_start(None, [], options).config.sprawl_http_listener == expected
