@@ -59,7 +59,7 @@ class LockedDatabase:
             self._connection.register(given, rows)
             sources.append(f"FROM {quoted_name(given)}")
         content = " UNION ALL BY NAME ".join(sources)
-        for name in names:
+        for name in {tuple(map(str.casefold, each)): each for each in names}.values():  # DuckDB ignores case
             self._create_place(name)
             self._connection.execute(f"CREATE VIEW {'.'.join(map(quoted_name, name))} AS {content}")
 

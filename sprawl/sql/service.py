@@ -18,7 +18,7 @@ from sprawl.sql.messages import (
 )
 from sprawl.sql.query_processes import QueryProcesses
 from sprawl.sql.topic_access import TopicAccess
-from sprawl.sql.topic_names import asks_for_topics, list_of_topics, with_quotes, with_topics
+from sprawl.sql.topic_names import asks_for_topics, list_of_topics, why_ambiguous, with_quotes, with_topics
 from sprawl.sql.topic_reading import QueriedTopic, QuerySources, TopicReading
 from sprawl_protocol.dataclass import dataclass
 
@@ -67,6 +67,8 @@ class SqlService:
                 if topic is not None:
                     since[topic] = None if topic in names else time_ms
                     names.setdefault(topic, []).append(table)
+            if problem := why_ambiguous(names):
+                raise QueryError(problem)
             settings = {topic: access.settings(topic) for topic in names}
             tables = await self._tables()
             sources = QuerySources(self._cluster, self._runtime.clock, self._schemas(), tables, most_records)

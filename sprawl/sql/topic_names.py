@@ -39,3 +39,12 @@ def topic_named(name: str, topics: Iterable[str]) -> str | None:
     folded = name.casefold()
     found = [each for each in topics if each.casefold() == folded]
     return name if name in found else found[0] if len(found) == 1 else None
+
+
+def why_ambiguous(topics: Iterable[str]) -> str:
+    """Returns the reason why one query cannot read all these topics; empty if it can."""
+    seen: dict[str, str] = {}
+    for each in topics:
+        if (other := seen.setdefault(each.casefold(), each)) != each:
+            return f"SQL cannot tell the topics {other} and {each} apart, because it ignores case. Ask them one by one."
+    return ""

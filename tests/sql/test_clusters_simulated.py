@@ -16,12 +16,14 @@ from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation
 
 
+def topics_of(services: Services) -> CallersTopics:
+    return CallersTopics(services, Caller(ANONYMOUS, "127.0.0.1"))
+
+
 async def answered(services: Services) -> tuple[list[Any], list[int]]:
     """Returns the numbers in all records, and the missing partitions."""
     service = await services.sql.service()
-    found = await service.answer(
-        f'SELECT n FROM "{TOPIC}" ORDER BY n', CallersTopics(services, Caller(ANONYMOUS, "127.0.0.1")), 100, 1000
-    )
+    found = await service.answer(f'SELECT n FROM "{TOPIC}" ORDER BY n', topics_of(services), 100, 1000)
     return [n for (n,) in json.loads(bytes(found.rows.rows))], list(found.topics[0].missing_partitions)
 
 
@@ -37,6 +39,9 @@ async def scenario(world: Simulation, cluster: SimulatedCluster) -> None:
     asked, lost = (next(each for at, each in cluster.members.items() if f"n{at}" == leaders[part]) for part in (0, 2))
     assert asked.node is not None and asked.node.services is not None
     assert await asked.machine.run(answered(asked.node.services)) == ([0, 1, 2], [])
+    service, access = await asked.machine.run(asked.node.services.sql.service()), topics_of(asked.node.services)
+    twice = await asked.machine.run(service.answer(f"FROM {TOPIC} a JOIN {TOPIC.upper()} b USING (n)", access, 9, 9))
+    assert twice.rows.count == 3
     lost.kill()
     assert await asked.machine.run(answered(asked.node.services)) == ([0, 1], [2])
     await asyncio.sleep(30)

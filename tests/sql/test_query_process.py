@@ -8,6 +8,7 @@ import pytest
 
 from sprawl.sql.messages import ParseQuery, QueryRefused
 from sprawl.sql.query_process import QueryProcess
+from sprawl.sql.topic_names import why_ambiguous
 from tests.sql.asking import answer, ask
 
 ORDERS = [b'{"who": {"name": "ada"}, "amount": 12}', b'{"who": {"name": "bob"}, "amount": 0.5}']
@@ -21,6 +22,11 @@ def test_fields_are_columns() -> None:
 @pytest.mark.parametrize("name", ['"orders-v1.Old"', "orders.v1", "a.b.c", '"order"', "Orders", "temperature"])
 def test_topics_with_any_name_are_tables(name: str) -> None:
     assert answer(f"SELECT count(*) FROM {name}", {name.replace('"', ""): ORDERS}) == [[2]]
+
+
+def test_topics_that_differ_only_by_case_are_refused_in_one_query() -> None:
+    assert "topics orders and Orders" in why_ambiguous(["orders", "people", "Orders"])
+    assert not why_ambiguous(["orders", "people"])
 
 
 def test_topics_can_be_joined() -> None:
