@@ -12,7 +12,8 @@ async def cancel_all(tasks: Iterable[asyncio.Future[Any] | None]) -> None:
     begun = [task for task in tasks if task is not None]
     for task in begun:
         task.cancel()
-    await asyncio.gather(*begun, return_exceptions=True)
+    if begun:  # without tasks, `gather` makes an event loop if none is running
+        await asyncio.gather(*begun, return_exceptions=True)
 
 
 async def until_first_ends(*tasks: asyncio.Task[Any]) -> None:
