@@ -67,8 +67,8 @@ class SqlService:
                 if topic is not None:
                     since[topic] = None if topic in names else time_ms
                     names.setdefault(topic, []).append(table)
-            if problem := why_ambiguous(names):
-                raise QueryError(problem)
+            if reason := why_ambiguous(names):
+                raise QueryError(reason)
             settings = {topic: access.settings(topic) for topic in names}
             tables = await self._tables()
             sources = QuerySources(self._cluster, self._runtime.clock, self._schemas(), tables, most_records)
