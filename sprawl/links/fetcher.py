@@ -34,7 +34,7 @@ from sprawl.links.mirror_steps import (
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
 from sprawl.links.staleness import why_stale
-from sprawl.partitions.fetch_requests import FetchPlace, FetchRequests
+from sprawl.partitions.fetch_requests import FetchPace, FetchPlace, FetchRequests
 from sprawl.partitions.fetcher import append_fetched, begin_with_batch, fill_gap
 from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.partitions.partition import Partition
@@ -137,13 +137,10 @@ class MirrorFetcher:
         self._broker = broker
         self._events = events
         self._clock = clock
-        self._requests = FetchRequests(
-            -1,
-            max_wait_ms=_WAIT_MS,
-            min_bytes=1,
-            max_bytes=rate.most_bytes(_MAX_BYTES),
-            partition_max_bytes=rate.most_bytes(_PARTITION_MAX_BYTES),
+        pace = FetchPace(
+            _WAIT_MS, max_bytes=rate.most_bytes(_MAX_BYTES), partition_max_bytes=rate.most_bytes(_PARTITION_MAX_BYTES)
         )
+        self._requests = FetchRequests(-1, pace)
         self._followed = FollowedPartitions[MirrorPartition](self._requests, clock, _BACKOFF)
         self._names: dict[UUID, str] = {}
         self._ids: dict[str, UUID] = {}

@@ -22,8 +22,9 @@ from sprawl.lake.unwritten_records import UnwrittenRecords
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.tiers_feature import TiersFeature
+from sprawl.partitions.fetch_requests import FetchPace
 from sprawl.partitions.fetch_sessions import FetchSessions
-from sprawl.partitions.fetcher import FetchPace, ReplicaFetcher, ReplicaFetchers
+from sprawl.partitions.fetcher import ReplicaFetcher, ReplicaFetchers
 from sprawl.partitions.isr_keeper import IsrKeeper
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.repair import DirectoryReports, Repair, SegmentRepair

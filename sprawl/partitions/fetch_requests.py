@@ -12,6 +12,7 @@ from typing import NamedTuple
 from uuid import UUID
 
 from sprawl.quorum.image import TopicIdPartition
+from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
 
 _LARGEST_EPOCH = 2**31 - 1
@@ -29,15 +30,22 @@ class FetchPlace(NamedTuple):
     """Start of this replica (`Replica.start_for_leader`)."""
 
 
+@dataclass(frozen=True, slots=True)
+class FetchPace:
+    """Kafka's `replica.fetch.*`."""
+
+    max_wait_ms: int = 500
+    min_bytes: int = 1
+    max_bytes: int = 10 * 1024 * 1024
+    partition_max_bytes: int = 1024 * 1024
+    backoff: float = 0.2
+    """Seconds until a partition that could not be fetched is tried again, or a node that did not answer."""
+
+
 class FetchRequests:
-    def __init__(
-        self, replica_id: int, *, max_wait_ms: int, min_bytes: int, max_bytes: int, partition_max_bytes: int
-    ) -> None:
+    def __init__(self, replica_id: int, pace: FetchPace) -> None:
         self._replica_id = replica_id
-        self._max_wait_ms = max_wait_ms
-        self._min_bytes = min_bytes
-        self._max_bytes = max_bytes
-        self._partition_max_bytes = partition_max_bytes
+        self._pace = pace
         self._session_id = 0
         self._epoch = 0
         self._may_go_on = True
@@ -101,9 +109,9 @@ class FetchRequests:
         self._gone.clear()
         return FetchRequest(
             replica_state=ReplicaState(replica_id=self._replica_id, replica_epoch=broker_epoch),
-            max_wait_ms=0 if self._new else self._max_wait_ms,
-            min_bytes=self._min_bytes,
-            max_bytes=self._max_bytes,
+            max_wait_ms=0 if self._new else self._pace.max_wait_ms,
+            min_bytes=self._pace.min_bytes,
+            max_bytes=self._pace.max_bytes,
             session_id=self._session_id,
             session_epoch=self._epoch,
             topics=topics,
@@ -127,5 +135,5 @@ class FetchRequests:
             fetch_offset=place.offset,
             last_fetched_epoch=place.last_fetched_epoch,
             log_start_offset=place.start,
-            partition_max_bytes=self._partition_max_bytes,
+            partition_max_bytes=self._pace.partition_max_bytes,
         )

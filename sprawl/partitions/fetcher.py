@@ -15,7 +15,7 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from sprawl.partitions.fetch_requests import FetchPlace, FetchRequests
+from sprawl.partitions.fetch_requests import FetchPace, FetchPlace, FetchRequests
 from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.partitions.insync import NO_ROOM
 from sprawl.partitions.partition import Partition
@@ -27,7 +27,6 @@ from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import PeerLinks
 from sprawl_protocol.batches import empty_batch
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import FetchResponse, PartitionData
 from sprawl_protocol.primitives import Buffer
@@ -54,18 +53,6 @@ _METADATA_DIFFERS: Final = frozenset(
 """Errors that are normal for a moment while a topic is created or deleted, or a leader changes."""
 
 
-@dataclass(frozen=True, slots=True)
-class FetchPace:
-    """Kafka's `replica.fetch.*`."""
-
-    max_wait_ms: int = 500
-    min_bytes: int = 1
-    max_bytes: int = 10 * 1024 * 1024
-    partition_max_bytes: int = 1024 * 1024
-    backoff: float = 0.2
-    """Seconds until a partition that could not be fetched is tried again, or a node that did not answer."""
-
-
 class ReplicaFetcher:
     def __init__(
         self,
@@ -82,13 +69,7 @@ class ReplicaFetcher:
         self._peers = peers
         self._broker_epoch = broker_epoch
         self._pace = pace
-        self._requests = FetchRequests(
-            node_id,
-            max_wait_ms=pace.max_wait_ms,
-            min_bytes=pace.min_bytes,
-            max_bytes=pace.max_bytes,
-            partition_max_bytes=pace.partition_max_bytes,
-        )
+        self._requests = FetchRequests(node_id, pace)
         self._followed = FollowedPartitions[Partition](self._requests, clock, pace.backoff)
         self._copying: dict[TopicIdPartition, Partition] = {}
         """Partitions that are not in sync yet. The throttle may hold them up."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sprawl.partitions.fetch_requests import FetchPlace, FetchRequests
+from sprawl.partitions.fetch_requests import FetchPace, FetchPlace, FetchRequests
 from sprawl_protocol.messages import FetchRequest
 from tests.storage.conftest import TOPIC_ID
 
@@ -10,7 +10,7 @@ MANY = range(1_000)
 
 
 def begun() -> FetchRequests:
-    requests = FetchRequests(2, max_wait_ms=500, min_bytes=1, max_bytes=1 << 20, partition_max_bytes=1 << 20)
+    requests = FetchRequests(2, FetchPace(max_wait_ms=500, min_bytes=1, max_bytes=1 << 20, partition_max_bytes=1 << 20))
     for index in MANY:
         requests.fetch_from((TOPIC_ID, index), place(0))
     return requests

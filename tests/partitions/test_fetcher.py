@@ -10,7 +10,8 @@ from typing import Any
 
 import pytest
 
-from sprawl.partitions.fetcher import FetchPace, ReplicaFetcher, ReplicaFetchers, append_fetched
+from sprawl.partitions.fetch_requests import FetchPace
+from sprawl.partitions.fetcher import ReplicaFetcher, ReplicaFetchers, append_fetched
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import ReplicaEvents
 from sprawl.partitions.throttle import ReplicationThrottle
