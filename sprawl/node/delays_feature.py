@@ -14,12 +14,10 @@ from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
-from sprawl.quorum.image import ConfigKind
 from sprawl.security.access import Operation, Requester, check_access, topic
 
 if TYPE_CHECKING:
     from sprawl.delays.service import DelayService
-    from sprawl.quorum.image import MetadataImage
 
 
 class DelaysFeature(NodeFeature):
@@ -31,7 +29,6 @@ class DelaysFeature(NodeFeature):
         self.service: DelayService | None = None
         """Delivers delayed records; None if this cluster has no delay topics."""
         self._changed = asyncio.Event()
-        self._settings_seen: object = None
         self._authorizer, self._audit = metadata.authorizer, metadata.audit
         node.quorum.subscribe(lambda before, after: self._changed.set())
         metadata.internal_rpc.add(DUE, self._due, any_node=True)
@@ -51,9 +48,7 @@ class DelaysFeature(NodeFeature):
 
     async def _run(self) -> None:
         node = self._node
-        while not self._has_delay_topics(node.image()):
-            self._changed.clear()
-            await self._changed.wait()
+        await node.until_topic(target_of)
         await node.runtime.in_thread(partial(import_module, "sprawl.delays.service"))
         from sprawl.delays.service import DelayService  # few clusters have delay topics
 
@@ -67,11 +62,3 @@ class DelaysFeature(NodeFeature):
             node.settings.log_config,
         )
         await self.service.run(self._changed)
-
-    def _has_delay_topics(self, image: MetadataImage) -> bool:
-        """Looks at the settings only if they have changed."""
-        settings = image.configs.get(ConfigKind.TOPIC, {})
-        if settings is self._settings_seen:
-            return False
-        self._settings_seen = settings
-        return any(map(target_of, settings.values()))

@@ -5,7 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
+from sprawl.handlers.forwarder import envelope_of, result_of
+from sprawl.quorum.image import ConfigKind
+from sprawl.security.access import NODE, Principal, Requester
 from sprawl_protocol.dataclass import dataclass
+from sprawl_protocol.messages import EnvelopeResponse
 
 if TYPE_CHECKING:
     from sprawl.config.broker import BrokerConfig
@@ -61,6 +65,25 @@ class NodeParts:
     def present(self) -> BrokerConfig:
         """Returns the settings with their later changes."""
         return self.settings.broker(self.quorum.image)
+
+    async def until_topic(self, is_wanted: Callable[[Mapping[str, str]], object]) -> None:
+        """Waits for a topic whose own settings are wanted. Looks at the settings only if they have changed."""
+        seen = None
+
+        def has_topic(image: MetadataImage) -> bool:
+            nonlocal seen
+            before, seen = seen, image.configs.get(ConfigKind.TOPIC, {})
+            return seen is not before and any(map(is_wanted, seen.values()))
+
+        await self.quorum.until(has_topic)
+
+    async def ask_node(
+        self, node: int, name: str, given: Mapping[str, Any], seconds: float, lane: str, user: Requester | None = None
+    ) -> Any:
+        """Calls an internal method of another node, as this node or for a user. Raises `ApiError`, `ClientError`."""
+        principal = Principal(NODE, str(self.identity.node_id)) if user is None else user.principal
+        request = envelope_of(principal, "" if user is None else user.client_host, name, given)
+        return result_of(await self.links.request(node, request, expect=EnvelopeResponse, timeout=seconds, lane=lane))
 
     async def ask_coordinator(self, node: int, request: Request, lane: str) -> Any:
         """Sends a request to any node, including this one. Raises `ApiError`, `ClientError`."""

@@ -12,7 +12,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.config.identity import secret_in
-from sprawl.handlers.forwarder import ask_controller, envelope_of, result_of
+from sprawl.handlers.forwarder import ask_controller
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
@@ -23,7 +23,6 @@ from sprawl.routing.common_topic import NodeLane
 from sprawl.security.access import CLUSTER, NODE, Operation, Principal, Requester, check_access
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.messages import EnvelopeResponse
 
 if TYPE_CHECKING:
     from sprawl.links.orders import LinkOrders
@@ -74,9 +73,7 @@ class LinksFeature(NodeFeature):
         node = self._node
         if node.config.sprawl_follow or node.config.sprawl_follow_config:
             await self._create_first()
-        while not node.image().configs.get(ConfigKind.LINK):
-            self._changed.clear()
-            await self._changed.wait()
+        await node.quorum.until(lambda image: bool(image.configs.get(ConfigKind.LINK)))
         await node.runtime.in_thread(partial(import_module, "sprawl.links.service"))
         from sprawl.links.follower import FollowerServices  # few clusters have links
         from sprawl.links.group_follower import GroupServices
@@ -213,19 +210,16 @@ class LinksFeature(NodeFeature):
 
     async def _ask_leader(self, node: int, **given: Any) -> list[dict[str, Any]]:
         """Returns a node's `_answer`. Raises `ApiError`, `ClientError`."""
-        me = self._node.identity.node_id
-        if node == me:
+        if node == self._node.identity.node_id:
             return await self._answer(given)
-        request = envelope_of(Principal(NODE, str(me)), "", _PROMOTION, given)
         lane = next(each for each in count() if (node, each) not in self._asking)
         self._asking.add((node, lane))
         try:
-            answer = await self._node.links.request(
-                node, request, expect=EnvelopeResponse, timeout=_PROMOTION_SECONDS, lane=f"{_PROMOTION} {lane}"
+            found: list[dict[str, Any]] = await self._node.ask_node(
+                node, _PROMOTION, given, _PROMOTION_SECONDS, f"{_PROMOTION} {lane}"
             )
         finally:
             self._asking.remove((node, lane))
-        found: list[dict[str, Any]] = result_of(answer)
         return found
 
     async def _ask(self, order: str, **given: Any) -> Any:

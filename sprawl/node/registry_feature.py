@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from sprawl.handlers.forwarder import SCHEMAS, envelope_of, result_of
+from sprawl.handlers.forwarder import SCHEMAS
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.registry.service import RegistryService
 from sprawl.security.access import Requester
-from sprawl_protocol.messages import EnvelopeResponse
 
 if TYPE_CHECKING:
     from sprawl.schemas.compiled import CompiledSchemas
@@ -23,19 +22,14 @@ _SECONDS: Final = 30.0
 class RegistryFeature(NodeFeature):
     def __init__(self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature) -> None:
         self._node = node
+
+        def ask(leader: int, user: Requester, asked: Mapping[str, Any]) -> Awaitable[Mapping[str, Any]]:
+            return node.ask_node(leader, SCHEMAS, asked, _SECONDS, SCHEMAS, user)
+
         self.service = RegistryService(
-            metadata.topic_dependencies, records.router, metadata.authorizer, node.runtime.in_thread, self._ask
+            metadata.topic_dependencies, records.router, metadata.authorizer, node.runtime.in_thread, ask
         )
         metadata.internal_rpc.add(SCHEMAS, self.service.serve, any_node=True)
-
-    async def _ask(self, leader: int, requester: Requester, asked: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Raises `ApiError`, `ClientError`."""
-        request = envelope_of(requester.principal, requester.client_host, SCHEMAS, asked)
-        answer = await self._node.links.request(
-            leader, request, expect=EnvelopeResponse, timeout=_SECONDS, lane=SCHEMAS
-        )
-        found: Mapping[str, Any] = result_of(answer)
-        return found
 
     def record_schemas(self) -> CompiledSchemas:
         """Returns the schemas of the cluster, or of the registry that `sprawl.schema.registry.url` names."""

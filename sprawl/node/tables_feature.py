@@ -10,7 +10,6 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.config.tables import TABLES_FILE, can_write_tables, has_table
-from sprawl.handlers.forwarder import envelope_of, result_of
 from sprawl.lake.node_requests import NodeRequests
 from sprawl.lake.unwritten_records import UnwrittenRecords
 from sprawl.node.feature import NodeFeature, NodeParts
@@ -18,10 +17,9 @@ from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.registry_feature import RegistryFeature
-from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.quorum.image import ConfigKind
 from sprawl.runtime.pauses import set_within
-from sprawl.security.access import NODE, Principal, Requester
-from sprawl_protocol.messages import EnvelopeResponse
+from sprawl.security.access import Requester
 
 if TYPE_CHECKING:
     from sprawl.lake.node_tables import NodeTables
@@ -47,7 +45,6 @@ class TablesFeature(NodeFeature):
         self.cluster = NodeRequests(metadata.topic_dependencies, groups.service.topic, records.partitions)
         metadata.internal_rpc.add(_CATCH_UP, self._catch_up, any_node=True)
         self._changed = asyncio.Event()
-        self._settings_seen: object = None
         node.quorum.subscribe(lambda before, after: self._changed.set())
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
@@ -55,10 +52,8 @@ class TablesFeature(NodeFeature):
 
     async def _run(self) -> None:
         node = self._node
-        wrote_tables = node.runtime.files.exists(f"{node.config.data_dir}/{TABLES_FILE}")
-        while not wrote_tables and not self._has_tables(node.image()):
-            self._changed.clear()
-            await self._changed.wait()
+        if not node.runtime.files.exists(f"{node.config.data_dir}/{TABLES_FILE}"):
+            await node.until_topic(has_table)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._unwritten.run(self.cluster))
             if node.config.sprawl_table_worker and can_write_tables():
@@ -95,10 +90,7 @@ class TablesFeature(NodeFeature):
 
     async def _ask_node(self, node: int, topic: str) -> None:
         """Asks the node that writes a table for a commit. Raises `ApiError`, `ClientError`."""
-        me = Principal(NODE, str(self._node.identity.node_id))
-        request = envelope_of(me, "", _CATCH_UP, {"topic": topic})
-        links = self._node.links
-        result_of(await links.request(node, request, expect=EnvelopeResponse, timeout=_SECONDS, lane=_CATCH_UP))
+        await self._node.ask_node(node, _CATCH_UP, {"topic": topic}, _SECONDS, _CATCH_UP)
 
     async def _catch_up(self, requester: Requester, asked: Mapping[str, Any]) -> None:
         """Raises `ApiError`, `ClientError`."""
@@ -107,11 +99,3 @@ class TablesFeature(NodeFeature):
             with suppress(TimeoutError):
                 async with asyncio.timeout(_SECONDS):
                     await tables.catch_up_here(asked["topic"])
-
-    def _has_tables(self, image: MetadataImage) -> bool:
-        """Looks at the settings only if they have changed."""
-        settings = image.configs.get(ConfigKind.TOPIC, {})
-        if settings is self._settings_seen:
-            return False
-        self._settings_seen = settings
-        return any(map(has_table, settings.values()))
