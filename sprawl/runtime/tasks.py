@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Coroutine, Iterable
 from typing import Any
 
 
@@ -22,3 +22,17 @@ async def until_first_ends(*tasks: asyncio.Task[Any]) -> None:
     for task in tasks:
         if task.done():
             task.result()
+
+
+async def unless_stopped(work: Coroutine[object, object, object], stop: asyncio.Event) -> bool:
+    """Returns True if `work` ended first; raises its exception. Returns False after a stop, and cancels `work`."""
+    doing = asyncio.create_task(work)
+    waiting = asyncio.create_task(stop.wait())
+    try:
+        await asyncio.wait((doing, waiting), return_when=asyncio.FIRST_COMPLETED)
+        if doing.done():
+            doing.result()
+            return True
+        return False
+    finally:
+        await cancel_all((doing, waiting))

@@ -14,7 +14,7 @@ import logging
 import os
 import resource
 import signal
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -32,7 +32,7 @@ from sprawl.runtime.interface import is_full
 from sprawl.runtime.real import RealRuntime
 from sprawl.runtime.real import run as run_on_loop
 from sprawl.runtime.real.network import notifier
-from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.tasks import unless_stopped
 from sprawl.server.data_directory import check_startable
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
@@ -147,7 +147,7 @@ class _NodeProcess:
             self._pages = await self._serve_pages(self._http_server)
             self._http_server.watch_start(self._step)
         self._process_metrics.start()
-        if not await _first_of(self._node.start(), self._stop):
+        if not await unless_stopped(self._node.start(), self._stop):
             log.info("stop requested during the start")
             return False
         self._started = True
@@ -162,7 +162,7 @@ class _NodeProcess:
 
     async def run(self) -> int | None:
         """Returns as `_serve`, after a request to stop or a failure of the node."""
-        if not await _first_of(self._node.failed(), self._stop):
+        if not await unless_stopped(self._node.failed(), self._stop):
             log.info("stopping: finishing requests in progress, accepting no new ones")
             self._stopping = True
             self._manager.stopping()
@@ -213,7 +213,7 @@ class _NodeProcess:
             return None
         log.error("disk of %s is full: free some space, and this node starts by itself", directory)
         self._waiting = "waiting for free disk space"
-        if not await _first_of(_room(self._config, self._runtime), self._stop):
+        if not await unless_stopped(_room(self._config, self._runtime), self._stop):
             return code
         log.warning("disk has free space again")
         return None
@@ -276,20 +276,6 @@ async def tell_long_start(step: Callable[[], str], clock: Clock) -> None:
         if (present := step()) != told:
             told = present
             log.info("starting for %.0f s now: %s", clock.monotonic() - began, present)
-
-
-async def _first_of(work: Coroutine[object, object, object], stop: asyncio.Event) -> bool:
-    """Returns True if `work` ended first; raises its exception. Returns False after a stop, and cancels `work`."""
-    doing = asyncio.create_task(work)
-    waiting = asyncio.create_task(stop.wait())
-    try:
-        await asyncio.wait((doing, waiting), return_when=asyncio.FIRST_COMPLETED)
-        if doing.done():
-            doing.result()
-            return True
-        return False
-    finally:
-        await cancel_all((doing, waiting))
 
 
 async def _room(config: BrokerConfig, runtime: Runtime) -> None:

@@ -21,6 +21,7 @@ from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import loop_factory
+from sprawl.runtime.tasks import unless_stopped
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.server.data_directory import prepare
 from sprawl.testing.control import Control, NodeFailedError, NotReadyError
@@ -313,16 +314,14 @@ class _NodeRun:
         node = BrokerNode(self._config, self._runtime)
         node.on_built(self._note_services)
         node.intercept(self._faults.standing_before(self._config.node_id))
-        stop_requested = asyncio.create_task(self._ending.wait())
         try:
-            if await _first_of(asyncio.create_task(node.start()), stop_requested):
+            if await unless_stopped(node.start(), self._ending) and not self._ending.is_set():
                 if self._registry_port is not None:
                     await self._serve_registry(self._registry_port)
                 self._ready.set()
-                if await _first_of(asyncio.create_task(node.failed()), stop_requested):
+                if await unless_stopped(node.failed(), self._ending) and not self._ending.is_set():
                     raise NodeFailedError("the node has failed; see its log for the reason")
         finally:
-            stop_requested.cancel()
             if not self._runtime.life.over:
                 if self._registry is not None:
                     await self._registry.stop()
@@ -346,18 +345,6 @@ class _NodeRun:
     def _unless_killed(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         if not self._runtime.life.over:
             loop.default_exception_handler(context)
-
-
-async def _first_of(work: asyncio.Task[None], stop_requested: asyncio.Task[Any]) -> bool:
-    """Returns True if `work` ended before the stop, and raises its exception. Otherwise cancels it and returns
-    False."""
-    await asyncio.wait((work, stop_requested), return_when=asyncio.FIRST_COMPLETED)
-    if work.done() and not stop_requested.done():
-        work.result()
-        return True
-    work.cancel()
-    await asyncio.gather(work, return_exceptions=True)
-    return False
 
 
 @dataclass(frozen=True, slots=True)
