@@ -16,7 +16,7 @@ class Clock(ABC):
     """The offset on which most nodes agree, this one included or not."""
     _disputed = False
     """True if there is no such offset, or while this node has not compared its clock yet."""
-    _past: OwnPast | None = None
+    past: OwnPast | None = None
     """Judges the clock while this node is alone."""
     _memory: ClockMemory | None = None
 
@@ -69,22 +69,17 @@ class Clock(ABC):
     @property
     def jumped_likely(self) -> bool:
         """True if this clock is in doubt because of a jump that has a usual reason."""
-        return self._past is not None and self._disputed
-
-    @property
-    def past(self) -> OwnPast | None:
-        """The judge of this clock while the node is alone."""
-        return self._past
+        return self.past is not None and self._disputed
 
     @property
     def memory(self) -> ClockMemory | None:
         """The state for the next process; None if other nodes know the time."""
-        return None if self._past is None else self._past.memory(self.wall_ms())
+        return None if self.past is None else self.past.memory(self.wall_ms())
 
     def await_comparison(self, memory: ClockMemory | None = None) -> None:
         """Keeps the clock in doubt until `compare`. `memory` is that of the last process."""
         self._majority_ms, self._disputed = None, True
-        self._past, self._memory = None, memory
+        self.past, self._memory = None, memory
 
     def compare(self, others: Collection[int]) -> int | None:
         """Takes the offsets of the other nodes' clocks. Returns the offset of the majority, if there is one.
@@ -94,13 +89,13 @@ class Clock(ABC):
         if not others:
             asleep_ms = self.asleep_ms()
             offset_ms = self.offset_ms - asleep_ms
-            if self._past is None:
-                self._past = OwnPast(offset_ms, self.wall_ms(), self._memory)
-            judged_ms = self._past.judge(offset_ms, self.monotonic() + asleep_ms / 1000)
-            self._disputed = judged_ms != offset_ms and self._past.is_likely
+            if self.past is None:
+                self.past = OwnPast(offset_ms, self.wall_ms(), self._memory)
+            judged_ms = self.past.judge(offset_ms, self.monotonic() + asleep_ms / 1000)
+            self._disputed = judged_ms != offset_ms and self.past.is_likely
             self._majority_ms = None if self._disputed else judged_ms + asleep_ms
             return None
-        self._past = None
+        self.past = None
         offsets = sorted((self.offset_ms, *others))
         middle = offsets[len(offsets) // 2]  # belongs to the majority, if there is one
         agreeing = sum(abs(each - middle) <= AGREEMENT_MS for each in offsets)

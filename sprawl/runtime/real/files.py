@@ -237,18 +237,10 @@ def read_part(path: str, offset: int, size: int) -> bytes:
 
 
 def _read_all(fd: int, offset: int, size: int) -> bytes:
-    first = os.pread(fd, size, offset)
-    if len(first) == size or not first:
-        return first
-    parts = [first]
-    got = len(first)
-    while got < size:
-        part = os.pread(fd, size - got, offset + got)
-        if not part:
-            break
-        parts.append(part)
-        got += len(part)
-    return b"".join(parts)
+    data = os.pread(fd, size, offset)
+    while len(data) < size and (more := os.pread(fd, size - len(data), offset + len(data))):
+        data += more
+    return data
 
 
 def _rewrite(fd: int, offset: int, end: int) -> None:
@@ -278,9 +270,7 @@ def strongest(system: Any, control: Any) -> tuple[Callable[[int], object], Calla
     return getattr(system, "fdatasync", system.fsync), system.fsync
 
 
-_FOUND: Final = strongest(os, fcntl)
-sync_data: Final = _FOUND[0]
-sync_file: Final = _FOUND[1]
+sync_data, sync_file = strongest(os, fcntl)
 
 
 @contextmanager

@@ -7,9 +7,8 @@ which were a tenth of all that a node did for a replicated record; this takes 10
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import threading
 from collections.abc import Callable
+from concurrent.futures import Future
 from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Any, TypeVar
@@ -26,7 +25,7 @@ class WorkThreads:
     def __init__(self, most: int, name: str) -> None:
         self._most = most
         self._name = name
-        self._threads: list[threading.Thread] = []
+        self._threads: list[Thread] = []
         self._unfinished = 0
         self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
         self._closed = False
@@ -40,7 +39,7 @@ class WorkThreads:
         self._unfinished += 1
         if len(self._threads) < min(self._unfinished, self._most):
             name = f"{self._name}_{len(self._threads)}"
-            thread = threading.Thread(target=self._serve, name=name, daemon=True)
+            thread = Thread(target=self._serve, name=name, daemon=True)
             self._threads.append(thread)
             thread.start()
         self._jobs.put((work, done, loop, future))
@@ -98,25 +97,14 @@ async def in_detached_thread(work: Callable[[], R]) -> R:
 
     Raises the exceptions of the work. Cancelled, it leaves the work to itself.
     """
-    loop = asyncio.get_running_loop()
-    done: asyncio.Future[R] = loop.create_future()
-
-    def report(result: R | None, problem: Exception | None) -> None:
-        if done.cancelled():
-            return
-        if problem is not None:
-            done.set_exception(problem)
-        else:
-            done.set_result(result)  # type: ignore[arg-type]
+    done: Future[R] = Future()
+    done.set_running_or_notify_cancel()
 
     def run() -> None:
-        result, problem = None, None
         try:
-            result = work()
+            done.set_result(work())
         except Exception as error:  # noqa: BLE001 - passed on to the caller
-            problem = error
-        with contextlib.suppress(RuntimeError):  # the loop is closed, so there is no caller
-            loop.call_soon_threadsafe(report, result, problem)
+            done.set_exception(error)
 
     Thread(target=run, name="sprawl-detached", daemon=True).start()
-    return await done
+    return await asyncio.wrap_future(done)
