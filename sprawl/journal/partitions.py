@@ -17,9 +17,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
-from dataclasses import field
 from itertools import count
-from typing import Any, Final, Protocol
+from typing import Any, Final
 from uuid import UUID
 
 from sprawl.config.topics import TopicConfig
@@ -32,8 +31,9 @@ from sprawl.journal.tails import JournalTails, list_journals, seal, sweep
 from sprawl.journal.writer import JOURNAL_POLICY, JournalLimits, JournalWriter, StoredObjects
 from sprawl.objects.errors import ForeignBucket, StoreError
 from sprawl.objects.store import ObjectStore
+from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
-from sprawl.partitions.replica import Replica, ReplicaEvents
+from sprawl.partitions.replica import ReplicaEvents
 from sprawl.partitions.unified_log import RemoteLog
 from sprawl.quorum.image import BrokerImage, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.runtime import Runtime
@@ -85,16 +85,6 @@ _ERRORS: Final = (
 JournalNames = Callable[[], Awaitable[frozenset[str]]]
 
 
-class OpenPartitions(Protocol):
-    """The partitions that this node's handlers find."""
-
-    def opened(self, partition: Partition) -> None: ...
-
-    def closed(self, partition: Partition) -> None: ...
-
-    def unconfirmed(self, replica: Replica) -> None: ...
-
-
 @dataclass(frozen=True, slots=True)
 class BrokerStanding:
     """This broker, as the controller knows it."""
@@ -128,32 +118,13 @@ class _Assigned:
         return f"{self.topic.name}-{self.wanted.index}"
 
 
-@dataclass(slots=True)
-class _Background:
-    """Tasks that end by themselves."""
-
-    tasks: set[asyncio.Task[Any]] = field(default_factory=set)
-
-    def run(self, work: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
-        task = asyncio.create_task(work, name=name)
-        self.tasks.add(task)
-        task.add_done_callback(self._ended)
-        return task
-
-    def _ended(self, task: asyncio.Task[Any]) -> None:
-        self.tasks.discard(task)
-        problem = None if task.cancelled() else task.exception()
-        if problem is not None and not isinstance(problem, _ERRORS):
-            log_.critical("%s failed; this is a bug, please report it", task.get_name(), exc_info=problem)
-
-
 class DisklessPartitions:
     def __init__(
         self,
         broker: BrokerStanding,
         runtime: Runtime,
         logs: LogManager,
-        partitions: OpenPartitions,
+        partitions: PartitionManager,
         store: ObjectStore,
         catalog: PartitionCatalog,
         image: Callable[[], MetadataImage],
@@ -180,7 +151,8 @@ class DisklessPartitions:
         self._partitions = partitions
         self._tails = JournalTails(store.lane(JOURNAL_POLICY))  # so that new records do not wait for these reads
         self._assigned: dict[TopicIdPartition, _Assigned] = {}
-        self._background = _Background()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        """Tasks that end by themselves."""
         self._leaving: dict[TopicIdPartition, asyncio.Task[None]] = {}
         """Partitions whose former logs are still being deleted."""
         self._ending: set[str] = set()
@@ -210,9 +182,21 @@ class DisklessPartitions:
             await self.stop()
 
     async def stop(self) -> None:
-        while tasks := list(self._background.tasks):  # a cancelled takeover begins others
+        while tasks := list(self._tasks):  # a cancelled takeover begins others
             await cancel_all(tasks)
             await asyncio.sleep(0)  # for their callbacks
+
+    def _spawn(self, work: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
+        task = asyncio.create_task(work, name=name)
+        self._tasks.add(task)
+        task.add_done_callback(self._ended)
+        return task
+
+    def _ended(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.discard(task)
+        problem = None if task.cancelled() else task.exception()
+        if problem is not None and not isinstance(problem, _ERRORS):
+            log_.critical("%s failed; this is a bug, please report it", task.get_name(), exc_info=problem)
 
     async def _write_journals(self) -> None:
         while True:
@@ -221,8 +205,7 @@ class DisklessPartitions:
             self.writer = self._new_writer()
             async for each in in_turns(list(self._assigned.values()), _AT_ONCE):
                 if self._assigned.get(each.key) is each:
-                    self.remove(*each.key, _again(each))
-                    self._take_over(each.topic, each.wanted, each.config)
+                    self._take_over_again(each)
 
     async def _shorten_journal(self) -> None:
         """Keeps the time short that the next leaders need to read the journal."""
@@ -339,7 +322,7 @@ class DisklessPartitions:
             self._partitions.closed(gone.partition)
             gone.partition.close(why)
             self._end(gone, gone.section, gone.writer)
-            self._note_leaving(gone.key, self._background.run(self._discard(gone.partition.log), f"discard {gone}"))
+            self._note_leaving(gone.key, self._spawn(self._discard(gone.partition.log), f"discard {gone}"))
 
     def _note_leaving(self, key: TopicIdPartition, task: asyncio.Task[None]) -> None:
         self._leaving[key] = task
@@ -348,7 +331,7 @@ class DisklessPartitions:
     def _end(self, gone: _Assigned, section: JournalSection, writer: JournalWriter) -> None:
         writer.end(section)
         self._ending.add(section.name)
-        leaving = self._background.run(self._leave(gone, section, writer), f"leave {gone}")
+        leaving = self._spawn(self._leave(gone, section, writer), f"leave {gone}")
         leaving.add_done_callback(lambda _: self._ending.discard(section.name))
 
     async def _leave(self, gone: _Assigned, section: JournalSection, writer: JournalWriter) -> None:
@@ -377,15 +360,19 @@ class DisklessPartitions:
         records."""
         if self._assigned.get(assigned.key) is assigned and assigned.partition is not None:
             log_.error("%s: taking it over again, because %s", assigned, why)
-            self.remove(*assigned.key, _again(assigned))
-            self._take_over(assigned.topic, assigned.wanted, assigned.config)
+            self._take_over_again(assigned)
+
+    def _take_over_again(self, assigned: _Assigned) -> None:
+        why = f"{assigned} is being read from the object store again: retry in a moment"
+        self.remove(*assigned.key, ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, why))
+        self._take_over(assigned.topic, assigned.wanted, assigned.config)
 
     # -- taking over ----------------------------------------------------------------------------------------------
 
     def _take_over(self, topic: TopicImage, wanted: PartitionImage, config: TopicConfig) -> None:
         assigned = _Assigned(topic, wanted, config)
         self._assigned[assigned.key] = assigned
-        assigned.takeover = self._background.run(self._try_to_lead(assigned), f"take over {assigned}")
+        assigned.takeover = self._spawn(self._try_to_lead(assigned), f"take over {assigned}")
 
     async def _try_to_lead(self, assigned: _Assigned) -> None:
         tries = 0
@@ -445,7 +432,7 @@ class DisklessPartitions:
             if replica.section is not None:
                 self._end(assigned, replica.section, writer)  # `__sprawl_tier` may name it already
             replica.close(ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{log}: the takeover was given up"))
-            self._note_leaving(key, self._background.run(self._discard(log), f"discard {log}"))
+            self._note_leaving(key, self._spawn(self._discard(log), f"discard {log}"))
             raise
         partition = Partition(replica, self._runtime.clock, self._cold(*key))
         assigned.partition, assigned.section, assigned.writer, assigned.takeover = partition, section, writer, None
@@ -480,7 +467,7 @@ class DisklessPartitions:
         """Seals a journal once for all its partitions."""
         sealing = self._seals.get(journal)
         if sealing is None:
-            sealing = self._seals[journal] = self._background.run(seal(self._store, journal), f"seal {journal}")
+            sealing = self._seals[journal] = self._spawn(seal(self._store, journal), f"seal {journal}")
             sealing.add_done_callback(lambda _: self._seals.pop(journal, None))
         return await asyncio.shield(sealing)
 
@@ -503,9 +490,3 @@ def _owner(image: MetadataImage, journal: str) -> BrokerImage | None:
 
 def _moved(topic: TopicImage, wanted: PartitionImage) -> ApiError:
     return ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{wanted.index} has moved to another node")
-
-
-def _again(assigned: _Assigned) -> ApiError:
-    return ApiError(
-        ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{assigned} is being read from the object store again: retry in a moment"
-    )

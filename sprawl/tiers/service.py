@@ -15,7 +15,7 @@ from uuid import UUID
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import Identity
-from sprawl.journal.partitions import BrokerStanding, DisklessPartitions, JournalNames, OpenPartitions
+from sprawl.journal.partitions import BrokerStanding, DisklessPartitions, JournalNames
 from sprawl.journal.writer import JOURNAL_POLICY, JournalLimits
 from sprawl.objects.directory import Directory
 from sprawl.objects.errors import ForeignBucket, StoreError, StoreUnavailable
@@ -23,6 +23,7 @@ from sprawl.objects.opening import OpenStore, open_store
 from sprawl.objects.probe import probe
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BadUrl
+from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica_reader import ReplicaReader
 from sprawl.quorum.image import ConfigKind, TopicIdPartition
@@ -146,7 +147,7 @@ class TierService:
         return self._probed_store.is_set()
 
     def lead_diskless(
-        self, lifecycle: BrokerLifecycle, logs: LogManager, partitions: OpenPartitions, others: JournalNames | None
+        self, lifecycle: BrokerLifecycle, logs: LogManager, partitions: PartitionManager, others: JournalNames | None
     ) -> None:
         """Call it after `start`, when the broker is registered. `others`: see `DisklessPartitions`."""
         assert self._store is not None, "started"
