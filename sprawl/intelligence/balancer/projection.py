@@ -87,7 +87,7 @@ class Projection:
 
     def fullness(self) -> Array:
         """Returns `[horizon, node]`: the load that is exceeded one time in ten, as a part of the node's capacity."""
-        return self._fullness(self._sums, self._capacity)
+        return np.asarray((self._sums.median + self._margin * self._sums.spread()) / self._capacity)
 
     def pressure(self) -> Array:
         """Returns `[node]`."""
@@ -117,9 +117,6 @@ class Projection:
         doubt = self._expected.doubt[:, moves.partitions]
         median = moves.share * self._expected.median[:, moves.partitions]
         return Sums(median, moves.share * doubt, moves.square * doubt**2)
-
-    def _fullness(self, sums: Sums, capacity: Array) -> Array:
-        return np.asarray((sums.median + self._margin * sums.spread()) / capacity)
 
     def _pressure(self, sums: Sums, capacity: Array) -> Array:
         """Returns the mean square of the load above the limit.

@@ -176,37 +176,31 @@ class TrainingRun:
 
     def __init__(self, grid: Grid, start: int, values: Array, tuning: Tuning, topics: Integers) -> None:
         """`start` is the first step in UTC seconds, `values` is `[series, step]`."""
-        self._grid = grid
-        self._start = start
-        self._values = values
-        self._tuning = tuning
-        self._topics = topics
-        self._parts = self._learn()
+        self._parts = self._learn(grid, start, values, tuning, topics)
         self.learnt: trees.Trees | None = None
 
     def go_on(self) -> bool:
         """Does the next step. Returns False when everything is done. Raises `TreesUnavailableError`."""
         return next(self._parts, None) is not None
 
-    def _learn(self) -> Iterator[str]:
+    def _learn(self, grid: Grid, start: int, values: Array, tuning: Tuning, topics: Integers) -> Iterator[str]:
         """Yields the name of each completed step."""
-        steps = self._values.shape[1]
+        steps = values.shape[1]
         rng = np.random.default_rng(steps)
-        busy = np.flatnonzero(np.nansum(self._values, axis=1) > 0)
+        busy = np.flatnonzero(np.nansum(values, axis=1) > 0)
         taught = np.sort(rng.choice(busy, min(len(busy), _SERIES_MOST), replace=False))
         if not taught.size:
             return
-        context = topics_past(filled(self._values), self._topics)[taught]
+        context = topics_past(filled(values), topics)[taught]
         yield "context"
-        tables: list[list[trees.TreeRows]] = [[] for _ in self._grid.horizons]
+        tables: list[list[trees.TreeRows]] = [[] for _ in grid.horizons]
         for first in range(0, len(taught), _AT_ONCE):
             some = taught[first : first + _AT_ONCE]
             every = np.ones(len(some), dtype=np.bool_)
-            start = np.full(len(some), self._start)
-            trace = TrainingTrace(self._grid, start, self._values[some], self._topics[some], every)
+            trace = TrainingTrace(grid, np.full(len(some), start), values[some], topics[some], every)
             past = Past(trace, context[first : first + _AT_ONCE])
-            tuning = Tuning(self._tuning.chosen[:, :, some], self._tuning.base[:, some])
-            for table, more in zip(tables, rows(past, tuning, steps, ROWS // len(taught), rng), strict=True):
+            own = Tuning(tuning.chosen[:, :, some], tuning.base[:, some])
+            for table, more in zip(tables, rows(past, own, steps, ROWS // len(taught), rng), strict=True):
                 table += more
             yield "rows"
         learnt_from = joined(tables)

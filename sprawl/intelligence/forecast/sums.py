@@ -10,7 +10,6 @@ Huber's loss limits the effect of outliers.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from typing import Final
 
@@ -111,15 +110,6 @@ def joined(parts: Sequence[SumRows]) -> SumRows | None:
 def learn(horizons: Sequence[SumRows]) -> Array:
     """Returns `[horizon, weight]`."""
     return np.stack([_weights(rows) for rows in horizons])
-
-
-def to_text(weights: Array) -> str:
-    return json.dumps(weights.tolist()) + "\n"
-
-
-def from_text(text: str) -> Array:
-    """Raises `ValueError`."""
-    return np.array(json.loads(text), dtype=np.float64)
 
 
 def _weights(rows: SumRows) -> Array:

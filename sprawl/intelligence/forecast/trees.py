@@ -7,6 +7,7 @@ for it.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
@@ -82,14 +83,11 @@ class Trees:
         return int(self._boosters[0, MEDIAN].num_feature())
 
     def to_text(self) -> str:
-        summed = "" if self.weights is None else _SUMMED + sums.to_text(self.weights)
-        return (
-            "".join(
-                f"=== horizon {horizon} quantile {quantile}\n{booster.model_to_string()}"
-                for (horizon, quantile), booster in sorted(self._boosters.items())
-            )
-            + summed
+        boosted = "".join(
+            f"=== horizon {horizon} quantile {quantile}\n{booster.model_to_string()}"
+            for (horizon, quantile), booster in sorted(self._boosters.items())
         )
+        return boosted if self.weights is None else f"{boosted}{_SUMMED}{json.dumps(self.weights.tolist())}\n"
 
     @classmethod
     def from_text(cls, text: str) -> Trees:
@@ -100,7 +98,7 @@ class Trees:
             raise ValueError("no trees in this text")
         keys = [(int(horizon), float(quantile)) for horizon, quantile in zip(parts[::3], parts[1::3], strict=True)]
         boosters = {key: library.Booster(model_str=part) for key, part in zip(keys, parts[2::3], strict=True)}
-        return cls(boosters, sums.from_text(summed) if summed else None)
+        return cls(boosters, np.array(json.loads(summed), dtype=np.float64) if summed else None)
 
 
 def learn(horizons: Sequence[TreeRows], rounds: int) -> Trees:
