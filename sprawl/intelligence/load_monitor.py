@@ -32,6 +32,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.projection import Outlook
+    from sprawl.intelligence.forecast.messages import Expectation
     from sprawl.intelligence.forecast_service import Forecasting
     from sprawl.intelligence.load.picture import ClusterLoad, Past
 
@@ -94,8 +95,7 @@ class LoadMonitor:
         now_ms = self._clock.wall_ms()
         if self._outlook is None or now_ms - self._outlook.at_ms >= MINUTE_MS:
             self._outlook = self._cluster_load.outlook(now_ms, self._quorum.image)
-            expected = None if self.forecasting is None else self.forecasting.latest()
-            if self._outlook is not None and expected is not None:
+            if self._outlook is not None and (expected := self.latest()) is not None:
                 from sprawl.intelligence.load.present import looking_ahead
 
                 self._outlook = looking_ahead(self._outlook, expected)
@@ -107,13 +107,10 @@ class LoadMonitor:
 
     def errors(self) -> Mapping[str, float]:
         """Returns the recent errors of forecasts (`Expectation.errors`); empty if unknown."""
-        latest = None if self.forecasting is None else self.forecasting.latest()
-        return {} if latest is None else latest.errors
+        return {} if (latest := self.latest()) is None else latest.errors
 
-    def foreseen_at(self) -> int | None:
-        """Returns the end of the last step that the forecasts use, by the wall clock in ms."""
-        latest = None if self.forecasting is None else self.forecasting.latest()
-        return None if latest is None else latest.at_ms
+    def latest(self) -> Expectation | None:
+        return None if self.forecasting is None else self.forecasting.latest()
 
     async def run(self) -> None:
         """Runs until the node stops."""

@@ -32,8 +32,8 @@ def measure_forecast(
         return [] if outlook is None else [((outlook.foreseen_by,), 1)]
 
     def age() -> float | None:
-        at_ms = load_monitor.foreseen_at()
-        return None if at_ms is None else (wall_ms() - at_ms) / 1000
+        latest = load_monitor.latest()
+        return None if latest is None else (wall_ms() - latest.at_ms) / 1000
 
     def expected() -> Rows:
         outlook = load_monitor.outlook()
