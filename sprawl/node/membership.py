@@ -111,7 +111,7 @@ class Membership:
         self._image_changed(None, quorum.image)
         quorum.subscribe(self._image_changed)
         quorum.on_leadership(lambda _: self._doubts.set())
-        controller.brokers.on_hang_up(self._doubts.set)
+        controller.brokers.on_hang_up = self._doubts.set
 
     async def run(self) -> None:
         """Gossips until the node stops. Never returns, because no failure of gossip may stop the node."""

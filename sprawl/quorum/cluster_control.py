@@ -61,7 +61,8 @@ class ClusterControl:
         """Brokers whose clocks differ from the majority's. Others lead their partitions where they can."""
         self.hand_over_vote: Callable[[int], Awaitable[None]] | None = None
         """Lets another node vote in place of one that stops."""
-        self._hang_up_callbacks: list[Callable[[], None]] = []
+        self.on_hang_up: Callable[[], None] = lambda: None
+        """Called each time a broker has closed the connection of its heartbeats."""
         quorum.on_leadership(self._leadership_changed)
         quorum.witness(self._note_deposed)
 
@@ -154,12 +155,7 @@ class ClusterControl:
     def note_hang_up(self, broker_id: int) -> None:
         """Notes that a broker closed its heartbeat connection, so that the controller probes the broker."""
         self.heartbeats.hung_up.add(broker_id)
-        for callback in self._hang_up_callbacks:
-            callback()
-
-    def on_hang_up(self, callback: Callable[[], None]) -> None:
-        """Calls back each time a broker has closed the connection of its heartbeats."""
-        self._hang_up_callbacks.append(callback)
+        self.on_hang_up()
 
     # -- sessions -----------------------------------------------------------------------------------------------------
 

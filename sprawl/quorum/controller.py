@@ -25,6 +25,7 @@ from sprawl.quorum.elections import Election, Reassignment, StepDown, hand_over
 from sprawl.quorum.features import SECURITY_RECORDS_LEVEL, FeatureChange, check_all_support, update_features
 from sprawl.quorum.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl.quorum.isr_changes import IsrChange, alter_partition
+from sprawl.quorum.leadership import RulesOf
 from sprawl.quorum.mirrors import check_may_grow
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.quorum.records import (
@@ -115,26 +116,20 @@ class Controller:
 
     async def reassign(self, requests: Sequence[Reassignment]) -> list[ApiError | None]:
         """Starts moves and returns in the order of `requests`. `reassignments.under_way` tells what still moves."""
-
-        def decide(image: MetadataImage, request: Reassignment) -> list[MetadataRecord]:
-            return elections.reassign(image, request, self._settings.leadership_rules(image))
-
-        await self._hand_over(requests, decide)
-        return await self._each(requests, decide, lambda _, __, ___: None)
+        return await self._after_handover(requests, elections.reassign)
 
     async def elect_leaders(self, requests: Sequence[Election]) -> list[ApiError | None]:
         """Returns the results in the order of `requests`."""
+        return await self._after_handover(requests, elections.elect)
 
-        def decide(image: MetadataImage, request: Election) -> list[MetadataRecord]:
-            return elections.elect(image, request, self._settings.leadership_rules(image))
-
-        await self._hand_over(requests, decide)
-        return await self._each(requests, decide, lambda _, __, ___: None)
-
-    async def _hand_over(
-        self, requests: Sequence[W], decide: Callable[[MetadataImage, W], list[MetadataRecord]]
-    ) -> None:
+    async def _after_handover(
+        self, requests: Sequence[W], change: Callable[[MetadataImage, W, RulesOf], list[MetadataRecord]]
+    ) -> list[ApiError | None]:
         """Lets the leaders that the requests would replace hand over first."""
+
+        def decide(image: MetadataImage, request: W) -> list[MetadataRecord]:
+            return change(image, request, self._settings.leadership_rules(image))
+
         image, records = self._quorum.proposed, list[MetadataRecord]()
         for number, request in enumerate(requests):
             if number % _DECISIONS_PER_TURN == _DECISIONS_PER_TURN - 1:
@@ -142,6 +137,7 @@ class Controller:
             with suppress(ApiError):
                 records += decide(image, request)
         await hand_over(image, records, self._step_down)
+        return await self._each(requests, decide, lambda _, __, ___: None)
 
     # Settings
 

@@ -14,7 +14,6 @@ from typing import Final, TypeVar
 
 from sprawl.quorum import requests
 from sprawl.quorum.addresses import AddressBook
-from sprawl.quorum.decisions import Follow
 from sprawl.quorum.raft import Role
 from sprawl.quorum.records import UnreadableRecordError, read_batches
 from sprawl.quorum.replica import QuorumReplica
@@ -70,8 +69,7 @@ class Follower:
         changes."""
         self._fetch_state: tuple[int, ...] | None = None
 
-    def follow(self, target: Follow) -> None:
-        """Follows another leader from now on."""
+    def leader_changed(self) -> None:
         self._changed.set()
         asking, self._asking = self._asking, None
         if asking is not None:

@@ -314,7 +314,7 @@ class MetadataQuorum:
             log.info("node %d leads the metadata quorum in epoch %d", follow.leader_id, follow.epoch)
         if not self._replica.leading:
             self._proposals.refusal = _refused(why)
-        self._follower.follow(follow)
+        self._follower.leader_changed()
         self.service.news()
 
     async def _follow(self) -> None:

@@ -324,7 +324,7 @@ class Raft:
         if replica in self._voters() and replica in self.fetching.progress:
             self._slow_followers.silence_ended(now - self.fetching.progress[replica].last_fetch, now)
         progress = self.fetching.asked(replica, now)
-        if offset < self._log.start_offset or (offset == 0 and self._log.start_offset > 0):
+        if offset < self._log.start_offset:
             return FetchAnswer(FetchVerdict.SNAPSHOT)
         found, end = self._log.end_of_epoch(last_epoch)
         if offset > 0 and (found != last_epoch or end < offset):
