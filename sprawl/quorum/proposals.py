@@ -299,9 +299,9 @@ class VoteRequests:
         except ClientError as problem:
             log.debug("metadata quorum: new leader not announced to %s: %s", to.voter, problem)
             return
-        leader = requests.leader_in(response)
-        if leader is not None:
-            replica.decide(lambda raft, now: raft.epoch_seen(leader[1], leader[0], now))
+        if response.topics and response.topics[0].partitions:
+            known = response.topics[0].partitions[0]
+            replica.decide(lambda raft, now: raft.epoch_seen(known.leader_epoch, known.leader_id, now))
 
     async def give_up(self, epoch: int, successors: Sequence[ReplicaKey]) -> None:
         """Announces the end of `epoch` to the successors. Their order says which one stands for election first."""

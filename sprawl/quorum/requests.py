@@ -57,27 +57,18 @@ def check_cluster(mine: str, given: str | None) -> None:
 
 
 def vote_request(cluster_id: str, me: ReplicaKey, asked: AskForVote) -> VoteRequest:
-    return VoteRequest(
-        cluster_id=cluster_id,
-        voter_id=asked.voter.node_id,
-        topics=[
-            VoteRequestTopicData(
-                topic_name=METADATA_TOPIC,
-                partitions=[
-                    VoteRequestPartitionData(
-                        partition_index=0,
-                        replica_epoch=asked.epoch,
-                        replica_id=me.node_id,
-                        replica_directory_id=me.directory_id,
-                        voter_directory_id=asked.voter.directory_id,
-                        last_offset_epoch=asked.last_epoch,
-                        last_offset=asked.end_offset,
-                        pre_vote=asked.pre_vote,
-                    )
-                ],
-            )
-        ],
+    data = VoteRequestPartitionData(
+        partition_index=0,
+        replica_epoch=asked.epoch,
+        replica_id=me.node_id,
+        replica_directory_id=me.directory_id,
+        voter_directory_id=asked.voter.directory_id,
+        last_offset_epoch=asked.last_epoch,
+        last_offset=asked.end_offset,
+        pre_vote=asked.pre_vote,
     )
+    topic = VoteRequestTopicData(topic_name=METADATA_TOPIC, partitions=[data])
+    return VoteRequest(cluster_id=cluster_id, voter_id=asked.voter.node_id, topics=[topic])
 
 
 def asked_for_vote(request: VoteRequest) -> VoteRequestPartitionData:
@@ -138,14 +129,6 @@ def begun_epoch(request: BeginQuorumEpochRequest) -> BeginQuorumEpochRequestPart
 def begin_epoch_response(error: ErrorCode, leader_id: int, epoch: int) -> BeginQuorumEpochResponse:
     data = QuorumEpochPartition(partition_index=0, error_code=int(error), leader_id=leader_id, leader_epoch=epoch)
     return BeginQuorumEpochResponse(topics=[QuorumEpochTopic(topic_name=METADATA_TOPIC, partitions=[data])])
-
-
-def leader_in(response: BeginQuorumEpochResponse) -> tuple[int, int] | None:
-    """Returns the leader and the epoch that the voter knows."""
-    if not response.topics or not response.topics[0].partitions:
-        return None
-    data = response.topics[0].partitions[0]
-    return data.leader_id, data.leader_epoch
 
 
 def end_epoch_request(
@@ -244,25 +227,15 @@ def fetched(response: FetchResponse) -> PartitionData:
 def snapshot_request(
     cluster_id: str, me: ReplicaKey, epoch: int, snapshot: MetadataSnapshotId, position: int, max_bytes: int
 ) -> FetchSnapshotRequest:
-    return FetchSnapshotRequest(
-        cluster_id=cluster_id,
-        replica_id=me.node_id,
-        max_bytes=max_bytes,
-        topics=[
-            FetchSnapshotRequestTopicSnapshot(
-                name=METADATA_TOPIC,
-                partitions=[
-                    FetchSnapshotRequestPartitionSnapshot(
-                        partition=0,
-                        current_leader_epoch=epoch,
-                        snapshot_id=FetchSnapshotId(end_offset=snapshot.end_offset, epoch=snapshot.epoch),
-                        position=position,
-                        replica_directory_id=me.directory_id,
-                    )
-                ],
-            )
-        ],
+    data = FetchSnapshotRequestPartitionSnapshot(
+        partition=0,
+        current_leader_epoch=epoch,
+        snapshot_id=FetchSnapshotId(end_offset=snapshot.end_offset, epoch=snapshot.epoch),
+        position=position,
+        replica_directory_id=me.directory_id,
     )
+    topic = FetchSnapshotRequestTopicSnapshot(name=METADATA_TOPIC, partitions=[data])
+    return FetchSnapshotRequest(cluster_id=cluster_id, replica_id=me.node_id, max_bytes=max_bytes, topics=[topic])
 
 
 def snapshot_part(answer: Sequence[PartitionSnapshot]) -> PartitionSnapshot:
