@@ -306,7 +306,8 @@ class PartitionManager:
             elif self._node_id in partition.replicas:
                 mine.append((topic, partition))
             else:
-                await self._remove(topic, partition.index, _gone_elsewhere(topic, partition.index))
+                why = f"{topic.name}-{partition.index} has moved to other nodes"
+                await self._remove(topic, partition.index, ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, why))
         named = {(topic.id, partition.index) for topic, partition in mine} if self._unopenable else ()
         for topic_id, index in self._unopenable:
             holds = image.topics_by_id.get(topic_id)
@@ -439,7 +440,3 @@ def _changed_partitions(
         return topic.partitions
     both = zip_longest(topic.partitions, former.partitions)
     return [now for now, then in both if now is not None and now is not then]
-
-
-def _gone_elsewhere(topic: TopicImage, index: int) -> ApiError:
-    return ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{index} has moved to other nodes")

@@ -72,9 +72,7 @@ class Repair:
         """Truncates damaged replicas that no longer count. Returns False if some must be tried again."""
         well = True
         for partition in self._partitions():
-            if not _may_be_cut(partition):
-                continue
-            if await self._patching.patch(partition):
+            if not _may_be_cut(partition) or await self._patching.patch(partition):
                 continue
             try:
                 async with partition.replica.lock:

@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable, Collection
 from typing import Protocol
 
+from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 
 
@@ -75,16 +76,14 @@ class Commit:
             raise ApiError(self.error.code, self.error.message)
 
 
+@dataclass(slots=True, eq=False)
 class Appended:
     """Offset of appended records and their commit. `base_offset` is -1 for old duplicates whose offset is forgotten."""
 
-    __slots__ = ("base_offset", "commit", "log_append_time_ms", "log_start_offset")
-
-    def __init__(self, base_offset: int, log_append_time_ms: int, log_start_offset: int, commit: Commit) -> None:
-        self.base_offset = base_offset
-        self.log_append_time_ms = log_append_time_ms
-        self.log_start_offset = log_start_offset
-        self.commit = commit
+    base_offset: int
+    log_append_time_ms: int
+    log_start_offset: int
+    commit: Commit
 
 
 class FetchWait:
