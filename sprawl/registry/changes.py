@@ -263,12 +263,13 @@ class RegistryChanges:
         for each in alike:
             if (each.text, each.references, each.metadata, each.rules) == details:
                 return each
+        references = self._numbered(subject, given.references)
         candidates = [
             each
             for each in alike
             if each.rules == given.rules
             and same_metadata(given.metadata, each.metadata, each.version)
-            and (not given.references or self._same_references(subject, each.references, given.references))
+            and (not references or self._numbered(subject, each.references) == references)
         ]
         same = next((each for each in candidates if each.text == given.text), None)
         return same or next((each for each in candidates if self._parsed_equals(each, parsed)), None)
@@ -319,8 +320,7 @@ class RegistryChanges:
         """Raises `RegistryRefusal` if the subject takes no schemas, or only those with ids of another registry."""
         mode, context = self._state.mode(subject), SubjectName.of(subject).prefix
         what = f"Subject {subject} in context {context}"
-        if mode in _READ_ONLY:
-            raise refusals.not_permitted(f"{what} is in read-only mode")
+        self._refuse_if_read_only(subject)
         if given.id >= 0 and mode not in _IMPORTING:
             raise refusals.not_permitted(f"{what} is not in import mode")
         if given.id < 0 and mode in _IMPORTING:
@@ -360,9 +360,6 @@ class RegistryChanges:
                 f"Overwrite new schema with id {given.id} in context {place} is not permitted."
             )
         return given.id
-
-    def _same_references(self, subject: str, some: Sequence[Reference], others: Sequence[Reference]) -> bool:
-        return self._numbered(subject, some) == self._numbered(subject, others)
 
     def _numbered(self, subject: str, references: Sequence[Reference]) -> list[Reference]:
         """Replaces the version -1, which stands for the latest one."""
