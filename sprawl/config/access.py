@@ -194,8 +194,6 @@ class SaslConfig(BearerConfig):
 
 @dataclass(frozen=True, slots=True)
 class ListenerLogins:
-    """Logins that one listener accepts."""
-
     max_reauth_ms: Mapping[str, int]
     """Longest session by mechanism, for all enabled ones, in the order of the setting; 0: no limit."""
     users: Mapping[str, str] = field(repr=False)

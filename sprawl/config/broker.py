@@ -553,7 +553,6 @@ class BrokerConfig(
 
     @property
     def secret_file(self) -> str:
-        """Path of the cluster's secret."""
         return self.sprawl_cluster_secret_file or f"{self.data_dir}/{SECRET_FILE}"
 
     @property

@@ -115,7 +115,6 @@ _ROW: Final = frozenset({"value", "generation", "crc32c"})
 
 
 def has_state(runtime: Runtime, directory: str) -> bool:
-    """Returns True if a node's state exists."""
     return any(runtime.files.exists(f"{directory}/{name}") for name in (STATE_FILE, COPY_FILE))
 
 

@@ -242,7 +242,6 @@ socket.send.buffer.bytes INT 102400
 
 @cache
 def inert_definitions() -> Mapping[str, Definition]:
-    """Returns the definitions by name."""
     found: dict[str, Definition] = {}
     for reason, lines in _KEYS.items():
         for line in lines.split("\n"):

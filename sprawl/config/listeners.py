@@ -28,8 +28,6 @@ _ANYWHERE: Final = ("0.0.0.0", "::")  # noqa: S104 - named in order to be refuse
 
 @dataclass(frozen=True, slots=True)
 class ListenerEndpoint:
-    """One Kafka listener."""
-
     name: str
     protocol: str
     host: str

@@ -73,7 +73,5 @@ class QuotaConfig:
 
 @dataclass(frozen=True, slots=True)
 class ListenerLimits:
-    """Limits of one listener."""
-
     max_connections: int = UNLIMITED
     max_connection_creation_rate: int = UNLIMITED

@@ -21,8 +21,6 @@ class Severity(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ClusterSize:
-    """The size of the cluster, in nodes."""
-
     now: int
     advised: int
     reason: str

@@ -21,8 +21,6 @@ _AT_ONCE = 256
 
 
 class FetchPlace(NamedTuple):
-    """Position from which a partition is fetched."""
-
     offset: int
     leader_epoch: int
     last_fetched_epoch: int

@@ -181,7 +181,6 @@ def reassign(image: MetadataImage, request: Reassignment, rules_of: RulesOf) -> 
 
 
 def under_way(image: MetadataImage) -> Iterator[tuple[TopicImage, PartitionImage]]:
-    """The partitions that are being moved."""
     return ((topic, partition) for topic, partition in all_partitions(image) if Move.of(partition).under_way)
 
 

@@ -103,7 +103,6 @@ class QuorumReplica:
             self._keep(raft.state)
 
     def note_voters(self, voters: Voters) -> None:
-        """Notes committed voters."""
         raft, others_vote = self.raft, bool(voters.keys - {self.me})
         if len(voters) and raft.state.others_vote != others_vote:
             raft.state = replace(raft.state, others_vote=others_vote)

@@ -139,7 +139,6 @@ class RegistryState:
         return next(self.matching(subject, with_deleted=with_deleted), None) is not None
 
     def by_id(self, context: str, number: int) -> Iterator[RegisteredSchema]:
-        """Yields all versions with an id."""
         return (self.subjects[subject][version] for subject, version in self._by_id.get((context, number), ()))
 
     def id_of(self, context: str, guid: UUID) -> int | None:
@@ -160,7 +159,6 @@ class RegistryState:
         return {"compatibilityLevel": DEFAULT_LEVEL} | next(self._in_scope(self.configs, subject), {})
 
     def mode(self, subject: str | None) -> str:
-        """Returns the mode that applies to a subject."""
         return next(self._in_scope(self.modes, subject), DEFAULT_MODE)
 
     def _in_scope(self, settings: dict[str | None, Any], subject: str | None) -> Iterator[Any]:

@@ -248,8 +248,6 @@ class Worker(Protocol):
 
 
 class Runtime(Protocol):
-    """All of the above, for one node."""
-
     @property
     def clock(self) -> Clock: ...
 

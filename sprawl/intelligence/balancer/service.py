@@ -56,8 +56,6 @@ class Evaluation:
 
 @dataclass(slots=True)
 class PlanResult:
-    """The result of carrying out a plan."""
-
     made: list[BalancerMove] = field(default_factory=list)
     refused: str = ""
     """Reason why the remaining moves were dropped."""

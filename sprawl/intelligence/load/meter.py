@@ -130,7 +130,6 @@ class TrafficMeter:
 
 
 def joined(spans: Sequence[Span]) -> Span:
-    """Joins consecutive spans."""
     partitions: dict[TopicIdPartition, Carried] = {}
     for span in spans:
         for key, carried in span.partitions.items():

@@ -138,7 +138,6 @@ class SendfileTransport:
         self._below.abort()
 
     def lost(self) -> None:
-        """The connection has ended."""
         self._unsent.clear()
         if self._loading is not None:
             self._loading.cancel()
