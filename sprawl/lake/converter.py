@@ -35,7 +35,7 @@ from sprawl.lake.conversion import (
     unpack,
 )
 from sprawl.lake.fitting import paths_of
-from sprawl.lake.parquet_files import FileWriter, RowWriter, WrittenFile
+from sprawl.lake.parquet_files import CollectedRows, FileWriter, WrittenFile
 from sprawl.lake.record_columns import RecordColumns, committed_records
 from sprawl.lake.refitting import Refitter, decimals_needed, ids_of_file, rest_of, rows_of_file
 from sprawl.lake.schema import (
@@ -103,7 +103,7 @@ class Converters:
 
 
 class Converter:
-    def __init__(self, begin: BeginTable, rows: RowWriter | None = None) -> None:
+    def __init__(self, begin: BeginTable, rows: CollectedRows | None = None) -> None:
         """`rows` takes the rows in place of files."""
         types = {column_name(name): parse_type(kind) for name, kind in begin.types.items()}
         begun = TableSchema(tuple(begin.columns), begin.last_id)

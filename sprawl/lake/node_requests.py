@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
+from sprawl.coordinators.topic import CoordinatorTopic
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import READ_COMMITTED
 from sprawl.routing.common_topic import NodeLane, TopicDependencies
@@ -23,16 +24,12 @@ _BYTES_IN_FILE: Final = 32 * 1024 * 1024
 """Takes two turns of the event loop, and half a second of the process that converts the records of all tables."""
 
 
-class GroupLocator(Protocol):
-    def leader_of(self, key: str) -> int | None: ...
-
-    async def ensure_topic(self) -> None: ...
-
-
 class NodeRequests(NodeLane):
     """The cluster as a table writer needs it, by the links between nodes."""
 
-    def __init__(self, dependencies: TopicDependencies, groups: GroupLocator, partitions: PartitionManager) -> None:
+    def __init__(
+        self, dependencies: TopicDependencies, groups: CoordinatorTopic[Any], partitions: PartitionManager
+    ) -> None:
         super().__init__(dependencies, _LANE, _SECONDS)
         self._partitions = partitions
         self._groups = groups

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final, Protocol
+from typing import Final
 
 import pyarrow as pa
 from pyarrow import compute, parquet
@@ -28,27 +28,8 @@ class WrittenFile:
     content: bytes
 
 
-class RowWriter(Protocol):
-    @property
-    def size(self) -> int:
-        """Returns the memory of all rows that were added since the last `finish`."""
-        ...
-
-    def add(self, rows: pa.StructArray, schema: TableSchema) -> None:
-        """`rows` has all columns of the schema, which may only have grown since the last call."""
-        ...
-
-    def held(self) -> Iterator[pa.StructArray]:
-        """Yields all rows that were added since the last `finish`."""
-        ...
-
-    def rewrite(self, fit: Callable[[pa.StructArray], pa.StructArray], schema: TableSchema) -> None:
-        """Gives all rows renewed columns."""
-        ...
-
-
 class CollectedRows:
-    """Keeps rows in memory as one Arrow table."""
+    """Takes the place of a `FileWriter`, and keeps the rows in memory as one Arrow table."""
 
     def __init__(self) -> None:
         self._rows: list[pa.StructArray] = []
@@ -80,22 +61,26 @@ class FileWriter:
 
     @property
     def size(self) -> int:
+        """The memory of all rows that were added since the last `finish`."""
         written = sum(len(each.content) for each in self._done)
         return self._waiting_bytes + written + (0 if self._open is None else self._open.size)
 
     def add(self, rows: pa.StructArray, schema: TableSchema) -> None:
+        """`rows` has all columns of the schema, which may only have grown since the last call."""
         self._waiting.append(rows)
         self._waiting_bytes += rows.nbytes
         if self._waiting_bytes >= _ROW_GROUP_BYTES:
             self._write(schema)
 
     def held(self) -> Iterator[pa.StructArray]:
+        """Yields all rows that were added since the last `finish`."""
         self._close()
         for each in self._done:
             yield from rows_of_file(each.content)
         yield from self._waiting
 
     def rewrite(self, fit: Callable[[pa.StructArray], pa.StructArray], schema: TableSchema) -> None:
+        """Gives all rows renewed columns."""
         self._close()
         done, self._done, waiting, self._waiting, self._waiting_bytes = self._done, [], self._waiting, [], 0
         for each in done:
@@ -147,7 +132,7 @@ class _OpenFile:
         kafka = table[KAFKA]
         for name, number in _BOUNDED.items():
             found = compute.min_max(compute.struct_field(kafka, name))
-            least, most = (_number(found[each]) for each in ("min", "max"))
+            least, most = (found[each].cast(pa.int64()).as_py() for each in ("min", "max"))  # times in microseconds
             if least is not None and most is not None:
                 self._lower[number] = min(least, self._lower.get(number, least))
                 self._upper[number] = max(most, self._upper.get(number, most))
@@ -164,9 +149,3 @@ def _joined(rows: Sequence[pa.StructArray], schema: TableSchema) -> pa.Table:
     return pa.Table.from_batches(
         [pa.RecordBatch.from_struct_array(projected(each, kind)) for each in rows], pa.schema(kind)
     ).cast(arrow)
-
-
-def _number(found: Any) -> int | None:
-    """Times are counted in microseconds."""
-    value = found.cast(pa.int64()).as_py()
-    return None if value is None else int(value)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, Protocol
+from typing import Any, Final
 from uuid import UUID
 
 import pyarrow as pa
@@ -22,12 +22,7 @@ _MARKS: Final = (b"\0", b"\1")
 """First byte of values that name their schema."""
 _FIRST_MESSAGE: Final = b"\0"
 """Indexes of the first message of a Protobuf schema."""
-
-
-class SchemaReader(Protocol):
-    def read(self, framed: Framed) -> tuple[dict[str, Any], pa.StructType]:
-        """Returns a value, and the type of the columns that it needs. Raises `SchemaError`."""
-        ...
+SchemaReader = AvroValues | ProtobufValues | JsonSchemaValues
 
 
 class SchemaValues:
