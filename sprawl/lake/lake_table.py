@@ -50,7 +50,6 @@ _FILES_PER_MANIFEST: Final = 1000
 _YOUNG_MS: Final = 86_400_000
 """Writing all files again for a renewed column can take hours."""
 _OLD_VERSION_MS: Final = 86_400_000
-_DELETED_AT_ONCE: Final = 1000
 _READ_AT_ONCE: Final = 16
 _ATTEMPT_SECONDS: Final = 300.0
 """Longest time between looking for the newest version and adding the next one. Old versions stay much longer, so that a
@@ -150,16 +149,13 @@ class LakeTable:
             old = now - each.modified_ms > (_YOUNG_MS if number is None else _OLD_VERSION_MS)
             if old and each.key.rsplit("/", 1)[1] not in used and (number is None or int(number[1]) < version.number):
                 gone.append(each.key)
-        for at in range(0, len(gone), _DELETED_AT_ONCE):
-            await self._store.delete_many(gone[at : at + _DELETED_AT_ONCE])
+        await self._store.delete_many(gone)
         return len(gone)
 
     async def delete(self) -> None:
         """Deletes the table with all its objects. Raises `StoreError`."""
         for directory in (_DELETED, "data", "metadata"):  # while there is metadata, the next attempt finds the table
-            keys = [each.key async for each in self._listed(f"{directory}/")]
-            for at in range(0, len(keys), _DELETED_AT_ONCE):
-                await self._store.delete_many(keys[at : at + _DELETED_AT_ONCE])
+            await self._store.delete_many([each.key async for each in self._listed(f"{directory}/")])
 
     async def add(self, base: TableVersion, change: TableChange) -> TableVersion | None:
         """Returns the next version after `base`; None if another writer was quicker. Raises `StoreError`."""
