@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
@@ -183,12 +183,39 @@ class TopicReader:
         self._damaged.add(partition)
 
     async def check(self, positions: Positions) -> None:
-        """Raises `LostRecords` if a leader lacks records before the positions, `ClientError`, `ApiError`."""
+        """Asks new leaders for the records up to the positions. Raises `LostRecords`, `ClientError`, `ApiError`."""
         by_leader: defaultdict[int, list[int]] = defaultdict(list)
         for partition in positions:
             by_leader[self._client.leaders.get(partition, _NO_LEADER).node].append(partition)
         by_leader.pop(-1, None)
-        await self._check_histories(positions, by_leader)
+        for broker, partitions in by_leader.items():
+            epochs = {each: self._client.leaders[each].epoch for each in partitions}
+            changed = [each for each in partitions if self._checked.get(each) != epochs[each]]
+            known = [each for each in changed if positions[each].epoch >= 0]
+            if known:
+                asked = [
+                    OffsetForLeaderPartition(
+                        partition=each, current_leader_epoch=epochs[each], leader_epoch=positions[each].epoch
+                    )
+                    for each in known
+                ]
+                request = OffsetForLeaderEpochRequest(topics=[OffsetForLeaderTopic(topic=self.topic, partitions=asked)])
+                answer = await self._cluster.ask(request, OffsetForLeaderEpochResponse, broker, version=4)
+                for one in answer.topics[0].partitions:
+                    if one.error_code in LED_ELSEWHERE:
+                        changed.remove(one.partition)
+                        continue
+                    check(one.error_code, f"{self.topic}-{one.partition}")
+                    end = one.end_offset
+                    if end < 0:  # the leader knows no epoch so old: an empty log has none, wherever it begins
+                        end = (await self._offsets(EARLIEST, [one.partition]))[one.partition]
+                    if end < positions[one.partition].offset:
+                        raise LostRecords(
+                            f"{self.topic}-{one.partition} lost its records from offset {end} on in an "
+                            f"unclean election; they were read up to {positions[one.partition].offset}",
+                            LogSplit(one.partition, one.leader_epoch, end),
+                        )
+            self._checked.update({each: epochs[each] for each in changed})
 
     async def commit(self, group: str, positions: Positions) -> None:
         """Shows the positions as those of a consumer group. Raises `ClientError`, `ApiError`."""
@@ -219,37 +246,6 @@ class TopicReader:
                 LogSplit(partition, -1, 0),  # the records before `end` may be others, too
             )
         return Fetched(partition, start, [], b"")
-
-    async def _check_histories(self, positions: Positions, by_leader: Mapping[int, list[int]]) -> None:
-        """Asks each new leader whether it has the records up to the position. Raises `LostRecords`."""
-        for broker, partitions in by_leader.items():
-            epochs = {each: self._client.leaders[each].epoch for each in partitions}
-            changed = [each for each in partitions if self._checked.get(each) != epochs[each]]
-            known = [each for each in changed if positions[each].epoch >= 0]
-            if known:
-                asked = [
-                    OffsetForLeaderPartition(
-                        partition=each, current_leader_epoch=epochs[each], leader_epoch=positions[each].epoch
-                    )
-                    for each in known
-                ]
-                request = OffsetForLeaderEpochRequest(topics=[OffsetForLeaderTopic(topic=self.topic, partitions=asked)])
-                answer = await self._cluster.ask(request, OffsetForLeaderEpochResponse, broker, version=4)
-                for one in answer.topics[0].partitions:
-                    if one.error_code in LED_ELSEWHERE:
-                        changed.remove(one.partition)
-                        continue
-                    check(one.error_code, f"{self.topic}-{one.partition}")
-                    end = one.end_offset
-                    if end < 0:  # the leader knows no epoch so old: an empty log has none, wherever it begins
-                        end = (await self._offsets(EARLIEST, [one.partition]))[one.partition]
-                    if end < positions[one.partition].offset:
-                        raise LostRecords(
-                            f"{self.topic}-{one.partition} lost its records from offset {end} on in an "
-                            f"unclean election; they were read up to {positions[one.partition].offset}",
-                            LogSplit(one.partition, one.leader_epoch, end),
-                        )
-            self._checked.update({each: epochs[each] for each in changed})
 
     async def _offsets(self, which: int, partitions: Iterable[int] | None = None) -> dict[int, int]:
         return await self._client.offsets(which, partitions, committed=True)
