@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
+from sprawl.config.tables import has_table
 from sprawl.coordinators.topic import CoordinatorTopic
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import READ_COMMITTED
+from sprawl.quorum.image import ConfigKind, MetadataImage, TopicImage
 from sprawl.routing.common_topic import NodeLane, TopicDependencies
 from sprawl.routing.topic_client import Leader
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -59,3 +62,10 @@ class NodeRequests(NodeLane):
         if node is None or node < 0:
             raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"group {group} has no coordinator yet")
         return node
+
+
+def topics_with_tables(image: MetadataImage) -> Iterator[tuple[TopicImage, Mapping[str, str]]]:
+    """Yields each with its own settings."""
+    for name, given in image.configs.get(ConfigKind.TOPIC, {}).items():
+        if has_table(given) and name in image.topics:
+            yield image.topics[name], given

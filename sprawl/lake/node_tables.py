@@ -12,18 +12,17 @@ from typing import Final, TypeVar
 from uuid import UUID
 
 from sprawl.config.broker import BrokerConfig
-from sprawl.config.tables import has_table
 from sprawl.config.topics import TopicConfig
 from sprawl.lake.conversion import TableMode
 from sprawl.lake.converter_process import ConverterProcess
-from sprawl.lake.node_requests import GROUP, NodeRequests
+from sprawl.lake.node_requests import GROUP, NodeRequests, topics_with_tables
 from sprawl.lake.table_deletions import TableDeletions
 from sprawl.lake.table_store import TableStore, location, open_table_store, reader_settings
 from sprawl.lake.table_writer import TableWriter, WriterProgress, WriterSettings
 from sprawl.lake.topic_reader import LostRecords, TopicReader
 from sprawl.lake.topic_table import Lake, TopicTable
 from sprawl.objects.errors import StoreError
-from sprawl.quorum.image import ConfigKind, MetadataImage, TopicImage
+from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.runtime import Runtime
 from sprawl.runtime.pauses import set_within
 from sprawl.schemas.compiled import CompiledSchemas
@@ -135,12 +134,9 @@ class NodeTables:
 
     def _tables_of(self, image: MetadataImage) -> dict[_WantedTable, int]:
         """Returns the tables of all topics, and the nodes that write them."""
-        settings: Mapping[str, Mapping[str, str]] = image.configs.get(ConfigKind.TOPIC, {})
-        topics = [(image.topics.get(name), given) for name, given in settings.items() if has_table(given)]
         return {
             _wanted(topic, TopicConfig.accepted(given, self._config)): topic.partitions[0].leader
-            for topic, given in topics
-            if topic is not None
+            for topic, given in topics_with_tables(image)
         }
 
     async def _follow(self, wanted: frozenset[_WantedTable]) -> None:
@@ -180,20 +176,16 @@ class NodeTables:
 
     async def catch_up(self, topic: str) -> None:
         """Returns once the topic's table has the records that are committed now, or after a few seconds."""
-        try:
-            async with asyncio.timeout(_CATCH_UP_SECONDS):
-                await self._ask_writer(topic)
-        except (TimeoutError, ApiError, ClientError) as problem:
-            log.info("table of %s: a query may lack the newest records: %s", topic, str(problem) or "no answer in time")
-
-    async def _ask_writer(self, topic: str) -> None:
-        """Raises `ApiError`, `ClientError`."""
         found = self._cluster.image.topics.get(topic)
         leader = -1 if found is None else found.partitions[0].leader
-        if leader in (-1, self._cluster.node_id):
-            await self.catch_up_here(topic)
-        else:
-            await self._ask_node(leader, topic)
+        try:
+            async with asyncio.timeout(_CATCH_UP_SECONDS):
+                if leader in (-1, self._cluster.node_id):
+                    await self.catch_up_here(topic)
+                else:
+                    await self._ask_node(leader, topic)
+        except (TimeoutError, ApiError, ClientError) as problem:
+            log.info("table of %s: a query may lack the newest records: %s", topic, str(problem) or "no answer in time")
 
     async def catch_up_here(self, topic: str) -> None:
         """Returns once the table that this node writes has the present records. The caller limits the time, because

@@ -7,13 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator
 from typing import Final
 from uuid import UUID
 
-from sprawl.config.tables import has_table
-from sprawl.lake.node_requests import GROUP, NodeRequests
-from sprawl.quorum.image import ConfigKind, MetadataImage, TopicImage
+from sprawl.lake.node_requests import GROUP, NodeRequests, topics_with_tables
+from sprawl.quorum.image import TopicImage
 from sprawl.storage.log import Log
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
@@ -37,7 +35,7 @@ class UnwrittenRecords:
     async def run(self, cluster: NodeRequests) -> None:
         while True:
             found: dict[tuple[UUID, int], int] = {}
-            for topic in _tables(cluster.image):
+            for topic, _ in topics_with_tables(cluster.image):
                 try:
                     found.update(await _committed(cluster, topic))
                 except (ApiError, ClientError) as problem:
@@ -58,10 +56,3 @@ async def _committed(cluster: NodeRequests, topic: TopicImage) -> dict[tuple[UUI
         if topic.id == each.topic_id or topic.name == each.name
         for one in each.partitions
     }
-
-
-def _tables(image: MetadataImage) -> Iterator[TopicImage]:
-    for name, given in image.configs.get(ConfigKind.TOPIC, {}).items():
-        topic = image.topics.get(name)
-        if topic is not None and has_table(given):
-            yield topic
