@@ -77,8 +77,6 @@ def _compact(array: pa.Array) -> tuple[pa.Array, pa.Array]:
     """Returns the offsets and items of lists or maps, also of a part of an array."""
     if array.offset:
         array = pa.concat_arrays([array, array.slice(0, 0)])
-    return array.offsets, array.values if pa.types.is_list(array.type) else _entries(array)
-
-
-def _entries(array: pa.MapArray) -> pa.StructArray:
-    return pa.StructArray.from_arrays([array.keys, array.items], ["key", "value"])
+    if pa.types.is_list(array.type):
+        return array.offsets, array.values
+    return array.offsets, pa.StructArray.from_arrays([array.keys, array.items], ["key", "value"])

@@ -25,6 +25,7 @@ from sprawl.objects.errors import StoreError
 from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.runtime import Runtime
 from sprawl.runtime.pauses import set_within
+from sprawl.runtime.tasks import cancel_all
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
@@ -141,10 +142,7 @@ class NodeTables:
 
     async def _follow(self, wanted: frozenset[_WantedTable]) -> None:
         gone = {each: self._writing.pop(each) for each in self._writing.keys() - wanted}
-        for task in gone.values():
-            task.cancel()
-        if gone:
-            await asyncio.wait(gone.values())
+        await cancel_all(gone.values())
         for each in gone:
             await self._converter.forget(each.topic)
             await self._apart.forget(each.topic)

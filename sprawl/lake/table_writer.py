@@ -404,18 +404,17 @@ class TableWriter:
 
     async def _show(self, positions: Mapping[int, Position]) -> None:
         """Tells the cluster how far the table is. Nothing depends on it but what people see."""
-        if self._settings.group:
-            for pause in (*_COORDINATOR_PAUSES, None):
-                try:
-                    await self._reader.commit(self._settings.group, positions)
-                except ApiError as problem:
-                    if pause is not None and problem.code in _NO_COORDINATOR_YET:
-                        await asyncio.sleep(pause)
-                        continue
-                    log.warning("table of %s: its lag cannot be shown: %s", self._reader.topic, problem)
-                except ClientError as problem:
-                    log.warning("table of %s: its lag cannot be shown: %s", self._reader.topic, problem)
+        if not self._settings.group:
+            return
+        for pause in (*_COORDINATOR_PAUSES, None):
+            try:
+                await self._reader.commit(self._settings.group, positions)
                 return
+            except (ApiError, ClientError) as problem:
+                if pause is None or not isinstance(problem, ApiError) or problem.code not in _NO_COORDINATOR_YET:
+                    log.warning("table of %s: its lag cannot be shown: %s", self._reader.topic, problem)
+                    return
+            await asyncio.sleep(pause)
 
     async def _ask(self, message: Message, answer: type[M]) -> M:
         converter = self._apart if self._fatal.is_searching else self._converter
