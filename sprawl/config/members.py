@@ -74,13 +74,10 @@ class _MemberAddresses:
 
         return cls(
             tuple(
-                ListenerEndpoint(
-                    one.name,
-                    one.protocol,
-                    one.host,
-                    port("listeners", one.port),
-                    one.advertised_host,
-                    one.advertised_port and port("advertised.listeners", one.advertised_port),
+                replace(
+                    one,
+                    port=port("listeners", one.port),
+                    advertised_port=one.advertised_port and port("advertised.listeners", one.advertised_port),
                 )
                 for one in endpoints
             ),

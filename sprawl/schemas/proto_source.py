@@ -24,6 +24,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from sprawl.schemas.errors import SchemaError
+from sprawl_protocol.compiler import put_varint
 
 _TOKEN: Final = re.compile(
     r"""\s+ | //[^\n]* | /\*.*?\*/
@@ -251,11 +252,8 @@ class _ProtoParser:
         except text_format.ParseError as problem:
             raise SchemaError(f"{self._file.name}: option of confluent/meta.proto: {problem}") from None
         out = bytearray()
-        for number in (_META_NUMBER << 3 | 2, len(data)):
-            while number > 0x7F:
-                out.append(number & 0x7F | 0x80)
-                number >>= 7
-            out.append(number)
+        put_varint(out, _META_NUMBER << 3 | 2)
+        put_varint(out, len(data))
         options.MergeFromString(bytes(out) + data)
 
     # -- tokens -------------------------------------------------------------------------------------------------------
