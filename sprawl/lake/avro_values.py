@@ -15,7 +15,7 @@ import fastavro
 import fastavro.read
 import pyarrow as pa
 
-from sprawl.schemas.avro import AvroCodec
+from sprawl.schemas.avro import AvroCodec, full_name
 from sprawl.schemas.decimal_bytes import show_decimal
 from sprawl.schemas.framing import Framed
 
@@ -106,7 +106,7 @@ class _AvroColumns:
     def _by_name(self, name: str, space: str) -> pa.DataType | None:
         if name == "null" or name in _PRIMITIVES:
             return _PRIMITIVES.get(name)
-        full = name if "." in name or not space else f"{space}.{name}"
+        full = full_name(name, space)
         full = full if full in self._named or full in self._open else name
         if full in self._open:  # the type contains itself
             self.is_plain = False
@@ -114,8 +114,7 @@ class _AvroColumns:
         return self._named[full]
 
     def _define(self, schema: Mapping[str, Any], space: str) -> pa.DataType | None:
-        name, space = schema["name"], schema.get("namespace", space) or ""
-        full = name if "." in name or not space else f"{space}.{name}"
+        full = full_name(schema["name"], schema.get("namespace", space))
         if schema["type"] == "enum":
             self._named[full] = pa.string()
         elif schema["type"] == "fixed":
@@ -162,8 +161,7 @@ class _AvroColumns:
 def _branch(schema: Any, space: str) -> str:
     """Returns a type's name as `sprawl.schemas.avro_types` shows it."""
     if isinstance(schema, str):
-        return schema if schema in _PRIMITIVES or "." in schema or not space else f"{space}.{schema}"
+        return schema if schema in _PRIMITIVES else full_name(schema, space)
     if schema["type"] in ("record", "error", "enum", "fixed"):
-        inside = schema.get("namespace", space)
-        return schema["name"] if "." in schema["name"] or not inside else f"{inside}.{schema['name']}"
+        return full_name(schema["name"], schema.get("namespace", space))
     return str(schema["type"])
