@@ -144,7 +144,10 @@ class HomeChange:
         with suppress(ApiError, ClientError):
             if broker is not None and await self._source.ends_at((partition.topic, partition.index), broker, end):
                 return
-        raise _NotReadyError(f"the source may have records from offset {end} on that are not committed: try again")
+        raise _NotReadyError(
+            f"the source may have records from offset {end} on: they are not committed yet, or a producer still writes "
+            "there. Try again"
+        )
 
     async def _check(self, mirror: MirrorPartition, conditions: Conditions, end: int) -> None:
         """Raises `_NotReadyError`."""

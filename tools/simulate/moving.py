@@ -37,6 +37,12 @@ class MovingProducer(SimulatedProducer):
         self._links = ClientLinks(self._runtime, [member.name for member in cluster.members.values()])
         self._leader, self._epoch = "", -1
 
+    async def _step(self) -> None:
+        links = self._links
+        await super()._step()
+        if links is not self._links:  # it has moved while it asked the other cluster for the leader
+            self._leader, self._epoch = "", -1
+
     @contextmanager
     def slowly(self) -> Iterator[None]:
         """Lets the link catch up, which writes batches back no faster than this producer sends them."""
