@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Container, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from sprawl.operations.errors import must_succeed
+from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.operations.layout import Placed, layout, led_by, replicas_on
 from sprawl_protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse
 from sprawl_protocol.messages.groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
@@ -105,7 +105,12 @@ async def list_broker_versions(cluster: BrokerQueries) -> list[dict[str, Any]]:
     rows = await list_brokers(cluster)
     for row in rows:
         is_active = row["state"] == "active"
-        row["version"] = await _setting_of(cluster, row["id"], _VERSION, row["id"]) if is_active else None
+        try:
+            row["version"] = await _setting_of(cluster, row["id"], _VERSION, row["id"]) if is_active else None
+        except ClusterRefusedError as problem:
+            if problem.exit_code != NOT_FOUND:
+                raise
+            row |= {"state": "fenced", "version": None}  # it has stopped since the list was made
     return rows
 
 

@@ -46,6 +46,20 @@ def test_brokers_are_listed_with_what_they_lead_and_hold(cluster: Cluster) -> No
     assert sum(row["leaders"] for row in found.values()) >= 4
 
 
+def test_a_broker_that_stops_while_it_is_listed_is_fenced(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def without_the_last(session: Session) -> list[int]:
+        found = await active(session)
+        del session._addresses[found.pop()]
+        return found
+
+    active = Session.brokers
+    monkeypatch.setattr(Session, "brokers", without_the_last)
+    assert [(row["state"], bool(row["version"])) for row in brokers(cluster).values()] == [
+        *[("active", True)] * 3,
+        ("fenced", False),
+    ]
+
+
 def test_a_broker_is_drained_and_resumes(cluster: Cluster) -> None:
     cluster.create_topic("drained", partitions=4, replication_factor=3)
     code, said = ask(cluster, "broker", "drain", "2")
