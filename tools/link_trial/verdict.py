@@ -43,15 +43,34 @@ def read_logs(bootstrap: str, topics: Iterable[str]) -> Logs:
 
 def team_problems(team: TrialTeam, at_kafka: Logs, at_sprawl: Logs) -> Iterator[str]:
     reading: list[Entry] = [["client", "reader", {"kind": "reader"}]]
+    last = _last_copies(team, at_sprawl)
+
+    def stays(offset: int, value: int) -> bool:
+        return offset >= last.get(value, 0)
+
     for partition in (f"{topic}/{index}" for topic in team.topics for index in range(PARTITIONS)):
-        here, there = at_sprawl[partition], at_kafka[partition]
+        here, there = ([each for each in logs[partition] if stays(*each)] for logs in (at_sprawl, at_kafka))
         reading += [["poll", 0.0, [[partition, *each] for each in here]], ["end", 0.0, partition, len(here)]]
         if there != (here[: len(there)] if team.transactional else here):
             yield f"{partition} differs: Kafka has {len(there)} records, Sprawl {len(here)}"
-    yield from judge({"reader": reading} | {each.name: each.journal for each in team.clients}).problems
+    journals = {
+        client.name: [each for each in client.journal if each[0] != "poll" or stays(*each[2][0][1:])]
+        for client in team.clients
+    }
+    yield from judge({"reader": reading} | journals).problems
     for client in team.clients:
         errors = Counter(entry[-1] for entry in client.journal if entry[0] in ("unknown", "fatal"))
         yield from (f"{client.name} got an error {count} times: {error}" for error, count in errors.items())
+
+
+def _last_copies(team: TrialTeam, logs: Logs) -> dict[int, int]:
+    """Returns the last offset of each value that a producer without idempotence wrote to a compacted topic.
+
+    Such a producer may write a record twice. Then each cluster removes the earlier copy at its own time."""
+    plain = (each for each in team.clients if each.journal[0][2]["kind"] == "plain producer")
+    values = {entry[3] for each in plain for entry in each.journal if entry[0] == "send"}
+    compacted = (log for partition, log in logs.items() if team.topics.get(partition.split("/")[0]))
+    return {value: offset for log in compacted for offset, value in log if value in values}
 
 
 def repeated_reads(teams: Sequence[TrialTeam]) -> dict[str, int]:
