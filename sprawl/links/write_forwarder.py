@@ -7,6 +7,7 @@ the next fetch, as all others do.
   partition stay in their order, also when some must be sent again.
 - If an answer is lost, batches of idempotent producers are sent again, and the source recognizes them. Other producers
   get a retriable error, and may write twice, as with any broker.
+- If a batch is refused here, later ones of its producer are refused too, until it comes again (`rejected_batches.py`).
 - A producer gets its answer only while no other node can lead the partition. Another leader may have promoted it, and
   would lack the record.
 - The source's in-sync replicas must have each record, also for producers with acks=1. A promotion reads up to the
@@ -22,6 +23,7 @@ import asyncio
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from itertools import chain
 from typing import Final, NamedTuple
 
 from sprawl.links.follower import LinkFollower
@@ -107,16 +109,14 @@ class _Write:
 
         appended.commit.when_settled(answer)
 
-    def refuse(self, code: ErrorCode, reason: str) -> None:
-        self.answer.commit.settle(ApiError(code, reason))
-
 
 class _MirrorWrites:
     """The batches for one partition that have no answer yet."""
 
-    __slots__ = ("held_in", "key", "partition", "problem", "sent", "unsure", "waiting")
+    __slots__ = ("_clock", "held_in", "key", "partition", "problem", "sent", "unsure", "waiting")
 
-    def __init__(self, partition: Partition) -> None:
+    def __init__(self, partition: Partition, clock: Clock) -> None:
+        self._clock = clock
         self.partition = partition
         self.key: TopicIdPartition = (partition.topic_id, partition.index)
         self.held_in: int | None = None
@@ -144,9 +144,33 @@ class _MirrorWrites:
         """Returns True if the source may have the first waiting batch."""
         return bool(self.waiting) and self.waiting[0].leader_epoch >= 0
 
+    def add(self, write: _Write) -> None:
+        """Raises `ApiError` if the batch would overtake an earlier one of its producer."""
+        header, rejected, now = write.header, self.partition.rejected, self._clock.monotonic()
+        if write.is_idempotent:
+            find = rejected.reason_before if self._knows(header.producer_id) else rejected.reason_for_first
+            if (reason := find(header, now)) is not None and reason.code.retriable:
+                raise ApiError(reason.code, f"an earlier batch of this producer is missing: {reason.message}")
+            rejected.passed_on(header)
+        self.waiting.append(write)
+
+    def _knows(self, producer: int) -> bool:
+        under_way = (each for each in chain([self.sent], self.waiting) if each is not None)
+        return producer in self.partition.log.producers or any(
+            each.header.producer_id == producer for each in under_way
+        )
+
+    def refuse(self, write: _Write, code: ErrorCode, reason: str) -> None:
+        refusal, now = ApiError(code, f"{self.partition}: {reason}"), self._clock.monotonic()
+        if code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
+            refusal = self.partition.rejected.reason_for_gap(write.header, now) or refusal
+        elif code.retriable:
+            self.partition.rejected.note(write.header, refusal, now)
+        write.answer.commit.settle(refusal)
+
     def refuse_waiting(self, code: ErrorCode, reason: str) -> None:
         while self.waiting:
-            self.waiting.popleft().refuse(code, f"{self.partition}: {reason}")
+            self.refuse(self.waiting.popleft(), code, reason)
 
 
 class _Chosen(NamedTuple):
@@ -176,16 +200,18 @@ class WriteForwarder:
         append_here: Callable[[], Appended],
         seconds: float,
     ) -> Appended:
-        """Returns at once. The result has the offsets when its commit is settled. `seconds`: the request's timeout."""
+        """Returns at once. The result has the offsets when its commit is settled. `seconds`: the request's timeout.
+
+        Raises `ApiError`."""
         write = _Write(records, header, append_here, self._clock.monotonic() + min(seconds, _PATIENCE))
-        self._writes_to(partition).waiting.append(write)
+        self._writes_to(partition).add(write)
         self._due.set()
         return write.answer
 
     def _writes_to(self, partition: Partition) -> _MirrorWrites:
         writes = self._open.get(partition)
         if writes is None:
-            writes = self._open[partition] = _MirrorWrites(partition)
+            writes = self._open[partition] = _MirrorWrites(partition, self._clock)
         return writes
 
     def hold(self, partition: Partition) -> None:
@@ -236,7 +262,7 @@ class WriteForwarder:
             if writes.sent is not None:
                 self._give_back(writes, "the link stops")
             while writes.unsure:
-                writes.unsure.popleft().refuse(ErrorCode.REQUEST_TIMED_OUT, f"{writes.partition}: the link stops")
+                writes.refuse(writes.unsure.popleft(), ErrorCode.REQUEST_TIMED_OUT, "the link stops")
             writes.refuse_waiting(ErrorCode.NOT_LEADER_OR_FOLLOWER, "the link stops: retry")
         self._busy.clear()
         self._note_answers()
@@ -336,7 +362,7 @@ class WriteForwarder:
             self._repeat(writes, reason, was_sent=True)
         elif error is not ErrorCode.NONE:
             writes.sent = None
-            write.refuse(error, f"{writes.partition}: {reason}")
+            writes.refuse(write, error, reason)
         else:
             writes.sent = None
             write.answer.base_offset = told.base_offset
@@ -365,7 +391,7 @@ class WriteForwarder:
         """Lets the producer repeat a batch that the source may have."""
         write, writes.sent = writes.sent, None
         assert write is not None
-        write.refuse(ErrorCode.REQUEST_TIMED_OUT, f"{writes.partition}: the source may lack the records: {reason}")
+        writes.refuse(write, ErrorCode.REQUEST_TIMED_OUT, f"the source may lack the records: {reason}")
 
     def _note_answers(self) -> None:
         answered, self._answered = self._answered, asyncio.Event()
@@ -378,8 +404,8 @@ class WriteForwarder:
             self._note_answers()
         while writes.unsure:
             if not replica.leads_in(writes.unsure[0].leader_epoch):
-                why = f"{writes.partition}: a new leader epoch began before the source had answered: retry"
-                writes.unsure.popleft().refuse(ErrorCode.NOT_LEADER_OR_FOLLOWER, why)
+                why = "a new leader epoch began before the source had answered: retry"
+                writes.refuse(writes.unsure.popleft(), ErrorCode.NOT_LEADER_OR_FOLLOWER, why)
             elif replica.surely_leads:
                 writes.unsure.popleft().answer.commit.settle(None)
             else:

@@ -264,5 +264,7 @@ class LinksFeature(NodeFeature):
             )
         forwarder = None if self.service is None else self.service.forwarder_of(partition)
         if forwarder is None:
-            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{partition}: the link does not run now: retry")
+            refusal = ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{partition}: the link does not run now: retry")
+            partition.rejected.note(header, refusal, self._node.runtime.clock.monotonic())
+            raise refusal
         return forwarder.pass_on(partition, records, header, append_here, seconds)

@@ -50,7 +50,7 @@ class Partition:
         self.latest_producer = 0
         """Id of the connection that the latest single record came by. 0: none yet."""
         self._clock = clock
-        self._rejected = RejectedBatches()
+        self.rejected = RejectedBatches()
 
     def __str__(self) -> str:
         return str(self.log)
@@ -87,7 +87,7 @@ class Partition:
             diskless, others = self.config.diskless_enable, len(image.replicas) > 1
             # The same leader may begin a diskless partition anew, also in its first epoch.
             if (image.leader_epoch and (others or diskless)) or (diskless and self.log.log_end_offset):
-                self._rejected.took_over(self._clock.monotonic())
+                self.rejected.took_over(self._clock.monotonic())
         self.replica.lead(image)
 
     def follow(self, image: PartitionImage) -> None:
@@ -130,7 +130,7 @@ class Partition:
         now_ms = self._clock.agreed_ms() if needs_time else 0
         info = log.append(buffer, batches, replica.leader_epoch, now_ms, write_later=not at_once)
         if header.producer_id >= 0:
-            self._rejected.taken(header)
+            self.rejected.taken(header)
         if header.attributes & TRANSACTIONAL:
             self.verifications.appended(header.producer_id)
         self.appends += 1
@@ -149,7 +149,7 @@ class Partition:
             self.replica.refuse_unless_leading()
             self.replica.refuse_if_too_few()
         except ApiError as refusal:
-            self._rejected.note(header, refusal, self._clock.monotonic())
+            self.rejected.note(header, refusal, self._clock.monotonic())
             raise
         raise AssertionError("the replica takes records")
 
@@ -157,7 +157,7 @@ class Partition:
         """Returns the place of the batch if this producer sent it before. Raises `ApiError`."""
         try:
             earlier = self.log.producers.check(header)
-            if (header.base_sequence or self._rejected.refused) and header.producer_id not in self.log.producers:
+            if (header.base_sequence or self.rejected.refused) and header.producer_id not in self.log.producers:
                 self._refuse_unless_first(header)
             if earlier is None and header.attributes & TRANSACTIONAL:
                 self._check_verified(header)
@@ -166,7 +166,7 @@ class Partition:
             # If the broker refused the batch before, the gap is not the producer's (`rejected_batches.py`).
             self.log.refuse_if_unfit()
             is_gap = problem.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-            if is_gap and (reason := self._rejected.reason_for_gap(header, self._clock.monotonic())) is not None:
+            if is_gap and (reason := self.rejected.reason_for_gap(header, self._clock.monotonic())) is not None:
                 raise ApiError(
                     reason.code, f"an earlier batch of this producer was refused: {reason.message}"
                 ) from None
@@ -174,7 +174,7 @@ class Partition:
 
     def _refuse_unless_first(self, header: BatchHeader) -> None:
         """Raises `ApiError` if the first batch of a new producer was refused. The log does not know of the gap."""
-        reason = self._rejected.reason_for_first(header, self._clock.monotonic())
+        reason = self.rejected.reason_for_first(header, self._clock.monotonic())
         if reason is not None and reason.code.retriable:  # otherwise it does not come again
             raise ApiError(reason.code, f"the first batch of this producer was refused: {reason.message}")
 
@@ -187,7 +187,7 @@ class Partition:
             self.verifications.check(header, known=header.producer_id in producers)
         except ApiError as refusal:
             if refusal.code is not ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
-                self._rejected.note(header, refusal, self._clock.monotonic())
+                self.rejected.note(header, refusal, self._clock.monotonic())
             raise
 
     def must_verify(self, header: BatchHeader) -> bool:

@@ -70,6 +70,13 @@ class RejectedBatches:
         ):
             del self.refused[header.producer_id]
 
+    def passed_on(self, header: BatchHeader) -> None:
+        """A batch is on its way to another cluster, so the one behind it may follow."""
+        self.taken(header)
+        if (refused := self.refused.get(header.producer_id)) is not None:
+            first = later(refused.first, (header.last_sequence + 1) & _LAST)
+            self.refused[header.producer_id] = replace(refused, first=first)
+
     def reason_for_gap(self, header: BatchHeader, now: float) -> ApiError | None:
         """Returns the error of the batch that is missing before this one, if it was rejected here.
 

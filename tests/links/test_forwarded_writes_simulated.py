@@ -5,6 +5,11 @@ from __future__ import annotations
 import asyncio
 from itertools import pairwise
 
+import pytest
+
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from sprawl_protocol.records import Record, build_batch
 from tests.test_cluster_simulated import until_whole
 from tests.test_links_simulated import TwoClusters, leading
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, create, read_whole
@@ -44,6 +49,45 @@ def test_records_written_to_a_mirror_are_at_the_source_once_and_in_order() -> No
             both.copy.stop()
 
         world.run(story(), limit=600)
+
+
+@pytest.mark.parametrize("first", [0, 2])
+def test_a_batch_does_not_overtake_one_that_was_refused_while_the_source_was_away(first: int) -> None:
+    """The source would tell of a gap, after which librdkafka writes records twice; or it would take the later batch of
+    a producer that it does not know, and refuse the earlier one for good."""
+    with Simulation(7, strict=False) as world:
+        both = TwoClusters(world, 1)
+
+        async def send(sequence: int) -> ErrorCode:
+            record = Record(0, world.driver.runtime.clock.wall_ms(), None, b"%d" % sequence)
+            batch = bytes(build_batch([record], producer_id=7, producer_epoch=0, base_sequence=sequence))
+            topic = TopicProduceData(name=TOPIC, partition_data=[PartitionProduceData(index=0, records=batch)])
+            request = ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=[topic])
+            answer = await (await both.at_copy.any()).request(request, 12, expect=ProduceResponse, timeout=30)
+            return ErrorCode(answer.responses[0].partition_responses[0].error_code)
+
+        async def story() -> None:
+            both.source.start()
+            await create(both.at_source, partitions=1, replicas=1, min_isr=1)
+            both.copy.start()
+            await leading(both.copy, both.at_copy)
+            await forward_writes(both.copy)
+            await asyncio.sleep(1)
+            for sequence in range(first):
+                assert await send(sequence) is ErrorCode.NONE
+            (source,) = both.source.up
+            source.kill()
+            assert await send(first) is ErrorCode.LEADER_NOT_AVAILABLE
+            source.restart()
+            assert await send(first + 1) is ErrorCode.LEADER_NOT_AVAILABLE
+            for sequence in (first, first + 1, first + 2):
+                while (error := await send(sequence)) is not ErrorCode.NONE:
+                    assert sequence == first, error
+            assert await read_whole(both.at_source, 0, first + 3) == [(each, each) for each in range(first + 3)]
+            both.source.stop()
+            both.copy.stop()
+
+        world.run(story(), limit=120)
 
 
 def test_a_promotion_under_load_loses_and_doubles_nothing() -> None:
