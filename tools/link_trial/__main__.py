@@ -131,7 +131,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--topics", type=int, default=200)
     parser.add_argument("--teams", type=int, default=10, help="each has two producers and three groups")
-    parser.add_argument("--rate", type=float, default=100, help="records per second, of all teams")
+    parser.add_argument("--rate", type=float, default=30, help="records per second, of all teams")
     parser.add_argument("--kill-every", type=float, default=30, metavar="SECONDS", help="0: no node is killed")
     parser.add_argument("--seed", type=int)
     given, directory = parser.parse_args(), Path(tempfile.mkdtemp(prefix="link-trial-"))

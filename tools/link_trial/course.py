@@ -165,8 +165,8 @@ class TrialTeam:
         def attempt() -> bool:
             port, began = stage.rng.choice(stage.http_ports), time.monotonic()
             try:
-                (row,) = call(port, "POST", f"{LINK}/{order}", {"topics": [topic], "plan": False, **conditions})
-                problem = row["problem"]
+                rows = call(port, "POST", f"{LINK}/{order}", {"topics": [topic], "plan": False, **conditions})
+                problem = rows[0]["problem"] if rows else ""  # without a row, an earlier attempt has succeeded
             except OSError as refusal:
                 problem = str(refusal)
             self._changing = ""  # a refused topic must be able to catch up
