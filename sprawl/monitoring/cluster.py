@@ -6,7 +6,7 @@ Values for the whole cluster come only from the active controller, so that sums 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from sprawl.observability.metrics import Registry, Rows
 from sprawl.quorum.image import ConfigKind, MetadataImage, PartitionImage
@@ -16,9 +16,16 @@ CURRENT_MS: Final = 10_000
 """A voter that caught up longer ago than this does not count as a spare."""
 
 
+class _ImageFindings(NamedTuple):
+    image: MetadataImage
+    leaderless: list[PartitionImage]
+    too_few_replicas: dict[str, tuple[int, int]]
+
+
 class ClusterMetrics:
     def __init__(self, registry: Registry, quorum: MetadataQuorum, now_ms: Callable[[], int]) -> None:
         self._quorum = quorum
+        self._found: _ImageFindings | None = None
         self._now_ms = now_ms
         controller = "kafka_controller_kafkacontroller_"
         registry.gauge(f"{controller}activecontrollercount", "1 on the controller.", lambda: int(quorum.leading))
@@ -67,7 +74,7 @@ class ClusterMetrics:
 
     def leaderless(self) -> list[PartitionImage]:
         """Returns the partitions without a leader on the controller, and none on other nodes."""
-        return _leaderless(self._quorum.image) if self._quorum.leading else []
+        return self._findings().leaderless if self._quorum.leading else []
 
     def lost(self) -> tuple[int, ...]:
         """Returns the brokers without a session on the controller, and none on other nodes."""
@@ -76,7 +83,14 @@ class ClusterMetrics:
 
     def too_few_replicas(self) -> dict[str, tuple[int, int]]:
         """Returns the topics whose own `min.insync.replicas` is higher than their number of replicas, with both."""
-        return _too_few_replicas(self._quorum.image) if self._quorum.leading else {}
+        return self._findings().too_few_replicas if self._quorum.leading else {}
+
+    def _findings(self) -> _ImageFindings:
+        """Searches each image once, because 10,000 topics take ten milliseconds."""
+        image = self._quorum.image
+        if self._found is None or self._found.image is not image:
+            self._found = _ImageFindings(image, _leaderless(image), _too_few_replicas(image))
+        return self._found
 
     def _end_offset(self) -> int:
         described = self._quorum.describe()

@@ -199,11 +199,11 @@ def measure_idle(given: argparse.Namespace, source: KafkaServer, node: SprawlSer
     create(source, [NewTopic(f"idle{number}", 1, 1) for number in range(given.mirrors)])
     with linked(node, source, "idle.*"):
         until(has_all, 5)
-        time.sleep(10)  # the link looks at the new topics once more
+        time.sleep(60)  # the new logs get their first checkpoint
         processes = family(node.pid)
         cpu = cpu_seconds(processes)
-        time.sleep(30)
-        print(f"idle, {given.mirrors} mirrors: {(cpu_seconds(processes) - cpu) / 30:.1%} of a core")
+        time.sleep(60)  # some work comes once a minute
+        print(f"idle, {given.mirrors} mirrors: {(cpu_seconds(processes) - cpu) / 60:.1%} of a core")
 
 
 def measure_promotions(given: argparse.Namespace, source: KafkaServer, nodes: SprawlServer) -> None:
