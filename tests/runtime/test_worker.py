@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import re
 import resource
 import signal
 import subprocess
 import sys
 import threading
 from collections.abc import Callable
+from pathlib import Path
 from subprocess import PIPE
 
 import pytest
@@ -43,6 +45,24 @@ def echo() -> Callable[[bytes], bytes]:
         return message[::-1]
 
     return answer
+
+
+@pytest.mark.skipif(
+    not Path("/proc/self/sched").exists()
+    or [int(each) for each in re.findall(r"\d+", os.uname().release)[:2]] < [6, 12],
+    reason="processes choose their time slice from Linux 6.12 on",
+)
+def test_it_has_a_longer_time_slice_than_those_who_may_interrupt_it() -> None:
+    async def story() -> None:
+        worker = await WorkerProcess.start(ECHO, 256 * MIB)
+        try:
+            await worker.ask(b"hello")
+            told = await asyncio.to_thread(Path(f"/proc/{worker.pid}/sched").read_text)
+            assert re.findall(r"se\.slice\s*:\s*(\d+)", told) == ["4000000"]
+        finally:
+            await worker.stop()
+
+    run(story())
 
 
 def test_it_answers_at_its_priority_and_within_its_memory() -> None:
