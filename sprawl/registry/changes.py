@@ -150,7 +150,7 @@ class RegistryChanges:
             self._check_new(subject, given)
             problems = [] if force else self.problems(subject, wanted, parsed, alive)
             if problems:
-                raise refusals.incompatible(subject, ", ".join(problems))
+                raise refusals.incompatible(subject, problems)
         made = self._made(subject, wanted, max([each.version for each in versions], default=0) + 1, importing=importing)
         context = SchemaRecord(
             StoredKey(StoredKind.CONTEXT, name.context), {"tenant": "default", "context": name.context}

@@ -168,7 +168,7 @@ class RegistryApi:
             if found is not None:
                 return _without(self._shown(found, call), *_OF_READERS)
         self._must_exist(subject, with_deleted=call.flag("deleted"))
-        raise refusals.no_equal_schema()
+        raise refusals.no_schema()
 
     @_route("DELETE", "/subjects/{subject}")
     def delete_subject(self, call: RestCall) -> Any:
@@ -182,7 +182,7 @@ class RegistryApi:
             if each.metadata is not None and wanted <= (each.metadata.get("properties") or {}).items():
                 return self._shown(each, call)
         self._must_exist(subject, with_deleted=call.flag("deleted"))
-        raise refusals.no_equal_schema()
+        raise refusals.no_schema()
 
     # -- versions -----------------------------------------------------------------------------------------------------
 

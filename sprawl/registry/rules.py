@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from sprawl.registry.refusals import invalid_rules
+from sprawl.registry.refusals import RegistryRefusal
 from sprawl.registry.stored_records import JsonObject
 
 VERSION: Final = "confluent:version"
@@ -27,17 +27,20 @@ def check_rules(rules: JsonObject | None) -> None:
         for rule in (rules or {}).get(group) or ():
             name, mode = rule.get("name"), rule.get("mode") or "WRITEREAD"
             if not name or not _NAME.fullmatch(name):
-                allowed = "letters, digits, _ and -, and at most 256 of them"
-                raise invalid_rules(f"a rule's name has {allowed}, not {name!r:.80}")
+                raise _invalid(f"a rule's name has letters, digits, _ and -, and at most 256 of them, not {name!r:.80}")
             if name in names:
-                raise invalid_rules(f"Found rule with duplicate name '{name}'")
+                raise _invalid(f"Found rule with duplicate name '{name}'")
             names.add(name)
             if not rule.get("type"):
-                raise invalid_rules(f"rule {name}: Missing rule type")
+                raise _invalid(f"rule {name}: Missing rule type")
             if mode not in modes:
-                raise invalid_rules(f"rule {name}: {group} can only be {', '.join(modes)}")
+                raise _invalid(f"rule {name}: {group} can only be {', '.join(modes)}")
             if mode not in _TWO_ACTIONS and any("," in (rule.get(each) or "") for each in ("onSuccess", "onFailure")):
-                raise invalid_rules(f"rule {name}: Multiple actions only valid with {' and '.join(_TWO_ACTIONS)}")
+                raise _invalid(f"rule {name}: Multiple actions only valid with {' and '.join(_TWO_ACTIONS)}")
+
+
+def _invalid(message: str) -> RegistryRefusal:
+    return RegistryRefusal(42210, f"Invalid rule set: {message}")
 
 
 def merged_rules(*parts: JsonObject | None) -> JsonObject | None:
