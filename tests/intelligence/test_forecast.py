@@ -11,7 +11,7 @@ from numpy.lib.stride_tricks import sliding_window_view
 
 from sprawl.intelligence.forecast import sums, trees
 from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, tuned
-from sprawl.intelligence.forecast.features import COLUMNS, ahead, look_back, topic_context
+from sprawl.intelligence.forecast.features import ahead, look_back, names, topic_context
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers, SeriesRings, filled
 from sprawl.intelligence.forecast.judge import Answers, Calibration, ForecastSource, Judge, Selection
 
@@ -42,14 +42,14 @@ def test_features_do_not_change_with_what_comes_later() -> None:
     assert not np.array_equal(features_at(values, GRID.day + 1, 1), features_at(other, GRID.day + 1, 1), equal_nan=True)
 
 
-def test_the_number_of_features_is_known() -> None:
-    assert features_at(waves(2, GRID.day), 100, 1).shape == (2, COLUMNS + 1)
+def test_every_feature_has_a_name() -> None:
+    assert features_at(waves(2, GRID.day), 100, 1).shape == (2, len(names(1)))
 
 
 def test_features_are_the_same_for_a_load_a_thousand_times_as_large() -> None:
     values = waves(2, 2 * GRID.day)
     small, large = (features_at(each, GRID.day, 3) for each in (values, 1000 * values))
-    by_size = 27  # the logarithm of the day's mean
+    by_size = [number for number, name in enumerate(names(1)) if name == "log day's mean"]
     np.testing.assert_allclose(np.delete(small, by_size, 1), np.delete(large, by_size, 1), rtol=1e-5, atol=1e-5)
 
 

@@ -14,8 +14,6 @@ import numpy as np
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers, Mask
 from sprawl_protocol.dataclass import dataclass
 
-COLUMNS: Final = 55
-"""Number of features that `ahead` returns besides the forecasts of the baselines."""
 _LAGS: Final = (1, 2, 3, 4, 5, 6, 8, 11)
 _MEANS: Final = (3, 6, 12, 36)
 _MEDIANS: Final = (5, 15)
@@ -119,6 +117,26 @@ def topic_context(last: Array, topics: Integers) -> Array:
     whole = np.bincount(topics, weights=np.where(known, level, 0.0))
     others = (total[topics] - np.where(known, off, 0.0)) / np.maximum(count[topics] - known, 1)
     return np.stack([level / np.maximum(whole[topics], 1e-9), others], axis=1)
+
+
+def names(simple: int) -> list[str]:
+    """Returns the names of the columns of `ahead`."""
+    shared = ["now", *(f"lag {lag}" for lag in _LAGS), *(f"mean {width}" for width in _MEANS)]
+    shared += [*(f"median {width}" for width in _MEDIANS), "mean day", "max 12", "min 12", "max 36", "max day"]
+    shared += ["deviation 6", "deviation 12", "deviation 36", "deviation day", *(f"slope {width}" for width in _LINES)]
+    shared += ["log day's mean", "log level to day's mean", "log day's mean to scale"]
+    of_days = [f"{what} {days}d ago" for days in _DAYS for what in ("target", "change", "season")]
+    rest = [
+        "mean change 3 days",
+        "mean change",
+        "mean season",
+        "hour ago",
+        "two hours ago",
+        "six hours",
+        "hour's shape",
+    ]
+    calendar = ["clock sine", "clock cosine", "weekday", "minute", "share of topic", "topic's deviation"]
+    return [*shared, *of_days, *rest, *calendar, *(f"baseline {number}" for number in range(simple))]
 
 
 def usable(window: Array) -> Mask:

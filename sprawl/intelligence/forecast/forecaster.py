@@ -13,7 +13,7 @@ import numpy as np
 
 from sprawl.intelligence.forecast import messages
 from sprawl.intelligence.forecast.baselines import BaselineKind
-from sprawl.intelligence.forecast.features import COLUMNS
+from sprawl.intelligence.forecast.features import names
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers
 from sprawl.intelligence.forecast.judge import ForecastSource, LoadForecast
 from sprawl.intelligence.forecast.learning import TrainingRun
@@ -63,7 +63,7 @@ class Forecaster:
     def _remember(self, text: str) -> messages.Lesson:
         try:
             self._trees = Trees.from_text(text) if text else None
-            if self._trees is not None and self._trees.features != COLUMNS + len(BaselineKind) + 1:
+            if self._trees is not None and self._trees.features != len(names(len(BaselineKind) + 1)):
                 self._trees = None
                 raise ValueError("the stored forecast model is of another version: training a new one")
         except (TreesUnavailableError, ValueError) as problem:
