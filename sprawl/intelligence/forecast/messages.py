@@ -86,7 +86,9 @@ def question(data: bytes) -> Question:
             return Take(fields["now_ms"], body)
         case "Foresee":
             return Foresee(fields["now_ms"])
-    return Learn()
+        case "Learn":
+            return Learn()
+    raise ValueError(f"{fields['kind']!r} is no question to the forecaster")
 
 
 def lesson(data: bytes) -> Lesson:
