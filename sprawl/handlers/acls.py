@@ -66,12 +66,11 @@ class AclHandlers(ApiHandlers):
         resources: dict[tuple[ResourceType, str, Pattern], DescribeAclsResource] = {}
         async for entry in in_turns(self._image().security.acls.values(), _ENTRIES_AT_ONCE):
             if wanted.matches(entry):
-                resource = resources.setdefault(
-                    (entry.type, entry.name, entry.pattern),
-                    DescribeAclsResource(
+                resource = resources.get((entry.type, entry.name, entry.pattern))
+                if resource is None:
+                    resource = resources[entry.type, entry.name, entry.pattern] = DescribeAclsResource(
                         resource_type=entry.type, resource_name=entry.name, pattern_type=entry.pattern
-                    ),
-                )
+                    )
                 resource.acls.append(
                     AclDescription(
                         principal=entry.principal,

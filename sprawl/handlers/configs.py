@@ -275,7 +275,7 @@ class ConfigHandlers(ApiHandlers):
     # Access
 
     def _must(self, context: RequestContext, operation: Operation, kind: ConfigKind, name: str) -> None:
-        resource = {ConfigKind.TOPIC: topic(name), ConfigKind.GROUP: group(name)}.get(kind, CLUSTER)
+        resource = topic(name) if kind is ConfigKind.TOPIC else group(name) if kind is ConfigKind.GROUP else CLUSTER
         check_access(self._authorizer, context, operation, resource)
 
 
