@@ -24,6 +24,7 @@ from sprawl.partitions.waiting import FetchWait
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.routing.topic_client import LATEST, Leader, offsets_of
 from sprawl.runtime import Clock
+from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
@@ -99,9 +100,7 @@ class HomeChange:
         }
 
     async def close(self) -> None:
-        for watch in self._watches:
-            watch.cancel()
-        await asyncio.gather(*self._watches, return_exceptions=True)
+        await cancel_all(self._watches)
 
     def hold(self, key: TopicIdPartition, partition: Partition) -> None:
         """Lets new records of producers wait until the next leader epoch, which comes soon."""

@@ -30,7 +30,7 @@ class ClusterMetrics:
         controller = "kafka_controller_kafkacontroller_"
         registry.gauge(f"{controller}activecontrollercount", "1 on the controller.", lambda: int(quorum.leading))
         for name, text, count in (
-            ("offlinepartitionscount", "Partitions without a leader.", lambda image: len(_leaderless(image))),
+            ("offlinepartitionscount", "Partitions without a leader.", lambda _: len(self.leaderless())),
             ("globaltopiccount", "Topics.", lambda image: len(image.topics)),
             ("globalpartitioncount", "Partitions.", lambda image: image.partition_count),
             ("activebrokercount", "Nodes that are active.", lambda image: len(_active(image))),
@@ -86,7 +86,7 @@ class ClusterMetrics:
         return self._findings().too_few_replicas if self._quorum.leading else {}
 
     def _findings(self) -> _ImageFindings:
-        """Searches each image once, because 10,000 topics take ten milliseconds."""
+        """Searches each image once, because an idle controller would search the same topics at each look."""
         image = self._quorum.image
         if self._found is None or self._found.image is not image:
             self._found = _ImageFindings(image, _leaderless(image), _too_few_replicas(image))
