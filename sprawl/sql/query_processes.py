@@ -42,7 +42,8 @@ class QueryProcesses:
             self._busy.add(worker)
             conversation = Conversation(worker)
             try:
-                yield conversation
+                with worker.apart():
+                    yield conversation
             finally:
                 self._busy.discard(worker)
                 if conversation.is_over:

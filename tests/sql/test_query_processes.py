@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from typing import Any, cast
 
 import pytest
@@ -25,6 +26,8 @@ class FakeWorker:
         if self.is_stuck:
             await asyncio.Event().wait()
         return b"".join(pack(Done()))
+
+    apart = nullcontext
 
     def check(self) -> None:
         if self.ended.is_set():

@@ -10,8 +10,10 @@ import json
 import random
 import subprocess
 import sys
-import threading
 import time
+from collections import Counter
+from multiprocessing import Pipe, get_context
+from multiprocessing.connection import Connection
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
@@ -64,13 +66,12 @@ def timed(server: SprawlServer, http: str, topic: str) -> str:
     return f"{took:6.2f} s, CPU of the node {cpu:.2f} s, of the query's process {process:.2f} s: {notes[0]}"
 
 
-def latencies(bootstrap: str, seconds: float) -> list[float]:
-    producer, found = Producer({"bootstrap.servers": bootstrap, "linger.ms": 0}), []
-    end = following = time.monotonic() + seconds
-    following -= seconds
-    while time.monotonic() < end:
-        began = time.perf_counter()
-        producer.produce("others", b"x" * 100, on_delivery=lambda *_, at=began: found.append(time.perf_counter() - at))
+def latencies(producer: Producer, seconds: float) -> list[float]:
+    found: list[float] = []
+    following = time.monotonic()
+    end = following + seconds
+    while (began := time.monotonic()) < end:
+        producer.produce("others", b"x" * 100, on_delivery=lambda *_, at=began: found.append(time.monotonic() - at))
         following += _PAUSE
         while (left := following - time.monotonic()) > 0:
             producer.poll(left)
@@ -79,13 +80,50 @@ def latencies(bootstrap: str, seconds: float) -> list[float]:
     return found
 
 
-def percentile(found: list[float]) -> float:
-    return sorted(found)[int(len(found) * 0.99)] * 1000
+def keep_asking(http: str, orders: Connection) -> None:
+    """Runs in a process of its own, so that it takes no turns of the producer's interpreter. Asks about a topic from
+    one order until the next, and confirms both."""
+    while topic := orders.recv():
+        orders.send(0)
+        count = 0
+        while not orders.poll():
+            ask(http, topic)
+            count += 1
+        orders.recv()
+        orders.send(count)
+
+
+def compare_producer(bootstrap: str, http: str, rounds: int, seconds: float) -> None:
+    orders, theirs = Pipe()
+    asker = get_context("spawn").Process(target=keep_asking, args=(http, theirs), daemon=True)
+    asker.start()
+    producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 0})
+    latencies(producer, 3.0)
+    found: dict[str, list[list[float]]] = {"": [], "plain": [], "lake": []}
+    queries: Counter[str] = Counter()
+    for _ in range(rounds):
+        found[""].append(latencies(producer, seconds))
+        for topic in ("plain", "lake"):
+            orders.send(topic)
+            orders.recv()
+            found[topic].append(latencies(producer, seconds))
+            orders.send(None)
+            queries[topic] += orders.recv()
+    orders.send(None)
+    asker.join()
+    for topic, each in found.items():
+        beside = f"beside {queries[topic]} queries of {topic}" if topic else "alone"
+        p50, p99 = (median(percentile(one, part) for one in each) for part in (0.5, 0.99))
+        print(f"producer {beside}: median {p50:.2f} ms, 99th percentile {p99:.2f} ms")
+
+
+def percentile(found: list[float], part: float) -> float:
+    return sorted(found)[int(len(found) * part)] * 1000
 
 
 def main(
     rounds: Annotated[int, typer.Option(help="Rounds of the producer")] = 12,
-    seconds: Annotated[float, typer.Option(help="Length of each half of a round")] = 3.0,
+    seconds: Annotated[float, typer.Option(help="Length of each third of a round")] = 3.0,
 ) -> None:
     with TemporaryDirectory() as directory, SprawlServer(Path(directory)) as server:
         http = f"127.0.0.1:{server.http_port}"
@@ -107,22 +145,7 @@ def main(
                     time.sleep(0.01)
         print("table, first:      ", timed(server, http, "lake"), flush=True)
         print("table, again:      ", timed(server, http, "lake"), flush=True)
-        alone, beside = [], []
-        latencies(server.bootstrap, 1.0)
-        for _ in range(rounds):
-            alone.append(percentile(latencies(server.bootstrap, seconds)))
-            stop = threading.Event()
-
-            def asking(stop: threading.Event = stop) -> None:
-                while not stop.is_set():
-                    ask(http, "plain")
-
-            thread = threading.Thread(target=asking)
-            thread.start()
-            beside.append(percentile(latencies(server.bootstrap, seconds)))
-            stop.set()
-            thread.join()
-        print(f"99th percentile of a producer: {median(alone):.2f} ms alone, {median(beside):.2f} ms beside queries")
+        compare_producer(server.bootstrap, http, rounds, seconds)
 
 
 if __name__ == "__main__":

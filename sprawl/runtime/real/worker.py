@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from subprocess import PIPE, Popen
 from typing import Final
 
 from sprawl.runtime.interface import Buffer
+from sprawl.runtime.real.cpus import CPUS
 from sprawl.runtime.real.threads import WorkThreads
 
 LENGTH_BYTES: Final = 4
@@ -43,7 +44,9 @@ class WorkerProcess:
         def begin() -> Popen[bytes]:
             """Ctrl-C is for the node, so the process has a group of its own."""
             environment = {**os.environ, **_ONE_THREAD}
-            return Popen(command, stdin=PIPE, stdout=PIPE, env=environment, process_group=0)  # noqa: S603
+            process = Popen(command, stdin=PIPE, stdout=PIPE, env=environment, process_group=0)  # noqa: S603
+            CPUS.place_worker(process.pid)
+            return process
 
         try:
             return cls(await thread.run(begin), thread, function)
@@ -72,6 +75,9 @@ class WorkerProcess:
             self._process.wait()
             self.check()
         return answer
+
+    def apart(self) -> AbstractContextManager[None]:
+        return CPUS.apart()
 
     def check(self) -> None:
         code = self._process.poll()

@@ -2,8 +2,7 @@
 NICE`.
 
 Questions come from standard input and answers go to standard output, each with its length in front. The process has
-low priority, one CPU, and a limit of memory. It ends as soon as its standard input does, because its parent is gone
-then.
+low priority and a limit of memory. It ends as soon as its standard input does, because its parent is gone then.
 """
 
 from __future__ import annotations
@@ -32,7 +31,6 @@ def main() -> None:
     """Answers questions until standard input ends."""
     function, memory, nice = sys.argv[1:]
     os.nice(int(nice))
-    _stay_on_one_cpu()
     _let_others_interrupt()
     _, most = resource.getrlimit(resource.RLIMIT_DATA)
     limit = int(memory) if most == resource.RLIM_INFINITY else min(int(memory), most)
@@ -52,23 +50,16 @@ def main() -> None:
             os._exit(0)  # the parent is gone, but standard input has not ended yet
 
 
-def _stay_on_one_cpu() -> None:
-    """Lets Linux keep other processes off this CPU. Otherwise it moves this process to theirs now and then: one in a
-    hundred requests to the node took 2 ms longer."""
-    if sys.platform == "linux":
-        cpus = sorted(os.sched_getaffinity(0))
-        os.sched_setaffinity(0, {cpus[os.getpid() % len(cpus)]})
-
-
 def _let_others_interrupt() -> None:
     """Asks for a time slice above the usual one. From Linux 6.12 on, a thread that wakes with a shorter one need not
-    wait for the end of this slice: beside queries, a producer's 90th percentile fell from 3.5 to 1.2 ms.
+    wait for the end of this slice: beside queries, a producer's 90th percentile fell from 3.5 to 1.2 ms. With
+    the policy for batch work, this process interrupts no thread when it wakes.
 
     Python has no function for this call. If the system refuses it, the process runs as before."""
     call = _SCHED_SETATTR.get(os.uname().machine) if sys.platform == "linux" else None
     if call is not None:
         nice = os.getpriority(os.PRIO_PROCESS, 0)
-        wanted = _SCHED_ATTR.pack(_SCHED_ATTR.size, os.sched_getscheduler(0), 0, nice, 0, _SLICE_NS, 0, 0)
+        wanted = _SCHED_ATTR.pack(_SCHED_ATTR.size, os.SCHED_BATCH, 0, nice, 0, _SLICE_NS, 0, 0)
         ctypes.CDLL(None).syscall(call, 0, wanted, 0)
 
 
