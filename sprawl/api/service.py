@@ -29,7 +29,7 @@ from sprawl.api.shapes import Schema, validate
 from sprawl.observability.http import HttpPage, HttpRequest
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.retries import patiently, refusal_of
-from sprawl.runtime.turns import TURN, InThread, in_turns, without_thread
+from sprawl.runtime.turns import TURN, InThread, in_turns, interruptible, without_thread
 from sprawl.schemas.exact_json import exact_number
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.wire.client import ClientError
@@ -81,13 +81,14 @@ class ApiService:
 
     def set_operations(self, operations: Iterable[HttpOperation]) -> None:
         """Sets the operations. Before this call or the next one, every request gets status 503."""
-        self._operations = tuple(operations)
-        self._open = frozenset((each.method, each.path) for each in self._operations if not each.needs_login)
+        given = tuple(operations)
+        self._open = frozenset((each.method, each.path) for each in given if not each.needs_login)
         by_path: dict[str, dict[str, HttpOperation]] = {}
-        for each in self._operations:
+        for each in given:
             assert each.method not in by_path.setdefault(each.path, {}), f"{each.method} {each.path} is declared twice"
             by_path[each.path][each.method] = each
         self._patterns = [(re.compile(re.sub(r"{(\w+)}", r"(?P<\1>[^/]+)", path)), of) for path, of in by_path.items()]
+        self._operations = given  # last, because requests may come while a thread compiles the patterns
 
     def make_operations_when_asked(self, make: MakeOperations) -> None:
         """Makes the operations for the first request. Most nodes never get one, and save the memory."""
@@ -98,7 +99,8 @@ class ApiService:
             if self._operations is None:
                 if self._make_operations is None:
                     raise Problem(503, "this node is still starting", Retry_After="1")
-                self.set_operations(await self._make_operations())
+                made = await self._make_operations()
+                await self._in_thread(partial(interruptible, partial(self.set_operations, made)))
         assert self._operations is not None, "they were just made"
         return self._operations
 

@@ -12,8 +12,6 @@ import logging
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
-from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING, Final, Protocol
 
 from sprawl.config.access import OAUTHBEARER, PLAIN, ListenerLogins
@@ -22,6 +20,7 @@ from sprawl.observability.logs import LogLimiter
 from sprawl.quorum.security_changes import is_valid_token
 from sprawl.quorum.security_image import SecurityImage
 from sprawl.runtime import Clock, Runtime
+from sprawl.runtime.turns import import_in_thread
 from sprawl.security.access import Principal
 from sprawl.security.logins import (
     AuthenticatedClient,
@@ -254,7 +253,7 @@ class ClientLogins:
 
     async def _bearer_exchange(self, listener: str) -> SaslExchange:
         if not self._bearer:  # most nodes need no JOSE library, whose import takes 0.15 s
-            await self._runtime.in_thread(partial(import_module, "sprawl.security.bearer_tokens"))
+            await import_in_thread(self._runtime.in_thread, "sprawl.security.bearer_tokens")
         from sprawl.security.bearer_tokens import BearerExchange, BearerTokens
 
         rules = self._listeners[listener].bearer

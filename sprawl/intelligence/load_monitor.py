@@ -13,8 +13,6 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 from sprawl.intelligence.load.diary import LocalReports, hours
@@ -25,7 +23,7 @@ from sprawl.quorum.image import LOAD_TOPIC
 from sprawl.routing.common_topic import CommonTopic, TopicDependencies
 from sprawl.routing.topic_client import EARLIEST
 from sprawl.runtime import Runtime
-from sprawl.runtime.turns import finish_in_turns
+from sprawl.runtime.turns import finish_in_turns, import_in_thread
 from sprawl.wire.client import ClientError
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -221,7 +219,7 @@ class LoadMonitor:
         await self._quorum.until_leading()
         await asyncio.sleep(_PAUSE)
         if self._can_forecast():
-            await self._runtime.in_thread(partial(import_module, "sprawl.intelligence.forecast_service"))
+            await import_in_thread(self._runtime.in_thread, "sprawl.intelligence.forecast_service")
             from sprawl.intelligence.forecast_service import Forecasting  # with NumPy, which takes 250 ms
 
             self.forecasting = Forecasting(self._runtime, self._topic, self._directory, self._memory_bytes)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Mapping
-from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from sprawl.config.delays import DUE, target_of
@@ -14,6 +12,7 @@ from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
+from sprawl.runtime.turns import import_in_thread
 from sprawl.security.access import Operation, Requester, check_access, topic
 
 if TYPE_CHECKING:
@@ -49,7 +48,7 @@ class DelaysFeature(NodeFeature):
     async def _run(self) -> None:
         node = self._node
         await node.until_topic(target_of)
-        await node.runtime.in_thread(partial(import_module, "sprawl.delays.service"))
+        await import_in_thread(node.runtime.in_thread, "sprawl.delays.service")
         from sprawl.delays.service import DelayService  # few clusters have delay topics
 
         self.service = DelayService(

@@ -7,7 +7,6 @@ import logging
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from functools import partial
-from importlib import import_module
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,6 +19,7 @@ from sprawl.node.records_feature import RecordsFeature
 from sprawl.quorum.features import LINKS
 from sprawl.quorum.image import ConfigKind, TopicIdPartition
 from sprawl.routing.common_topic import NodeLane
+from sprawl.runtime.turns import import_in_thread
 from sprawl.security.access import CLUSTER, NODE, Operation, Principal, Requester, check_access
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -74,7 +74,7 @@ class LinksFeature(NodeFeature):
         if node.config.sprawl_follow or node.config.sprawl_follow_config:
             await self._create_first()
         await node.quorum.until(lambda image: bool(image.configs.get(ConfigKind.LINK)))
-        await node.runtime.in_thread(partial(import_module, "sprawl.links.service"))
+        await import_in_thread(node.runtime.in_thread, "sprawl.links.service")
         from sprawl.links.follower import FollowerServices  # few clusters have links
         from sprawl.links.group_follower import GroupServices
         from sprawl.links.service import LinkService
@@ -159,7 +159,7 @@ class LinksFeature(NodeFeature):
         """Raises `ApiError`."""
         node = self._node
         if self._orders is None:
-            await node.runtime.in_thread(partial(import_module, "sprawl.links.orders"))
+            await import_in_thread(node.runtime.in_thread, "sprawl.links.orders")
             from sprawl.links.orders import LinkOrders
 
             self._orders = LinkOrders(

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.registry_feature import RegistryFeature
 from sprawl.node.tables_feature import TablesFeature
+from sprawl.runtime.turns import import_in_thread
 
 if TYPE_CHECKING:
     from sprawl.sql.service import SqlService
@@ -25,7 +24,7 @@ class SqlFeature(NodeFeature):
         """Most nodes never get a query, and save the memory."""
         async with self._making:
             if self._made is None:
-                await self._runtime.in_thread(partial(import_module, "sprawl.sql.service"))
+                await import_in_thread(self._runtime.in_thread, "sprawl.sql.service")
                 from sprawl.sql.service import SqlService
 
                 tables = self._tables

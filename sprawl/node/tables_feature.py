@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine, Mapping
 from contextlib import suppress
-from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.config.tables import TABLES_FILE, can_write_tables, has_table
@@ -19,6 +17,7 @@ from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.registry_feature import RegistryFeature
 from sprawl.quorum.image import ConfigKind
 from sprawl.runtime.pauses import set_within
+from sprawl.runtime.turns import import_in_thread
 from sprawl.security.access import Requester
 
 if TYPE_CHECKING:
@@ -61,7 +60,7 @@ class TablesFeature(NodeFeature):
 
     async def _write(self) -> None:
         node = self._node
-        await node.runtime.in_thread(partial(import_module, "sprawl.lake.node_tables"))  # takes 80 ms
+        await import_in_thread(node.runtime.in_thread, "sprawl.lake.node_tables")  # takes 80 ms
         from sprawl.lake.node_tables import NodeTables  # most nodes write no tables
         from sprawl.lake.table_store import open_table_store
 

@@ -14,7 +14,7 @@ from sprawl.routing.common_topic import CommonTopic, TopicDependencies
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.routing.own_topics import SCHEMAS_TOPIC
 from sprawl.routing.router import Router
-from sprawl.runtime.turns import InThread
+from sprawl.runtime.turns import InThread, import_in_thread
 from sprawl.security.access import NODE, Authorizer, Principal, Requester
 from sprawl.wire.client import ClientError, ConnectionLostError, NotConnectedError, TimedOutError
 from sprawl_protocol.dataclass import dataclass
@@ -95,8 +95,10 @@ class RegistryService:
         """Answers on the node that leads `_schemas`, or on any node while the topic does not exist. Raises
         `ApiError`."""
         if self._leader is None:
-            leader_type = await self._in_thread(_import_leader)
-            self._leader = self._leader or leader_type(
+            await import_in_thread(self._in_thread, "sprawl.registry.leader")
+            from sprawl.registry.leader import RegistryLeader  # takes 40 ms
+
+            self._leader = self._leader or RegistryLeader(
                 self._log, self._topic, self._quorum, self._authorizer, self._in_thread
             )
         return await self._leader.answer(requester, request)
@@ -123,13 +125,6 @@ def _may_repeat(request: Mapping[str, Any], problem: ClientError) -> bool:
     if isinstance(problem, ConnectionLostError):
         return request["method"] != "DELETE" and not isinstance(problem, TimedOutError)
     return isinstance(problem, NotConnectedError)
-
-
-def _import_leader() -> type[RegistryLeader]:
-    """Takes 40 ms, once."""
-    from sprawl.registry.leader import RegistryLeader
-
-    return RegistryLeader
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,8 @@ import asyncio
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
+from functools import partial
+from importlib import import_module
 from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
@@ -20,7 +22,7 @@ InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 TURN: Final = 256
 """Items per turn: a millisecond or two for most loops."""
 _REST_SECONDS: Final = 0.00005
-_SHORT_TURN_SECONDS: Final = 0.0005
+_SHORT_TURN_SECONDS: Final = 0.0001
 _USUAL_TURN_SECONDS: Final = 0.005
 
 
@@ -36,14 +38,19 @@ def rest() -> None:
 
 
 def interruptible(work: Callable[[], R]) -> R:
-    """Does long work in a thread. Each event of the loop waits for half a millisecond at most, or for the end of a
-    function that is not written in Python."""
+    """Does long work in a thread. After each system call, the loop waits for a tenth of a millisecond at most, or for
+    the end of a function that is not written in Python."""
     usual = sys.getswitchinterval()
     sys.setswitchinterval(_SHORT_TURN_SECONDS)
     try:
         return work()
     finally:
         sys.setswitchinterval(max(usual, _USUAL_TURN_SECONDS))
+
+
+async def import_in_thread(in_thread: InThread, module: str) -> None:
+    """Imports a module that most nodes never need, while the node serves its clients."""
+    await in_thread(partial(interruptible, partial(import_module, module)))
 
 
 async def in_turns(items: Iterable[T], size: int = TURN) -> AsyncIterator[T]:

@@ -26,6 +26,7 @@ from sprawl.node.services import Services
 from sprawl.observability.http import HttpRequest, StatusServer
 from sprawl.registry.service import RegistryService
 from sprawl.runtime import Runtime
+from sprawl.runtime.turns import import_in_thread
 from sprawl.security.access import Principal
 from sprawl.security.logins import LoginDelays
 from sprawl.server.registry_http import AnyRegistry, RegistryHttp
@@ -163,7 +164,9 @@ class HttpServer:
     async def _operations(self) -> list[HttpOperation]:
         """Raises `ConfigError`."""
         assert self._services is not None, "the node has started"
-        all_operations = await self._runtime.in_thread(_import_operations)
+        await import_in_thread(self._runtime.in_thread, "sprawl.server.http_operations")
+        from sprawl.server.http_operations import all_operations  # 4 MB, and a tenth of the CPU time of a start
+
         return all_operations(self._logins, self._services, self._routes, self._listeners, self._runtime)
 
     async def _identify(self, request: HttpRequest) -> Principal:
@@ -202,13 +205,6 @@ class HttpServer:
             except (ImportError, ValueError):  # `start` logs it
                 return
             telemetry.add_receiver(export)
-
-
-def _import_operations() -> Callable[..., list[HttpOperation]]:
-    """Imports the API: 4 MB, and a tenth of the CPU time of a start."""
-    from sprawl.server.http_operations import all_operations
-
-    return all_operations
 
 
 def _wants_otel(environment: Mapping[str, str]) -> bool:

@@ -11,13 +11,16 @@ import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from subprocess import PIPE
 
 import pytest
 
 from sprawl.runtime.real import RealRuntime, run
+from sprawl.runtime.real.child_process import ChildProcess
+from sprawl.runtime.real.cpus import CPUS
+from sprawl.runtime.real.threads import WorkThreads
 from sprawl.runtime.real.worker import WorkerProcess
 from tests.runtime.processes import ends_with_its_asker
 from tools.simulated_runtime import Simulation
@@ -35,7 +38,7 @@ def echo() -> Callable[[bytes], bytes]:
             case b"who":
                 return f"{os.getpid()} {os.nice(0)} {resource.getrlimit(resource.RLIMIT_DATA)[0]}".encode()
             case b"where" if sys.platform == "linux":
-                return str(len(os.sched_getaffinity(0))).encode()
+                return str(os.sched_getaffinity(0)).encode()
             case b"print":
                 print("this is not an answer")
             case b"too much":
@@ -79,12 +82,42 @@ def test_it_answers_at_its_priority_and_within_its_memory() -> None:
     run(story())
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="other systems bind no process to a CPU")
-def test_it_keeps_to_one_cpu() -> None:
+@pytest.fixture
+def two_cpus() -> Iterator[set[int]]:
+    if sys.platform != "linux" or len(before := os.sched_getaffinity(0)) < 2:
+        pytest.skip("needs Linux and two CPUs")
+    os.sched_setaffinity(0, sorted(before)[:2])
+    yield os.sched_getaffinity(0)
+    os.sched_setaffinity(0, before)
+
+
+def test_the_loop_keeps_off_the_cpu_of_workers_until_the_last_one_has_answered(two_cpus: set[int]) -> None:
     async def story() -> None:
-        worker = await WorkerProcess.start(ECHO, 256 * MIB, nice=1)
-        assert await worker.ask(b"where") == b"1"
-        await worker.stop()
+        first = await WorkerProcess.start(ECHO, 256 * MIB, nice=1)
+        with first.apart():
+            second = await WorkerProcess.start(ECHO, 256 * MIB, nice=1)
+            with second.apart():
+                (own,) = os.sched_getaffinity(0)
+            assert os.sched_getaffinity(0) == {own}
+        assert os.sched_getaffinity(0) == two_cpus
+        for each in (first, second):
+            assert await each.ask(b"where") == str(two_cpus - {own}).encode()
+            assert os.sched_getscheduler(each.pid) == os.SCHED_BATCH
+            await each.stop()
+
+    run(story())
+
+
+def test_threads_and_processes_that_begin_during_a_query_get_all_cpus(two_cpus: set[int]) -> None:
+    async def story() -> None:
+        threads = WorkThreads(1, "late")
+        with CPUS.apart():
+            assert len(await threads.run(lambda: os.sched_getaffinity(0))) == 1
+            child = await ChildProcess.start("code", ["-q"], lambda *_: None, lambda: None)
+            assert os.sched_getaffinity(child.pid) == two_cpus
+        assert await threads.run(lambda: os.sched_getaffinity(0)) == two_cpus
+        threads.close()
+        await child.stop()
 
     run(story())
 

@@ -11,8 +11,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 from dataclasses import field, replace
-from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 from sprawl.config.balance import BalancerMode
@@ -26,6 +24,7 @@ from sprawl.routing.events import EventLog
 from sprawl.routing.healing import setting_of, weight_of
 from sprawl.routing.healing_service import disks_of
 from sprawl.runtime import Runtime
+from sprawl.runtime.turns import import_in_thread
 from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -173,7 +172,7 @@ class BalancerService:
     async def _of_this_term(self) -> Balancer:
         """Returns the balancer of this term. Raises `ApiError`, `ClientError` if earlier moves cannot be read."""
         if self._balancer is None:
-            await self._runtime.in_thread(partial(import_module, "sprawl.intelligence.balancer.balancer"))
+            await import_in_thread(self._runtime.in_thread, "sprawl.intelligence.balancer.balancer")
             from sprawl.intelligence.balancer.balancer import Balancer  # with NumPy, which takes 250 ms
             from sprawl.intelligence.balancer.move_journal import MoveJournal
 
