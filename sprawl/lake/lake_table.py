@@ -36,6 +36,8 @@ from sprawl_protocol.dataclass import dataclass
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 R = TypeVar("R")
+KnownManifests = dict[str, list[ManifestEntry]]
+"""Contents of the present manifests by their paths. A manifest never changes, and its path is random."""
 
 _HINT: Final = "version-hint.text"
 _VERSION: Final = re.compile(r".*/v(\d+)\.metadata\.json")
@@ -73,16 +75,18 @@ class TableChange:
 
 
 class LakeTable:
-    def __init__(self, store: TableStore, place: str, location: str, runtime: Runtime) -> None:
-        """`place` is the table's directory in the store, `location` the same for readers."""
+    def __init__(
+        self, store: TableStore, place: str, location: str, runtime: Runtime, known: KnownManifests | None = None
+    ) -> None:
+        """`place` is the table's directory in the store, `location` the same for readers. Objects of one table may
+        share `known`."""
         self._store = store
         self._place = place
         self.location = location
         self._runtime = runtime
         self._newest: TableVersion | None = None
         self._looked = 0.0
-        self._known: dict[str, list[ManifestEntry]] = {}
-        """Contents of the present manifests, which never change."""
+        self._known = {} if known is None else known
         self.snapshot_age_ms = SNAPSHOT_AGE_MS
         """Age at which snapshots leave."""
         self._texts: dict[tuple[int, int, str], str] = {}
@@ -131,8 +135,10 @@ class LakeTable:
     async def files(self, version: TableVersion) -> list[ManifestEntry]:
         """Returns the data files in the order of their rows. Raises `StoreError`."""
         manifests = await self._manifests(version)
-        self._known = {each["manifest_path"]: await self._entries(each) for each in manifests}
-        return sorted((each for some in self._known.values() for each in some), key=lambda each: each.sequence)
+        found = await _each(self._entries, manifests)
+        self._known.clear()
+        self._known.update(zip((each["manifest_path"] for each in manifests), found, strict=True))
+        return sorted((each for some in found for each in some), key=lambda each: each.sequence)
 
     async def clean(self, version: TableVersion) -> int:
         """Deletes objects that no snapshot of the newest version needs. Returns their number. Raises `StoreError`.
@@ -180,18 +186,17 @@ class LakeTable:
                     continue
             manifests.append(each)
         if entries:
-            data = write_manifest(entries, snapshot_id, base.schema)
+            data = await write_manifest(entries, snapshot_id, base.schema)
             path = await self._put("metadata", f"{snapshot_id:x}-m0.avro", data)
             manifests.insert(0, listed(path, len(data), entries, snapshot_id, sequence))
         if change.removed:
             name = f"{snapshot_id:x}-m1.avro"
-            data = write_manifest(change.removed, snapshot_id, base.schema, deleted=True)
-            await self._put("metadata", name, write_manifest([], snapshot_id, base.schema))
+            data = await write_manifest(change.removed, snapshot_id, base.schema, deleted=True)
+            await self._put("metadata", name, await write_manifest([], snapshot_id, base.schema))
             path = await self._put(_DELETED, name, data)
             manifests.append(listed(path, len(data), change.removed, snapshot_id, sequence, deleted=True))
-        path = await self._put(
-            "metadata", f"snap-{snapshot_id:x}.avro", write_manifest_list(manifests, snapshot_id, sequence)
-        )
+        data = await write_manifest_list(manifests, snapshot_id, sequence)
+        path = await self._put("metadata", f"snap-{snapshot_id:x}.avro", data)
         added = sum(each.rows for each in change.files)
         removed = sum(each.file.rows for each in change.removed)
         snapshot = TableSnapshot(
@@ -219,7 +224,7 @@ class LakeTable:
 
     async def _entries(self, manifest: Mapping[str, Any]) -> list[ManifestEntry]:
         path = manifest["manifest_path"]
-        return self._known.get(path) or read_manifest(await self._get(path))
+        return self._known.get(path) or await read_manifest(await self._get(path))
 
     async def _add(self, version: TableVersion) -> bool:
         """Returns False if another writer was quicker."""

@@ -15,11 +15,14 @@ import fastavro
 
 from sprawl.lake.conversion import DataFile
 from sprawl.lake.table_columns import PARTITION_ID
+from sprawl.runtime.turns import in_turns
 from sprawl_protocol.dataclass import dataclass
 
 ADDED: Final = 1
 EXISTING: Final = 0
 DELETED: Final = 2
+_TURN: Final = 32
+"""Files per turn of the event loop. A manifest with 1,000 takes 10 ms to read and 23 ms to write."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,11 +106,11 @@ _LISTED: Final = fastavro.parse_schema(
 )
 
 
-def write_manifest(
+async def write_manifest(
     entries: Iterable[ManifestEntry], snapshot_id: int, schema: Mapping[str, Any], *, deleted: bool = False
 ) -> bytes:
     """Returns a manifest of the snapshot that adds it. `deleted`: the snapshot removes these files."""
-    records = [
+    records = (
         {
             "status": DELETED if deleted else ADDED if each.snapshot_id == snapshot_id else EXISTING,
             "snapshot_id": snapshot_id if deleted else each.snapshot_id,
@@ -125,7 +128,7 @@ def write_manifest(
             },
         }
         for each in entries
-    ]
+    )
     described = {
         "schema": json.dumps(schema),
         "schema-id": str(schema["schema-id"]),
@@ -134,14 +137,14 @@ def write_manifest(
         "format-version": "2",
         "content": "data",
     }
-    return _written(_ENTRY, records, described)
+    return await _written(_ENTRY, records, described)
 
 
-def read_manifest(data: bytes) -> list[ManifestEntry]:
+async def read_manifest(data: bytes) -> list[ManifestEntry]:
     """Returns the files that a manifest of this program has."""
     found = []
     each: Any
-    for each in fastavro.reader(io.BytesIO(data)):
+    async for each in in_turns(fastavro.reader(io.BytesIO(data)), _TURN):
         file = each["data_file"]
         described = DataFile(
             file["record_count"],
@@ -178,9 +181,9 @@ def listed(
     }
 
 
-def write_manifest_list(manifests: Sequence[Mapping[str, Any]], snapshot_id: int, sequence: int) -> bytes:
+async def write_manifest_list(manifests: Sequence[Mapping[str, Any]], snapshot_id: int, sequence: int) -> bytes:
     described = {"snapshot-id": str(snapshot_id), "sequence-number": str(sequence), "format-version": "2"}
-    return _written(_LISTED, manifests, described)
+    return await _written(_LISTED, manifests, described)
 
 
 def read_manifest_list(data: bytes) -> list[dict[str, Any]]:
@@ -188,9 +191,12 @@ def read_manifest_list(data: bytes) -> list[dict[str, Any]]:
     return list(found)
 
 
-def _written(schema: Any, records: Sequence[Mapping[str, Any]], described: Mapping[str, str]) -> bytes:
+async def _written(schema: Any, records: Iterable[Any], described: Mapping[str, str]) -> bytes:
     out = io.BytesIO()
-    fastavro.writer(out, schema, records, metadata=dict(described), codec="deflate")
+    writer = fastavro.write.Writer(out, schema, metadata=dict(described), codec="deflate")
+    async for each in in_turns(records, _TURN):
+        writer.write(each)
+    writer.flush()
     return out.getvalue()
 
 

@@ -7,12 +7,13 @@ before it changes the topic's table again. So they are there exactly once, too.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Final
 from uuid import UUID
 
 from sprawl.lake.conversion import data_files
-from sprawl.lake.lake_table import LakeTable, TableChange
+from sprawl.lake.lake_table import KnownManifests, LakeTable, TableChange
 from sprawl.lake.manifests import ManifestEntry
 from sprawl.lake.table_columns import INVALID_RECORDS, NEW_TABLE, TableSchema
 from sprawl.lake.table_metadata import INVALID, Positions, TableVersion
@@ -21,6 +22,8 @@ from sprawl.runtime import Runtime
 
 TOPIC_ID: Final = "sprawl.topic.id"
 _ID_DIGITS: Final = 8
+_REMEMBERED: Final = 64
+"""Places whose manifests stay known, four for each topic. Each query opens its tables anew."""
 
 
 class TopicTable:
@@ -82,6 +85,7 @@ class Lake:
         self.store = store
         self._location = location
         self._runtime = runtime
+        self._known: Callable[[str], KnownManifests] = lru_cache(_REMEMBERED)(lambda _: {})
 
     async def open(self, topic: str, topic_id: UUID | None) -> TopicTable:
         """Opens the table of a topic, or creates it. A later topic of the same name gets a table of its own.
@@ -105,7 +109,7 @@ class Lake:
                 await table.delete()
 
     def table(self, place: str) -> LakeTable:
-        return LakeTable(self.store, place, f"{self._location}/{place}", self._runtime)
+        return LakeTable(self.store, place, f"{self._location}/{place}", self._runtime, self._known(place))
 
     def _places(self, topic: str, topic_id: str) -> list[TopicTable]:
         """Returns the places where the table of a topic may be."""

@@ -1,4 +1,4 @@
-"""The table of invalid records beside a topic's table, with several writers."""
+"""A topic's table and the table of its invalid records, with several writers and readers."""
 
 from __future__ import annotations
 
@@ -6,11 +6,14 @@ from uuid import UUID
 
 from sprawl.lake.conversion import DataFile
 from sprawl.lake.lake_table import TableChange
+from sprawl.lake.manifests import ManifestEntry, read_manifest, write_manifest
+from sprawl.lake.query_source import table_content
 from sprawl.lake.table_columns import INVALID_RECORDS, NEW_TABLE, OFFSET_ID, PARTITION_ID
 from sprawl.lake.table_metadata import Position
 from sprawl.lake.topic_table import Lake
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
+from tests.runtime.test_turns import turns_of
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulated_runtime import Simulation
 
@@ -54,3 +57,35 @@ async def _recreated_topic(runtime: Runtime) -> None:
     first = await lake.open("orders", new)
     await lake.delete("orders", old)
     assert (await lake.open("orders", new)).rows.location == first.rows.location == "memory/topics/orders-12345678"
+
+
+def test_later_queries_read_only_the_new_manifests() -> None:
+    with Simulation(seed=1) as world:
+        node = world.node("reader")
+        world.run(_asked_twice(node.runtime), on=node)
+
+
+async def _asked_twice(runtime: Runtime) -> None:
+    bucket = Bucket()
+    writing, reading = (Lake(ObjectStore(InMemory(bucket, runtime), runtime), "memory", runtime) for _ in range(2))
+    table, files = await writing.open("orders", UUID(int=7)), _files(2)
+    await table.change(TableChange({}, {0: Position(1, 0)}, NEW_TABLE, files[:1]))
+    assert (await table_content(await reading.open("orders", UUID(int=7)))).files == files[:1]
+    (read,) = [each for each in bucket.names() if each.endswith("-m0.avro")]
+    await table.change(TableChange({0: Position(1, 0)}, {0: Position(2, 0)}, NEW_TABLE, files[1:]))
+    del bucket.objects[read]
+    assert (await table_content(await reading.open("orders", UUID(int=7)))).files == files
+
+
+async def test_other_tasks_run_while_a_large_manifest_is_written_and_read() -> None:
+    entries = [ManifestEntry(each, 1, 1) for each in _files(1000)]
+    data, turns = await turns_of(write_manifest(entries, 1, {"schema-id": 0}))
+    assert turns > 20
+    found, turns = await turns_of(read_manifest(data))
+    assert turns > 20
+    assert found == entries
+
+
+def _files(count: int) -> list[DataFile]:
+    places = [{PARTITION_ID: 0, OFFSET_ID: at} for at in range(count)]
+    return [DataFile(1, 1, each, each, f"memory/topics/orders/data/{at}.parquet") for at, each in enumerate(places)]

@@ -358,7 +358,7 @@ async def rows_of(table: LakeTable, store: ObjectStore) -> list[dict[str, Any]]:
     for manifest in read_manifest_list(bytes(await store.get(_key(newest.snapshot["manifest-list"])))):
         if manifest["deleted_files_count"]:
             continue
-        for entry in read_manifest(bytes(await store.get(_key(manifest["manifest_path"])))):
+        for entry in await read_manifest(bytes(await store.get(_key(manifest["manifest_path"])))):
             data = bytes(await store.get(_key(entry.file.path)))
             rows += parquet.read_table(io.BytesIO(data)).to_pylist()
     return rows
