@@ -80,9 +80,10 @@ class TablesFeature(NodeFeature):
         """Returns `service` once the first table of the cluster has begun, which takes a moment."""
         node = self._node
         if (
-            node.config.sprawl_table_worker
-            and can_write_tables()
+            not self._begun.is_set()
+            and node.config.sprawl_table_worker
             and any(map(has_table, node.image().configs.get(ConfigKind.TOPIC, {}).values()))
+            and can_write_tables()
         ):
             await set_within(self._begun, _SECONDS)
         return self.service

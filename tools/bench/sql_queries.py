@@ -11,9 +11,10 @@ import random
 import subprocess
 import sys
 import time
-from collections import Counter
-from multiprocessing import Pipe, get_context
-from multiprocessing.connection import Connection
+from collections import defaultdict
+from concurrent.futures import Future, ProcessPoolExecutor
+from itertools import product
+from multiprocessing import get_context
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
@@ -29,6 +30,9 @@ from tools.bench.sprawl_server import SprawlServer
 _ADMIN: Final = str(Path(sys.executable).with_name("sprawl-admin"))
 _QUERY: Final = "SELECT customer.city, count(*), sum(amount) FROM {} GROUP BY 1"
 _PAUSE: Final = 0.005
+_SECONDS: Final = 0.5
+_TURNS: Final = 8
+"""Short turns of each kind in a round, because the speed of a shared machine changes within seconds."""
 
 
 def produce(bootstrap: str, topic: str, records: int) -> None:
@@ -66,65 +70,59 @@ def timed(server: SprawlServer, http: str, topic: str) -> str:
     return f"{took:6.2f} s, CPU of the node {cpu:.2f} s, of the query's process {process:.2f} s: {notes[0]}"
 
 
-def latencies(producer: Producer, seconds: float) -> list[float]:
+def end_query_process(server: SprawlServer) -> None:
+    for each in psutil.Process(server.pid).children():
+        if "sprawl.sql.query_process:QueryProcess" in each.cmdline():
+            each.kill()
+            while each.status() != psutil.STATUS_ZOMBIE or each.num_threads() > 1:
+                time.sleep(0.01)
+
+
+def keep_asking(http: str, topic: str, seconds: float) -> None:
+    end = time.monotonic() + seconds
+    ask(http, topic)
+    while time.monotonic() < end:
+        ask(http, topic)
+
+
+def latencies(producer: Producer, work: Future[None]) -> list[float]:
+    """Sends records until the work is done."""
     found: list[float] = []
     following = time.monotonic()
-    end = following + seconds
-    while (began := time.monotonic()) < end:
+    while not work.done():
+        began = time.monotonic()
         producer.produce("others", b"x" * 100, on_delivery=lambda *_, at=began: found.append(time.monotonic() - at))
         following += _PAUSE
         while (left := following - time.monotonic()) > 0:
             producer.poll(left)
         producer.poll(0)
     producer.flush()
+    work.result()
     return found
 
 
-def keep_asking(http: str, orders: Connection) -> None:
-    """Runs in a process of its own, so that it takes no turns of the producer's interpreter. Asks about a topic from
-    one order until the next, and confirms both."""
-    while topic := orders.recv():
-        orders.send(0)
-        count = 0
-        while not orders.poll():
-            ask(http, topic)
-            count += 1
-        orders.recv()
-        orders.send(count)
-
-
-def compare_producer(bootstrap: str, http: str, rounds: int, seconds: float) -> None:
-    orders, theirs = Pipe()
-    asker = get_context("spawn").Process(target=keep_asking, args=(http, theirs), daemon=True)
-    asker.start()
-    producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 0})
-    latencies(producer, 3.0)
-    found: dict[str, list[list[float]]] = {"": [], "plain": [], "lake": []}
-    queries: Counter[str] = Counter()
-    for _ in range(rounds):
-        found[""].append(latencies(producer, seconds))
-        for topic in ("plain", "lake"):
-            orders.send(topic)
-            orders.recv()
-            found[topic].append(latencies(producer, seconds))
-            orders.send(None)
-            queries[topic] += orders.recv()
-    orders.send(None)
-    asker.join()
-    for topic, each in found.items():
-        beside = f"beside {queries[topic]} queries of {topic}" if topic else "alone"
+def compare_producer(server: SprawlServer, http: str, rounds: int) -> None:
+    """Another process asks, so that it takes no turns of the producer's interpreter."""
+    producer = Producer({"bootstrap.servers": server.bootstrap, "linger.ms": 0})
+    found: defaultdict[str, list[list[float]]] = defaultdict(lambda: [[] for _ in range(rounds)])
+    with ProcessPoolExecutor(1, get_context("spawn")) as asker:
+        latencies(producer, asker.submit(keep_asking, http, "plain", 3.0))
+        for at, _, topic in product(range(rounds), range(_TURNS), ("plain", "lake")):
+            end_query_process(server)
+            found["alone"][at] += latencies(producer, asker.submit(time.sleep, _SECONDS))
+            for name, seconds in (("a first query", 0.0), ("queries without a pause", _SECONDS)):
+                work = asker.submit(keep_asking, http, topic, seconds)
+                found[f"beside {name} of {topic}"][at] += latencies(producer, work)
+    for name, each in found.items():
         p50, p99 = (median(percentile(one, part) for one in each) for part in (0.5, 0.99))
-        print(f"producer {beside}: median {p50:.2f} ms, 99th percentile {p99:.2f} ms")
+        print(f"producer {name}: median {p50:.2f} ms, 99th percentile {p99:.2f} ms")
 
 
 def percentile(found: list[float], part: float) -> float:
     return sorted(found)[int(len(found) * part)] * 1000
 
 
-def main(
-    rounds: Annotated[int, typer.Option(help="Rounds of the producer")] = 12,
-    seconds: Annotated[float, typer.Option(help="Length of each third of a round")] = 3.0,
-) -> None:
+def main(rounds: Annotated[int, typer.Option(help="Rounds of the producer")] = 7) -> None:
     with TemporaryDirectory() as directory, SprawlServer(Path(directory)) as server:
         http = f"127.0.0.1:{server.http_port}"
         create = [_ADMIN, "topic", "create", "--bootstrap", server.bootstrap, "--partitions", "4"]
@@ -138,14 +136,10 @@ def main(
         produce(server.bootstrap, "lake", 1_000_000)
         while ask(http, "lake")["topics"][0]["table_rows"] < 1_000_000:
             time.sleep(1)
-        for each in psutil.Process(server.pid).children():
-            if "sprawl.sql.query_process:QueryProcess" in each.cmdline():
-                each.kill()
-                while each.status() != psutil.STATUS_ZOMBIE or each.num_threads() > 1:
-                    time.sleep(0.01)
+        end_query_process(server)
         print("table, first:      ", timed(server, http, "lake"), flush=True)
         print("table, again:      ", timed(server, http, "lake"), flush=True)
-        compare_producer(server.bootstrap, http, rounds, seconds)
+        compare_producer(server, http, rounds)
 
 
 if __name__ == "__main__":

@@ -15,7 +15,6 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
-from pathlib import Path
 from threading import get_native_id
 from typing import Final
 
@@ -66,7 +65,7 @@ class _Cpus:
 
 
 def _threads() -> set[int]:
-    return {int(each.name) for each in Path("/proc/self/task").iterdir()}
+    return set(map(int, os.listdir("/proc/self/task")))  # noqa: PTH208 - paths take several times as long
 
 
 def _bind(thread: int, cpus: set[int]) -> None:
