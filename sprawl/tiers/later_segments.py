@@ -1,4 +1,4 @@
-"""Finds segments that were uploaded after a cluster's backup was written, for a restore.
+"""Finds segments that were uploaded after a cluster's backup was written, for a restore and for `tier verify`.
 
 In: a backup, and the list of objects. Out: the same backup, with these segments at the ends of their partitions. The
 last leader's journal of a diskless partition begins where the tier ended when it took over. The backup may know an

@@ -1,8 +1,9 @@
 """Verifies a bucket: its backup, the list of objects, and on request every byte.
 
-In: an object store. Out: a `Report`. Writes nothing. The cluster may run meanwhile: findings are compared with a newer
-backup, so that a segment that was deleted meanwhile does not count as missing. A new cluster may upload segments before
-its first backup, so young objects without a backup are no finding.
+In: an object store. Out: a `Report`. Writes nothing. It judges the segments that a restore would use, also those that
+are newer than the backup. The cluster may run meanwhile: a finding counts only if a second look has it too, because
+segments come and go during the first. A new cluster may upload segments before its first backup, so young objects
+without a backup are no finding.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
 from sprawl.tiers.backup import NoBackup
 from sprawl.tiers.backup_reading import Backup, read_backup
+from sprawl.tiers.later_segments import with_later_segments
 from sprawl.tiers.restorable import read_restorable
 from sprawl.tiers.segments import ROOT
 from sprawl.tiers.verify import TierFinding, Trouble, check_list, read_through, still_spoken_of
@@ -65,8 +67,7 @@ async def verify(
     Raises `BadBackup`, `StoreError`.
     """
     before = runtime.clock.wall_ms() - int(orphan_seconds * 1000)
-    backup = await _first_backup(store, runtime, before)
-    there = await list_segments(store)
+    backup, there = await _look(store, await _first_backup(store, runtime, before))
     verdict = check_list(backup, there, orphans_before_ms=before)
     findings = [*verdict.findings]
     total = sum(one.segment.size for each in backup.tier.values() for one in each.segments)
@@ -80,13 +81,24 @@ async def verify(
 
         findings += await _deep(store, runtime, backup, came)
     if findings:
-        findings = [*still_spoken_of(findings, await read_backup(store))]
+        newer, now_there = await _look(store, await read_backup(store))
+        again = set(check_list(newer, now_there, orphans_before_ms=before).findings)
+        findings = [
+            each for each in still_spoken_of(findings, newer) if each in again or each.trouble is Trouble.CHECKSUM
+        ]
     known = {each.partition for each in findings}
     journals = await _verify_journals(store, backup, there, deep=deep)
     findings += [each for each in journals.findings if each.partition not in known]
     count = sum(len(each.segments) for each in backup.tier.values())
     findings.sort(key=lambda one: (one.trouble.value, one.object, one.start))
     return BucketReport(backup, count, len(there), total, read, verdict.unsettled, tuple(findings), journals)
+
+
+async def _look(store: ObjectStore, backup: Backup) -> tuple[Backup, dict[str, ListedObject]]:
+    """Returns the backup with later segments, and the objects. `_verify_journals` reports damaged manifests."""
+    there = await list_segments(store)
+    extended, _ = await with_later_segments(store, backup, there)
+    return extended, there
 
 
 async def _verify_journals(

@@ -7,6 +7,7 @@ import re
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from typer.testing import CliRunner
@@ -20,7 +21,7 @@ from sprawl.operations.errors import CONFLICT, NOT_FOUND, REFUSED, UNHEALTHY, US
 from sprawl.runtime.real import RealRuntime
 from sprawl.testing import Cluster
 from sprawl.tiers import verify_bucket
-from sprawl.tiers.backup import BACKUP, ClusterBody, LogExtent, NoBackup, NodeBody, Section, section_key
+from sprawl.tiers.backup import BACKUP, ClusterBody, LogExtent, NoBackup, NodeBody, Section, TierBody, section_key
 from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.segments import LOG, MANIFEST
 from sprawl.tiers.verify import read_through
@@ -72,6 +73,27 @@ def test_tier_verify_reports_missing_objects_with_their_offsets(place: Place) ->
         (place.name(0, LOG), "missing", "orders-0", 0, 9),
         (place.name(1, MANIFEST), "missing", "orders-0", 10, 19),
     }
+
+
+def test_tier_verify_judges_segments_that_are_newer_than_the_backup(place: Place) -> None:
+    place.put(section_key(CLUSTER, "tier-0"), Section("tier-0", CLUSTER, 4, 0, TierBody(()).to_json()).pack())
+    code, told = verify(place, "--deep")
+    assert (code, told["segments"], told["unsettled"]) == (0, 2, 0)
+    place.file(place.name(1, LOG)).unlink()
+    code, told = verify(place)
+    assert (code, [(each["trouble"], each["first_offset"]) for each in told["findings"]]) == (
+        UNHEALTHY,
+        [("missing", 10)],
+    )
+
+
+def test_a_segment_that_is_uploaded_during_the_list_is_not_missing(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    whole = place.do(verify_bucket.list_segments)
+    early = {key: each for key, each in whole.items() if key != place.name(1, LOG)}
+    monkeypatch.setattr(verify_bucket, "list_segments", AsyncMock(side_effect=[early, whole]))
+    assert verify(place)[1]["findings"] == []
 
 
 def test_another_size_is_found_by_the_list_alone(place: Place) -> None:
