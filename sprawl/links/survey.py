@@ -6,12 +6,14 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
 from typing import Any, Final
 
+from sprawl.config.delays import DELIVER_TO
 from sprawl.links.changes import mirrors_of, promoted_topics, why_not_followed
 from sprawl.links.settings import FORWARD, LinkSettings
-from sprawl.links.source import SourceCluster
-from sprawl.links.watcher import check_source, source_topic, topics_to_follow
+from sprawl.links.source import SourceCluster, settings_requests
+from sprawl.links.watcher import check_source, read_settings, source_topic, topics_to_follow
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.topic_changes import Ground
 from sprawl.routing.topic_client import BrokerRequests
@@ -49,9 +51,13 @@ async def survey(ground: Ground, nodes: BrokerRequests, link: str, source: Sourc
     source.note_brokers(answer)
     check_source(answer, image.cluster_id)
     sizes = await _sizes(source, [each.node_id for each in answer.brokers])
+    matching = sorted(topics_to_follow(source, answer), key=lambda each: each.name or "")
+    delays: dict[str, dict[str, str]] = {}
+    for at, asked in enumerate(settings_requests([each.name or "" for each in matching], [DELIVER_TO])):
+        delays |= await source.news(f"survey {at}", asked, read_settings) or {}
     topics: list[dict[str, Any]] = []
-    async for told in in_turns(sorted(topics_to_follow(source, answer), key=lambda each: each.name or "")):
-        topic = source_topic(told)
+    async for told in in_turns(matching):
+        topic = replace(source_topic(told), settings=delays.get(told.name or ""))
         why = why_not_followed(image, link, topic) or missing_rights(told, settings)
         size = None if sizes is None else sizes[topic.name]
         topics.append({"topic": topic.name, "partitions": len(topic.epochs), "bytes": size, "problem": why})

@@ -165,14 +165,14 @@ class LinkWatcher:
         asked = topics if asks_all else [each for each in topics if each not in self._told]
         changed = False
         for at, request in enumerate(settings_requests(asked, {*FOLLOWED, DELIVER_TO})):
-            found = await self._source.news(f"settings {asks_all} {at}", request, _read_settings)
+            found = await self._source.news(f"settings {asks_all} {at}", request, read_settings)
             if found is not None:
                 self._told |= found
                 changed = True
         return changed
 
 
-def _read_settings(answer: DescribeConfigsResponse) -> dict[str, dict[str, str]]:
+def read_settings(answer: DescribeConfigsResponse) -> dict[str, dict[str, str]]:
     """Returns the settings of each topic that differ from the defaults."""
     return {
         each.resource_name: {

@@ -7,11 +7,13 @@ import gc
 from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from sprawl.links.settings import LinkSettings
 from sprawl.links.source import SourceCluster
+from sprawl.links.survey import survey
 from sprawl.links.watcher import LinkWatcher
 from sprawl.quorum.mirrors import LINK
 from sprawl.runtime.real import RealRuntime
@@ -35,6 +37,7 @@ class Broker:
 
     def __init__(self) -> None:
         self.cleanup = "delete"
+        self.target: str | None = None
 
     def version_for(self, request: Any) -> int:
         return 12 if request is MetadataRequest else 4
@@ -45,8 +48,9 @@ class Broker:
             topic = MetadataResponseTopic(name="orders", topic_id=ORDERS.id, partitions=parts)
             return written(MetadataResponse(cluster_id="there", topics=[topic]), version)
         told = DescribeConfigsResourceResult(name="cleanup.policy", value=self.cleanup, config_source=1)
+        delay = DescribeConfigsResourceResult(name="sprawl.deliver.to", value=self.target, config_source=1)
         results = [
-            DescribeConfigsResult(resource_name=each.resource_name, configs=[told]) for each in request.resources
+            DescribeConfigsResult(resource_name=each.resource_name, configs=[told, delay]) for each in request.resources
         ]
         return written(DescribeConfigsResponse(results=results), version)
 
@@ -106,3 +110,16 @@ async def test_a_controller_that_resigns_leaves_no_errors_for_the_log(caplog: py
         await watcher._follow([ORDERS, ORDERS])
     gc.collect()
     assert "never retrieved" not in caplog.text
+
+
+@pytest.mark.parametrize(("target", "followed"), [(None, "1 topic "), ("invoices", "0 topics")])
+async def test_the_plan_of_a_link_leaves_out_delay_topics(
+    monkeypatch: pytest.MonkeyPatch, target: str | None, followed: str
+) -> None:
+    broker, source = Broker(), SourceCluster("old", LinkSettings.of(SETTINGS), RealRuntime())
+    broker.target = target
+    monkeypatch.setattr(source, "_client", AsyncMock(return_value=broker))
+    ground: Any = SimpleNamespace(image=Cluster().image, broker=SimpleNamespace(log_diskless_enable=True))
+    plan = await survey(ground, AsyncMock(), "old", source)
+    assert plan["summary"].startswith(followed)
+    assert ("delivers them to invoices" in plan["topics"][0]["problem"]) == bool(target)
