@@ -2,8 +2,7 @@
 
 In: requests, and a tick now and then on the active controller. Out: voters changed, one at a time. How many vote is the
 cluster's business: 1, 3 or 5, as many as there are nodes for (`next_voters`). Who votes may be said by an operator: a
-voter that was removed is not taken again, and one that was added is the last to go, for as long as this node is the
-controller.
+voter that was removed is not taken again, and one that was added stays, for as long as this node is the controller.
 """
 
 from __future__ import annotations
@@ -203,7 +202,7 @@ def next_voters(
     would not tolerate more failures, and a single voter's decisions are on one disk only.
 
     `caught_up`: whether a replica of the metadata has everything. `gone`: whether a node has been away for so long that
-    it is not expected back. `keep`: voters that go last if there are too many.
+    it is not expected back. `keep`: voters that stay while they run, also if there are too many.
     """
     registered = {broker.id: broker for broker in brokers}
     lost = sorted(key for key in voters.keys if key != me and _is_lost(key, registered, gone))
@@ -223,8 +222,8 @@ def next_voters(
         if leaving == {me} and not lost:
             # The next leader removes it, if the others can elect one without it.
             return None if len(voters) > voters.majority else voters.without(me)
-        spare = (leaving - {me}) or voters.keys - {me}
-        return voters.without(lost[0] if lost else max(spare - frozenset(keep) or spare))
+        spare = lost[:1] or leaving - {me} or voters.keys - {me, *keep}
+        return voters.without(max(spare)) if spare else None
     return None
 
 

@@ -115,3 +115,14 @@ def test_a_node_that_was_taken_out_of_a_cluster_of_three_leaves_one_voter() -> N
     nodes = [broker(1), broker(2)]
     assert advised(voters(1, 2, 3), nodes, 3) == [1, 2]
     assert advised(voters(1, 2), nodes, 3) == [1]
+
+
+def test_a_second_voter_that_an_operator_has_added_stays_until_it_stops() -> None:
+    def after(second: BrokerImage) -> Voters | None:
+        added = voters(2).keys
+        return next_voters(
+            voters(1, 2), [broker(1), second], ME, caught_up=lambda _: True, gone=lambda _: False, limit=5, keep=added
+        )
+
+    assert after(broker(2)) is None
+    assert after(broker(2, shutting_down=True)) == voters(1)

@@ -26,7 +26,7 @@ def quorum_describe(where: Target, output: OutputOption = None) -> None:
 
 @app.command("add-voter")
 def quorum_add_voter(where: Target, node: Node) -> None:
-    """Make a node a voter. The cluster keeps 1, 3 or 5 voters, so it may remove another one.
+    """Make a node a voter. The cluster aims at 1, 3 or 5 voters, so it may remove another one.
 
     Example: `sprawl-admin quorum add-voter 4`
     """
