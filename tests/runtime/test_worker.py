@@ -201,7 +201,7 @@ def test_the_real_runtime_starts_it() -> None:
 
 
 def test_worker_process_exits_quietly_if_its_output_is_closed() -> None:
-    command = [sys.executable, "-m", "sprawl.runtime.real.worker_process", ECHO, str(256 * MIB), "1"]
+    command = [sys.executable, "-m", "sprawl.runtime.real.worker_process", ECHO, str(256 * MIB)]
     with subprocess.Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE) as process:
         assert process.stdin is not None and process.stdout is not None and process.stderr is not None
         process.stdout.close()

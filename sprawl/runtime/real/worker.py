@@ -37,15 +37,14 @@ class WorkerProcess:
     @classmethod
     async def start(cls, function: str, memory_bytes: int, nice: int = LOW) -> WorkerProcess:
         """Raises `OSError`."""
-        command = [sys.executable, "-P", "-m", "sprawl.runtime.real.worker_process"]
-        command += [function, str(memory_bytes), str(nice)]
+        command = [sys.executable, "-P", "-m", "sprawl.runtime.real.worker_process", function, str(memory_bytes)]
         thread = WorkThreads(1, "worker")
 
         def begin() -> Popen[bytes]:
             """Ctrl-C is for the node, so the process has a group of its own."""
             environment = {**os.environ, **_ONE_THREAD}
             process = Popen(command, stdin=PIPE, stdout=PIPE, env=environment, process_group=0)  # noqa: S603
-            CPUS.place_worker(process.pid)
+            CPUS.place_worker(process.pid, nice)
             return process
 
         try:
