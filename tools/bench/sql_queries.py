@@ -7,6 +7,7 @@ busy machine, compare the CPU time. Then a producer sends 200 records a second, 
 from __future__ import annotations
 
 import json
+import os
 import random
 import subprocess
 import sys
@@ -25,6 +26,8 @@ import psutil
 import typer
 from confluent_kafka import Producer
 
+from sprawl.runtime.real.cpus import CPUS
+from sprawl.runtime.real.worker import LOW
 from tools.bench.sprawl_server import SprawlServer
 
 _ADMIN: Final = str(Path(sys.executable).with_name("sprawl-admin"))
@@ -85,6 +88,13 @@ def keep_asking(http: str, topic: str, seconds: float) -> None:
         ask(http, topic)
 
 
+def compute(seconds: float) -> None:
+    """Takes a CPU as a query does, without the node: shows what a busy CPU costs on this machine."""
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        sum(range(1000))
+
+
 def latencies(producer: Producer, work: Future[None]) -> list[float]:
     """Sends records until the work is done."""
     found: list[float] = []
@@ -105,11 +115,13 @@ def compare_producer(server: SprawlServer, http: str, rounds: int) -> None:
     """Another process asks, so that it takes no turns of the producer's interpreter."""
     producer = Producer({"bootstrap.servers": server.bootstrap, "linger.ms": 0})
     found: defaultdict[str, list[list[float]]] = defaultdict(lambda: [[] for _ in range(rounds)])
-    with ProcessPoolExecutor(1, get_context("spawn")) as asker:
+    with ProcessPoolExecutor(1, get_context("spawn")) as asker, ProcessPoolExecutor(1, get_context("spawn")) as busy:
+        CPUS.place_worker(busy.submit(os.getpid).result(), LOW)
         latencies(producer, asker.submit(keep_asking, http, "plain", 3.0))
         for at, _, topic in product(range(rounds), range(_TURNS), ("plain", "lake")):
             end_query_process(server)
             found["alone"][at] += latencies(producer, asker.submit(time.sleep, _SECONDS))
+            found["beside a process that only computes"][at] += latencies(producer, busy.submit(compute, _SECONDS))
             for name, seconds in (("a first query", 0.0), ("queries without a pause", _SECONDS)):
                 work = asker.submit(keep_asking, http, topic, seconds)
                 found[f"beside {name} of {topic}"][at] += latencies(producer, work)
