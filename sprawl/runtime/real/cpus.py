@@ -5,7 +5,7 @@ one in a hundred requests took 2 ms longer.
 
 On a machine with two CPUs, the loop often finds no idle CPU and wakes on that of the workers. The kernel's threads that
 finish its writes run there too, and wait up to 4 ms for the worker. Beside queries, that delayed 2% of all produce
-requests by more than 1.5 ms, and 0.1% once the loop stayed `apart`.
+requests by more than 1.5 ms, and 0.1 to 0.4% once the loop stayed `apart`.
 """
 
 from __future__ import annotations
