@@ -113,12 +113,12 @@ def test_a_promotion_under_load_loses_and_doubles_nothing() -> None:
             await asyncio.sleep(3)
             producing.cancel()
             await asyncio.gather(producing, return_exceptions=True)
+            await asyncio.sleep(1)  # a last record may be in flight, without a producer that waits for it
             assert len(passed_on.acknowledged) > promoted > 200
             end = max(passed_on.acknowledged.values()) + 1
-            back = await read_whole(both.at_source, 0, end)  # may have the record that was not acknowledged any more
-            found = await read_whole(both.at_copy, 0, len(back))
+            found = await read_whole(both.at_copy, 0, end)
             check(0, passed_on, found)
-            assert found[: len(back)] == back, "records go back to the source"
+            assert await read_whole(both.at_source, 0, end) == found, "records go back to the source"
             times = [entry[1] for entry in passed_on.journal if entry[0] == "ack"]
             assert max(later - earlier for earlier, later in pairwise(times)) < 1
             both.source.stop()
