@@ -60,8 +60,16 @@ def _written(owner: Any, name: str) -> Any:
         method = _init_of(owner)
     else:  # rare, so the standard library may write it, for a class with the same fields
         fields = [(each.name, each.type, each) for each in dataclasses.fields(owner)]
-        compares = name != "__repr__"
-        twin = dataclasses.make_dataclass(owner.__name__, fields, eq=compares, order=compares, frozen=compares)
+        twin = dataclasses.make_dataclass(
+            owner.__name__,
+            fields,
+            namespace={"__doc__": owner.__name__},
+            init=False,
+            repr=name == "__repr__",
+            eq=name in _COMPARISONS,
+            order=name in _COMPARISONS[1:],
+            unsafe_hash=name == "__hash__",
+        )
         method = vars(twin)[name]
     method.__qualname__ = f"{owner.__qualname__}.{name}"
     method.written_late = True
