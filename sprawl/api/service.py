@@ -29,7 +29,7 @@ from sprawl.api.shapes import Schema, validate
 from sprawl.observability.http import HttpPage, HttpRequest
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.retries import patiently, refusal_of
-from sprawl.runtime.turns import TURN, InThread, in_turns, interruptible, without_thread
+from sprawl.runtime.turns import TURN, InThread, in_turns, without_thread
 from sprawl.schemas.exact_json import exact_number
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.wire.client import ClientError
@@ -77,7 +77,8 @@ class ApiService:
         self._make_operations: MakeOperations | None = None
         self._making = asyncio.Lock()
         self._open: frozenset[tuple[str, str]] = frozenset()
-        self._patterns: list[tuple[re.Pattern[str], dict[str, HttpOperation]]] = []
+        self._paths: list[tuple[list[str], dict[str, HttpOperation]]] = []
+        """The steps of each path, and its operations by method."""
 
     def set_operations(self, operations: Iterable[HttpOperation]) -> None:
         """Sets the operations. Before this call or the next one, every request gets status 503."""
@@ -87,8 +88,8 @@ class ApiService:
         for each in given:
             assert each.method not in by_path.setdefault(each.path, {}), f"{each.method} {each.path} is declared twice"
             by_path[each.path][each.method] = each
-        self._patterns = [(re.compile(re.sub(r"{(\w+)}", r"(?P<\1>[^/]+)", path)), of) for path, of in by_path.items()]
-        self._operations = given  # last, because requests may come while a thread compiles the patterns
+        self._paths = [(path.split("/"), by_method) for path, by_method in by_path.items()]
+        self._operations = given
 
     def make_operations_when_asked(self, make: MakeOperations) -> None:
         """Makes the operations for the first request. Most nodes never get one, and save the memory."""
@@ -99,8 +100,7 @@ class ApiService:
             if self._operations is None:
                 if self._make_operations is None:
                     raise Problem(503, "this node is still starting", Retry_After="1")
-                made = await self._make_operations()
-                await self._in_thread(partial(interruptible, partial(self.set_operations, made)))
+                self.set_operations(await self._make_operations())
         assert self._operations is not None, "they were just made"
         return self._operations
 
@@ -149,15 +149,28 @@ class ApiService:
         return await _page(operation.status, answer, headers)
 
     def _find(self, method: str, path: str) -> tuple[HttpOperation, dict[str, str]]:
-        for pattern, by_method in self._patterns:
-            found = pattern.fullmatch(path)
-            if found is not None:
+        steps = path.split("/")
+        for declared, by_method in self._paths:
+            if (names := _names_in(steps, declared)) is not None:
                 operation = by_method.get("GET" if method == "HEAD" else method)
                 if operation is None:
                     allowed = ", ".join(sorted(by_method))
                     raise Problem(405, f"{method} is not supported here; use {allowed}", Allow=allowed)
-                return operation, found.groupdict()
+                return operation, names
         raise Problem(404, f"no such path; see {DOCUMENT} for all operations")
+
+
+def _names_in(steps: list[str], declared: list[str]) -> dict[str, str] | None:
+    """Returns the steps that stand for parameters such as `{topic}`; None if they are of another path."""
+    if len(steps) != len(declared):
+        return None
+    names = {}
+    for step, wanted in zip(steps, declared, strict=True):
+        if step and wanted.startswith("{"):
+            names[wanted[1:-1]] = step
+        elif step != wanted:
+            return None
+    return names
 
 
 def _must_be_utf8(target: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from sprawl.api.acls import AclRoutes, QuotaRoutes
@@ -65,10 +66,10 @@ ROUTES: Final = (
 
 def all_operations(
     logins: HttpLogins, services: Services, routes: dict[ApiKey, Handler], listeners: Listeners, runtime: Runtime
-) -> list[HttpOperation]:
+) -> Iterator[HttpOperation]:
     """Raises `ConfigError`."""
-    login = LoginRoutes(logins, services.identity, _openid_login(logins, services.config, runtime))
-    return [*login.operations(), *operations_of(services, routes, listeners, runtime)]
+    yield from LoginRoutes(logins, services.identity, _openid_login(logins, services.config, runtime)).operations()
+    yield from operations_of(services, routes, listeners, runtime)
 
 
 def _openid_login(logins: HttpLogins, config: BrokerConfig, runtime: Runtime) -> OpenIdLogin | None:
@@ -84,7 +85,7 @@ def _openid_login(logins: HttpLogins, config: BrokerConfig, runtime: Runtime) ->
 
 def operations_of(
     services: Services, routes: dict[ApiKey, Handler], listeners: Listeners, runtime: Runtime
-) -> list[HttpOperation]:
+) -> Iterator[HttpOperation]:
     """The operations that need no logins. Raises `ConfigError`."""
     cluster = ClusterClient(services, routes, runtime, listeners.name)
-    return [operation for each in ROUTES for operation in each(cluster).operations()]
+    return (operation for each in ROUTES for operation in each(cluster).operations())

@@ -26,7 +26,7 @@ from sprawl.node.services import Services
 from sprawl.observability.http import HttpRequest, StatusServer
 from sprawl.registry.service import RegistryService
 from sprawl.runtime import Runtime
-from sprawl.runtime.turns import import_in_thread
+from sprawl.runtime.turns import import_in_thread, in_turns
 from sprawl.security.access import Principal
 from sprawl.security.logins import LoginDelays
 from sprawl.server.registry_http import AnyRegistry, RegistryHttp
@@ -43,6 +43,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+_OPERATIONS_A_TURN: Final = 8
 _CLIENT_SERIES: Final = 10
 """Series of clients' metrics that a node shows, for each series that one metric may have."""
 
@@ -167,7 +168,8 @@ class HttpServer:
         await import_in_thread(self._runtime.in_thread, "sprawl.server.http_operations")
         from sprawl.server.http_operations import all_operations  # 4 MB, and a tenth of the CPU time of a start
 
-        return all_operations(self._logins, self._services, self._routes, self._listeners, self._runtime)
+        made = all_operations(self._logins, self._services, self._routes, self._listeners, self._runtime)
+        return [each async for each in in_turns(made, _OPERATIONS_A_TURN)]
 
     async def _identify(self, request: HttpRequest) -> Principal:
         return await self._logins.identify(request)

@@ -89,7 +89,7 @@ class Asked:
 @asynccontextmanager
 async def asked(directory: Path, **settings: str) -> AsyncIterator[Asked]:
     async with watched(directory, **settings) as world:
-        operations = operations_of(*world.built, world.runtime)
+        operations = list(operations_of(*world.built, world.runtime))
         service = ApiService(__version__)
         service.set_operations(operations)
         yield Asked(HttpFront(service, local=True), operations, world)

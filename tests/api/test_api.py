@@ -346,6 +346,8 @@ async def test_the_cluster_and_its_brokers(tmp_path: Path) -> None:
     ("method", "target", "body", "status", "detail"),
     [
         ("GET", "/v1/nothing", None, 404, "no such path"),
+        ("GET", "/v1/topics//configs", None, 404, "no such path"),
+        ("GET", "/v1/topics/orders/configs/more", None, 404, "no such path"),
         ("PUT", "/v1/topics", None, 405, "use GET, POST"),
         ("POST", "/v1/topics", {"name": "x", "colour": "red"}, 400, "unknown field 'colour'"),
         ("POST", "/v1/topics", {}, 400, "must have 'name'"),

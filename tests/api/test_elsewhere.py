@@ -43,7 +43,7 @@ async def two(directory: Path) -> AsyncIterator[Asked]:
         seeds = f"127.0.0.1:{first.node.addresses[0][2]}"
         async with watched(directory / "2", node_id="2", sprawl_seeds=seeds):
             service = ApiService(__version__)
-            operations = operations_of(*first.built, first.runtime)
+            operations = list(operations_of(*first.built, first.runtime))
             service.set_operations(operations)
             yield Asked(HttpFront(service, local=True), operations, first)
 
