@@ -20,7 +20,7 @@ from sprawl.observability.logs import LogLimiter
 from sprawl.quorum.security_changes import is_valid_token
 from sprawl.quorum.security_image import SecurityImage
 from sprawl.runtime import Clock, Runtime
-from sprawl.runtime.turns import import_in_thread
+from sprawl.runtime.late_imports import import_in_thread
 from sprawl.security.access import Principal
 from sprawl.security.logins import (
     AuthenticatedClient,

@@ -23,7 +23,8 @@ from sprawl.quorum.image import LOAD_TOPIC
 from sprawl.routing.common_topic import CommonTopic, TopicDependencies
 from sprawl.routing.topic_client import EARLIEST
 from sprawl.runtime import Runtime
-from sprawl.runtime.turns import finish_in_turns, import_in_thread
+from sprawl.runtime.late_imports import import_in_thread
+from sprawl.runtime.turns import finish_in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -12,7 +12,7 @@ from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
-from sprawl.runtime.turns import import_in_thread
+from sprawl.runtime.late_imports import import_in_thread
 from sprawl.security.access import Operation, Requester, check_access, topic
 
 if TYPE_CHECKING:

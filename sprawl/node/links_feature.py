@@ -19,7 +19,7 @@ from sprawl.node.records_feature import RecordsFeature
 from sprawl.quorum.features import LINKS
 from sprawl.quorum.image import ConfigKind, TopicIdPartition
 from sprawl.routing.common_topic import NodeLane
-from sprawl.runtime.turns import import_in_thread
+from sprawl.runtime.late_imports import import_in_thread
 from sprawl.security.access import CLUSTER, NODE, Operation, Principal, Requester, check_access
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode

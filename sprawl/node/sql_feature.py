@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.registry_feature import RegistryFeature
 from sprawl.node.tables_feature import TablesFeature
-from sprawl.runtime.turns import import_in_thread
+from sprawl.runtime.late_imports import import_in_thread
 
 if TYPE_CHECKING:
     from sprawl.sql.service import SqlService

@@ -16,8 +16,8 @@ from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.registry_feature import RegistryFeature
 from sprawl.quorum.image import ConfigKind
+from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.pauses import set_within
-from sprawl.runtime.turns import import_in_thread
 from sprawl.security.access import Requester
 
 if TYPE_CHECKING:

@@ -14,7 +14,8 @@ from sprawl.routing.common_topic import CommonTopic, TopicDependencies
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.routing.own_topics import SCHEMAS_TOPIC
 from sprawl.routing.router import Router
-from sprawl.runtime.turns import InThread, import_in_thread
+from sprawl.runtime.late_imports import import_in_thread
+from sprawl.runtime.turns import InThread
 from sprawl.security.access import NODE, Authorizer, Principal, Requester
 from sprawl.wire.client import ClientError, ConnectionLostError, NotConnectedError, TimedOutError
 from sprawl_protocol.dataclass import dataclass

@@ -10,8 +10,6 @@ import asyncio
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
-from functools import partial
-from importlib import import_module
 from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
@@ -46,11 +44,6 @@ def interruptible(work: Callable[[], R]) -> R:
         return work()
     finally:
         sys.setswitchinterval(max(usual, _USUAL_TURN_SECONDS))
-
-
-async def import_in_thread(in_thread: InThread, module: str) -> None:
-    """Imports a module that most nodes never need, while the node serves its clients."""
-    await in_thread(partial(interruptible, partial(import_module, module)))
 
 
 async def in_turns(items: Iterable[T], size: int = TURN) -> AsyncIterator[T]:

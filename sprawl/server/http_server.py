@@ -26,7 +26,8 @@ from sprawl.node.services import Services
 from sprawl.observability.http import HttpRequest, StatusServer
 from sprawl.registry.service import RegistryService
 from sprawl.runtime import Runtime
-from sprawl.runtime.turns import import_in_thread, in_turns
+from sprawl.runtime.late_imports import import_in_thread
+from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Principal
 from sprawl.security.logins import LoginDelays
 from sprawl.server.registry_http import AnyRegistry, RegistryHttp

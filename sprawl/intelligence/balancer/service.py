@@ -24,7 +24,7 @@ from sprawl.routing.events import EventLog
 from sprawl.routing.healing import setting_of, weight_of
 from sprawl.routing.healing_service import disks_of
 from sprawl.runtime import Runtime
-from sprawl.runtime.turns import import_in_thread
+from sprawl.runtime.late_imports import import_in_thread
 from sprawl.wire.client import ClientError
 from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
