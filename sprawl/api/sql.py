@@ -14,7 +14,6 @@ from sprawl.api.shapes import array, boolean, integer, nullable, obj, text
 from sprawl.config.topics import TopicConfig
 from sprawl.node.services import Services
 from sprawl.objects.errors import StoreError
-from sprawl.quorum.image import ConfigKind
 from sprawl.schemas.errors import RegistryError
 from sprawl.security.access import EVERYWHERE, Operation, ResourceType, check_access, topic
 from sprawl.sql.topic_names import topic_named
@@ -130,7 +129,7 @@ class CallersTopics:
     def settings(self, name: str) -> TopicConfig:
         """Raises `ApiError`."""
         check_access(self._services.metadata.authorizer, self._caller, Operation.READ, topic(name))
-        return TopicConfig.accepted(self._services.image().config(ConfigKind.TOPIC, name), self._services.present())
+        return self._services.settings.topic(self._services.image(), name)
 
     def masks(self) -> Sequence[str]:
         scope = self._services.metadata.authorizer.scope(self._caller, Operation.ALTER, ResourceType.TOPIC)

@@ -19,10 +19,8 @@ from importlib.machinery import ModuleSpec, SourceFileLoader
 from types import CodeType, ModuleType
 from typing import Final
 
-from sprawl.runtime.turns import InThread, interruptible
+from sprawl.runtime.turns import REQUEST_SECONDS, InThread, interruptible
 
-_PAUSE_SECONDS: Final = 0.002
-"""Time for a produce request and its write to disk."""
 _NOTICED_SECONDS: Final = 0.000005
 """CPU time of a thread that only wakes. Reading two clocks takes less."""
 
@@ -60,7 +58,7 @@ class _PausingFinder(threading.local):
     def give_way(self) -> None:
         if self._seen is not None:
             if _cpu_time_of_others() - self._seen > _NOTICED_SECONDS:
-                time.sleep(_PAUSE_SECONDS)
+                time.sleep(REQUEST_SECONDS)
             self._seen = _cpu_time_of_others()
 
 

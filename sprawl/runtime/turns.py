@@ -19,6 +19,8 @@ InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 
 TURN: Final = 256
 """Items per turn: a millisecond or two for most loops."""
+REQUEST_SECONDS: Final = 0.002
+"""Time for a produce request and its write to disk."""
 _REST_SECONDS: Final = 0.00005
 _SHORT_TURN_SECONDS: Final = 0.0001
 _USUAL_TURN_SECONDS: Final = 0.005
@@ -44,6 +46,12 @@ def interruptible(work: Callable[[], R]) -> R:
         return work()
     finally:
         sys.setswitchinterval(max(usual, _USUAL_TURN_SECONDS))
+
+
+async def give_way() -> None:
+    """Lets requests under way finish, between steps of rare work. Code that runs for the first time takes a millisecond
+    a step. After `sleep(0)` a produce request would wait for three steps, because it needs three turns."""
+    await asyncio.sleep(REQUEST_SECONDS)
 
 
 async def in_turns(items: Iterable[T], size: int = TURN) -> AsyncIterator[T]:
