@@ -31,7 +31,8 @@ async def import_in_thread(in_thread: InThread, module: str) -> None:
 
 
 class _PausingFinder(threading.local):
-    """Python asks it first for each new module. It does nothing outside of its own `import_module`."""
+    """Gives the modules of its `import_module` a loader that pauses. `find_spec` itself must not pause, because
+    Python holds the lock of all imports meanwhile."""
 
     _seen: float | None = None
     """CPU time of the other threads after the last step."""
@@ -48,7 +49,6 @@ class _PausingFinder(threading.local):
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
         if self._seen is None:
             return None
-        self.give_way()
         found = (each.find_spec(name, path, target) for each in sys.meta_path if each is not self)
         spec = next(filter(None, found), None)
         if spec is not None and type(spec.loader) is SourceFileLoader:
