@@ -1,23 +1,23 @@
 """Time of SQL queries, and what they cost other clients: `python -m tools.bench.sql_queries`.
 
-Asks a plain topic with 100,000 records and a table with 1,000,000, each first with a new process and then again. On a
-busy machine, compare the CPU time. Then a producer sends 200 records a second, in turn with and without queries.
+Asks a plain topic with 100,000 records and a table with 1,000,000, each as the first query of a node and then again. On
+a busy machine, compare the CPU time.
+
+Then a producer sends 200 records a second before, during and after the first query of a node that has just started. A
+query is too short for a 99th percentile, so each figure joins the requests of all rounds.
 """
 
 from __future__ import annotations
 
 import json
-import os
 import random
 import subprocess
 import sys
 import time
-from collections import defaultdict
 from concurrent.futures import Future, ProcessPoolExecutor
-from itertools import product
+from dataclasses import dataclass
 from multiprocessing import get_context
 from pathlib import Path
-from statistics import median
 from tempfile import TemporaryDirectory
 from typing import Annotated, Any, Final
 from urllib.request import Request, urlopen
@@ -26,16 +26,26 @@ import psutil
 import typer
 from confluent_kafka import Producer
 
-from sprawl.runtime.real.cpus import CPUS
-from sprawl.runtime.real.worker import LOW
 from tools.bench.sprawl_server import SprawlServer
+from tools.bench.tier import percentile
 
 _ADMIN: Final = str(Path(sys.executable).with_name("sprawl-admin"))
 _QUERY: Final = "SELECT customer.city, count(*), sum(amount) FROM {} GROUP BY 1"
 _PAUSE: Final = 0.005
-_SECONDS: Final = 0.5
-_TURNS: Final = 8
-"""Short turns of each kind in a round, because the speed of a shared machine changes within seconds."""
+_SETTLING: Final = 1.5
+"""Seconds after a start that do not count."""
+_ALONE: Final = 0.5
+_DRAWS: Final = 400
+
+
+@dataclass(frozen=True, slots=True)
+class QueryRound:
+    """Milliseconds until the acknowledgement of each record."""
+
+    alone: list[float]
+    beside: list[float]
+    stolen: float
+    """Share of the CPU time that the host of a virtual machine took away."""
 
 
 def produce(bootstrap: str, topic: str, records: int) -> None:
@@ -73,68 +83,87 @@ def timed(server: SprawlServer, http: str, topic: str) -> str:
     return f"{took:6.2f} s, CPU of the node {cpu:.2f} s, of the query's process {process:.2f} s: {notes[0]}"
 
 
-def end_query_process(server: SprawlServer) -> None:
-    for each in psutil.Process(server.pid).children():
-        if "sprawl.sql.query_process:QueryProcess" in each.cmdline():
-            each.kill()
-            while each.status() != psutil.STATUS_ZOMBIE or each.num_threads() > 1:
-                time.sleep(0.01)
+def restart(server: SprawlServer) -> None:
+    server.stop()
+    server.start()
 
 
-def keep_asking(http: str, topic: str, seconds: float) -> None:
-    end = time.monotonic() + seconds
+def ask_later(http: str, topic: str) -> tuple[float, float]:
+    """Returns the times at which the query began and ended. Processes share this clock."""
+    time.sleep(_SETTLING + _ALONE)
+    began = time.monotonic()
     ask(http, topic)
-    while time.monotonic() < end:
-        ask(http, topic)
+    ended = time.monotonic()
+    time.sleep(_ALONE)
+    return began, ended
 
 
-def compute(seconds: float) -> None:
-    """Takes a CPU as a query does, without the node: shows what a busy CPU costs on this machine."""
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        sum(range(1000))
-
-
-def latencies(producer: Producer, work: Future[None]) -> list[float]:
-    """Sends records until the work is done."""
-    found: list[float] = []
+def send_until(producer: Producer, work: Future[Any]) -> list[tuple[float, float]]:
+    """Returns the times at which each record was sent and acknowledged."""
+    found: list[tuple[float, float]] = []
     following = time.monotonic()
     while not work.done():
-        began = time.monotonic()
-        producer.produce("others", b"x" * 100, on_delivery=lambda *_, at=began: found.append(time.monotonic() - at))
+        sent = time.monotonic()
+        producer.produce("others", b"x" * 100, on_delivery=lambda *_, at=sent: found.append((at, time.monotonic())))
         following += _PAUSE
         while (left := following - time.monotonic()) > 0:
             producer.poll(left)
         producer.poll(0)
     producer.flush()
-    work.result()
     return found
 
 
-def compare_producer(server: SprawlServer, http: str, rounds: int) -> None:
+def first_query(server: SprawlServer, topic: str, asker: ProcessPoolExecutor, linger_ms: int) -> QueryRound:
     """Another process asks, so that it takes no turns of the producer's interpreter."""
-    producer = Producer({"bootstrap.servers": server.bootstrap, "linger.ms": 0})
-    found: defaultdict[str, list[list[float]]] = defaultdict(lambda: [[] for _ in range(rounds)])
-    with ProcessPoolExecutor(1, get_context("spawn")) as asker, ProcessPoolExecutor(1, get_context("spawn")) as busy:
-        CPUS.place_worker(busy.submit(os.getpid).result(), LOW)
-        latencies(producer, asker.submit(keep_asking, http, "plain", 3.0))
-        for at, _, topic in product(range(rounds), range(_TURNS), ("plain", "lake")):
-            end_query_process(server)
-            found["alone"][at] += latencies(producer, asker.submit(time.sleep, _SECONDS))
-            found["beside a process that only computes"][at] += latencies(producer, busy.submit(compute, _SECONDS))
-            for name, seconds in (("a first query", 0.0), ("queries without a pause", _SECONDS)):
-                work = asker.submit(keep_asking, http, topic, seconds)
-                found[f"beside {name} of {topic}"][at] += latencies(producer, work)
-    for name, each in found.items():
-        p50, p99 = (median(percentile(one, part) for one in each) for part in (0.5, 0.99))
-        print(f"producer {name}: median {p50:.2f} ms, 99th percentile {p99:.2f} ms")
+    restart(server)
+    producer = Producer({"bootstrap.servers": server.bootstrap, "linger.ms": linger_ms})
+    before, query = psutil.cpu_times(), asker.submit(ask_later, f"127.0.0.1:{server.http_port}", topic)
+    records, after = send_until(producer, query), psutil.cpu_times()
+    began, ended = query.result()
+    found = QueryRound([], [], (getattr(after, "steal", 0) - getattr(before, "steal", 0)) / (sum(after) - sum(before)))
+    for sent, acknowledged in records:
+        if sent > began - _ALONE:
+            is_beside = began < sent + linger_ms / 1000 < ended
+            (found.beside if is_beside else found.alone).append(1000 * (acknowledged - sent))
+    return found
 
 
-def percentile(found: list[float], part: float) -> float:
-    return sorted(found)[int(len(found) * part)] * 1000
+def joined(rounds: list[QueryRound], share: float) -> tuple[float, float]:
+    """Returns a percentile of all requests without a query, and of those beside one."""
+    alone = [each for one in rounds for each in one.alone]
+    beside = [each for one in rounds for each in one.beside]
+    return percentile(alone, share), percentile(beside, share)
 
 
-def main(rounds: Annotated[int, typer.Option(help="Rounds of the producer")] = 7) -> None:
+def compared(rounds: list[QueryRound]) -> str:
+    """The range of the rise holds for 90% of the runs that are drawn at random from these rounds (a bootstrap)."""
+    rng = random.Random(1)
+    drawn = (joined(rng.choices(rounds, k=len(rounds)), 0.99) for _ in range(_DRAWS))
+    rises = [beside / alone - 1 for alone, beside in drawn]
+    median, (alone, beside) = joined(rounds, 0.5), joined(rounds, 0.99)
+    return (
+        f"{sum(len(each.beside) for each in rounds):,} requests, "
+        f"{sum(each.stolen for each in rounds) / len(rounds):.1%} stolen; "
+        f"median {median[0]:.2f} to {median[1]:.2f} ms; 99th percentile {alone:.2f} to {beside:.2f} ms: "
+        f"{beside / alone - 1:+.0%} ({percentile(rises, 0.05):+.0%} to {percentile(rises, 0.95):+.0%})"
+    )
+
+
+def compare_producer(server: SprawlServer, rounds: int, linger_ms: int) -> None:
+    found: dict[str, list[QueryRound]] = {"plain": [], "lake": []}
+    with ProcessPoolExecutor(1, get_context("spawn")) as asker:
+        for topic in ("plain", "lake", "lake") * rounds:  # a query of the table is short
+            found[topic].append(first_query(server, topic, asker, linger_ms))
+    for topic, each in found.items():
+        calmer = sorted(each, key=lambda one: one.stolen)[: (len(each) + 1) // 2]
+        print(f"{topic}, all rounds:  {compared(each)}")
+        print(f"{topic}, calmer half: {compared(calmer)}")
+
+
+def main(
+    rounds: Annotated[int, typer.Option(help="Rounds of the producer, 12 s each")] = 40,
+    linger_ms: Annotated[int, typer.Option(help="The producer's linger.ms; 5 is the default of clients")] = 0,
+) -> None:
     with TemporaryDirectory() as directory, SprawlServer(Path(directory)) as server:
         http = f"127.0.0.1:{server.http_port}"
         create = [_ADMIN, "topic", "create", "--bootstrap", server.bootstrap, "--partitions", "4"]
@@ -148,10 +177,11 @@ def main(rounds: Annotated[int, typer.Option(help="Rounds of the producer")] = 7
         produce(server.bootstrap, "lake", 1_000_000)
         while ask(http, "lake")["topics"][0]["table_rows"] < 1_000_000:
             time.sleep(1)
-        end_query_process(server)
+        restart(server)
+        time.sleep(_SETTLING)
         print("table, first:      ", timed(server, http, "lake"), flush=True)
         print("table, again:      ", timed(server, http, "lake"), flush=True)
-        compare_producer(server, http, rounds)
+        compare_producer(server, rounds, linger_ms)
 
 
 if __name__ == "__main__":
