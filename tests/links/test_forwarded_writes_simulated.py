@@ -111,9 +111,10 @@ def test_a_promotion_under_load_loses_and_doubles_nothing() -> None:
             ]
             promoted = len(passed_on.acknowledged)
             await asyncio.sleep(3)
+            while passed_on.journal[-1][0] != "ack":  # the producer must leave no record in flight
+                await asyncio.sleep(0.0005)
             producing.cancel()
             await asyncio.gather(producing, return_exceptions=True)
-            await asyncio.sleep(1)  # a last record may be in flight, without a producer that waits for it
             assert len(passed_on.acknowledged) > promoted > 200
             end = max(passed_on.acknowledged.values()) + 1
             found = await read_whole(both.at_copy, 0, end)
