@@ -49,8 +49,8 @@ class _PausingFinder(threading.local):
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
         if self._seen is None:
             return None
-        found = (each.find_spec(name, path, target) for each in sys.meta_path if each is not self)
-        spec = next(filter(None, found), None)
+        others = (each for each in sys.meta_path if each is not self and hasattr(each, "find_spec"))  # optional in 3.11
+        spec = next(filter(None, (each.find_spec(name, path, target) for each in others)), None)
         if spec is not None and type(spec.loader) is SourceFileLoader:
             spec.loader = _PausingLoader(name, spec.loader.path)
         return spec

@@ -4,6 +4,7 @@ import asyncio
 import sys
 from importlib import import_module
 from importlib.resources import files
+from types import SimpleNamespace
 
 import pytest
 
@@ -64,3 +65,10 @@ async def test_other_imports_never_pause_even_after_a_late_one_has_failed(clocks
         await import_in_thread(without_thread, "late_and_missing")
     import_module("late")
     assert (clocks.steps, clocks.pauses) == (STEPS, [])
+
+
+async def test_a_library_with_a_finder_of_the_old_kind_does_not_break_an_import(clocks, monkeypatch):
+    old = SimpleNamespace(find_module=lambda *_: None)
+    monkeypatch.setattr(sys, "meta_path", [old, *sys.meta_path])
+    await import_in_thread(without_thread, "late")
+    assert clocks.steps == STEPS
