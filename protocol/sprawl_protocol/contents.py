@@ -10,9 +10,9 @@ numbers (`contents_in_columns.py`), which takes a quarter of that time.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.primitives import Buffer
 

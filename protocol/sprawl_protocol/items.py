@@ -12,11 +12,9 @@ What names an item (a topic's name, a partition's index) is copied to its answer
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
-
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     from sprawl_protocol.message import Field, Request, Response, Struct

@@ -19,12 +19,12 @@ when parsed; set to anything else it is refused when built, unless it is `ignora
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from functools import cache
 from struct import Struct as Packing
 from typing import Any, ClassVar, Final, Self, cast, dataclass_transform
 
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.items import Items, error_response
 from sprawl_protocol.primitives import Buffer

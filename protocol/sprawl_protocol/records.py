@@ -10,7 +10,7 @@ null. Timestamps are 64 bits wide and wrap around, as in Java.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl_protocol.batches import (
@@ -36,7 +36,6 @@ from sprawl_protocol.batches import (
 from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, compress, decompress
 from sprawl_protocol.contents import LEAST_RECORD, read_contents, read_varint
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, Buffer
 

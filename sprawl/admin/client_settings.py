@@ -10,13 +10,12 @@ import json
 import re
 import stat
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from sprawl.admin.target import bootstrap_address
 from sprawl.config.librdkafka_settings import java_settings
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     import ssl

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.admin.session import Session
@@ -18,7 +19,6 @@ from sprawl.operations.groups import Partitions, committed
 from sprawl.operations.offsets import Partition, leaders_of
 from sprawl.operations.record_reading import Reader, StartPosition, begins
 from sprawl.operations.seeking import commit_request
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     ConsumerProtocolAssignment,

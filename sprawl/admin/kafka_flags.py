@@ -10,10 +10,9 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final
-
-from sprawl_protocol.dataclass import dataclass
 
 _MEANINGS: Final = {
     "--add-config": ("--set",),

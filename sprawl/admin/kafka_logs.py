@@ -20,7 +20,7 @@ import mmap
 import re
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -39,7 +39,6 @@ from sprawl_protocol.batches import (
     pack_batch,
     read_header,
 )
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import records_of
 

@@ -7,10 +7,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from os import environ, path
 from typing import TYPE_CHECKING, Final, TypeVar
-
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     import ssl

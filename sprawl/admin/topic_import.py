@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,7 +24,6 @@ from sprawl.operations.offsets import EARLIEST, LATEST, Partition, PatientQuerie
 from sprawl.operations.seeking import seek
 from sprawl.operations.topics import NewTopic, create_topic, trim
 from sprawl.routing.topic_client import Leader, TopicClient, fetch_of
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.produced import IMPORT
 from sprawl_protocol.records import BatchHeader, headers, read_header, records_of

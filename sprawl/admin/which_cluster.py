@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextvars import ContextVar
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import islice
 from os import environ
 from pathlib import Path
@@ -21,7 +21,6 @@ from sprawl.admin.errors import wrong_usage
 from sprawl.admin.kafka_flags import command_words
 from sprawl.admin.output import shows_styles
 from sprawl.admin.target import PROFILE_VARIABLE, VARIABLE, bootstrap_servers
-from sprawl_protocol.dataclass import dataclass
 
 _ANYWHERE: Final = ("--profile", "--command-config")
 SCREENS: Final = "tui"

@@ -16,7 +16,7 @@ import hmac
 import json
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.api.problems import Problem
@@ -28,7 +28,6 @@ from sprawl.runtime import Runtime
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.security.logins import LoginDelays, LoginRefused, PlainExchange
 from sprawl.security.scram import ScramCredential, ScramMechanism, credential_of, salted_password, unknown_user
-from sprawl_protocol.dataclass import dataclass
 
 PrincipalOf = Callable[[bytes | None], Principal]
 """Returns the principal of a DER certificate. Raises `PrincipalRefused`."""

@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import partial
 from heapq import merge
@@ -38,7 +38,6 @@ from sprawl.schemas.field_mask import MaskedRecord
 from sprawl.schemas.record_filter import FilterError, RecordFilter
 from sprawl.schemas.record_matching import LoadedCodecs, RecordMatcher
 from sprawl_protocol.batches import headers
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.primitives import Buffer

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from operator import itemgetter
 from typing import Any, Final
@@ -15,7 +16,6 @@ from sprawl.api.topics import ONLY, SEARCH, TOPIC, topic_json
 from sprawl.api.visible_topics import TopicHealth
 from sprawl.handlers.local_queries import TOPIC_ACTIVITY, TOPIC_WRITERS
 from sprawl.runtime.turns import in_turns
-from sprawl_protocol.dataclass import dataclass
 
 ACTIVE_TOPIC = obj(
     {

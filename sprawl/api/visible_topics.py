@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import dataclass
 
 from sprawl.api.declarations import Caller
 from sprawl.api.problems import problem_of
 from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Authorizer, Operation, ResourceType, Scope, topic
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 

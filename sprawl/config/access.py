@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -24,7 +24,6 @@ from sprawl.config.definitions import (
     setting,
 )
 from sprawl.config.listeners import ListenerEndpoint, is_loopback
-from sprawl_protocol.dataclass import dataclass
 
 _URL: Final = "sasl.oauthbearer.jwks.endpoint.url"
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import Enum
 
 from sprawl.config.definitions import BOOLEAN, INT, LONG, STRING, Allowed, at_least, parses, setting
-from sprawl_protocol.dataclass import dataclass
 
 
 class BalancerMode(Enum):

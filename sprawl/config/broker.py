@@ -8,7 +8,7 @@ in `sprawl.config.ignored_settings`; this module holds those that act, and those
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import cached_property
 from typing import Any, Final
@@ -65,7 +65,6 @@ from sprawl.config.tiers import WITHOUT_VOLUME, DisklessConfig, TierConfig
 from sprawl.config.tls import REQUIRED, TlsConfig
 from sprawl.config.topics import TopicDefaults
 from sprawl.config.transactions import TransactionConfig
-from sprawl_protocol.dataclass import dataclass
 
 
 class Routing(Enum):

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import Enum
 
 from sprawl.config.definitions import BOOLEAN, DOUBLE, INT, LONG, MIB, STRING, at_least, between, setting
 from sprawl.config.topics import FOREVER
-from sprawl_protocol.dataclass import dataclass
 
 
 class ReplicaSelector(Enum):

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import StrEnum
 from math import inf
 from types import MappingProxyType
 from typing import Any, Final
 
 from sprawl.config.definitions import BOOLEAN, INT, LIST, STRING, Allowed, at_least, attribute, between, setting
-from sprawl_protocol.dataclass import dataclass
 
 SESSION_TIMEOUT: Final = "consumer.session.timeout.ms"
 HEARTBEAT_INTERVAL: Final = "consumer.heartbeat.interval.ms"

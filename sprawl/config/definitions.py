@@ -12,10 +12,9 @@ import dataclasses
 import inspect
 import re
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import Enum, IntEnum
 from typing import Any, Final
-
-from sprawl_protocol.dataclass import dataclass
 
 Value = bool | int | float | str | tuple[str, ...] | None
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 from urllib.parse import quote, unquote
 
 from sprawl.config.definitions import INT, LIST, PASSWORD, STRING, Allowed, at_least, parses, setting
-from sprawl_protocol.dataclass import dataclass
 
 
 @dataclass(frozen=True, kw_only=True)

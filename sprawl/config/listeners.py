@@ -10,10 +10,10 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.definitions import ConfigError, split_list
-from sprawl_protocol.dataclass import dataclass
 
 HTTP_LISTENER: Final = "sprawl.http.listener"
 REGISTRY_LISTENER: Final = "sprawl.schema.registry.listener"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
@@ -17,7 +17,6 @@ from sprawl.config.listeners import HTTP, address, is_for_one_of, name_of, plain
 from sprawl.config.properties import PropertiesError, entries_and_errors, parse_properties, parse_value
 from sprawl.config.tls import OUTDATED_TLS
 from sprawl.config.topics import TOPIC_DEFINITIONS
-from sprawl_protocol.dataclass import dataclass
 
 _BETWEEN_NODES: Final = "inter.broker.listener.name"
 _PLACEHOLDER: Final = re.compile(r"\$\{[^}]*\}")

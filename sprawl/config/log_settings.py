@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.definitions import BOOLEAN, DOUBLE, LONG, at_least, setting
-from sprawl_protocol.dataclass import dataclass
 
 _NO_LIMIT: Final = 1.7976931348623157e308
 

@@ -12,12 +12,11 @@ import ipaddress
 import json
 import posixpath
 from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.listeners import HTTP_LISTENER, REGISTRY_LISTENER, HttpAddress, ListenerEndpoint, Seed, address
-from sprawl_protocol.dataclass import dataclass
 
 MEMBER_SOURCE = "--nodes"
 _REPLACED = ("log.dir", "broker.id")

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
 from urllib.parse import urlsplit
 
 from sprawl.config.access import BearerRules, SaslConfig
 from sprawl.config.definitions import LIST, PASSWORD, STRING, ConfigError, setting
 from sprawl.config.listeners import is_loopback
-from sprawl_protocol.dataclass import dataclass
 
 _ISSUER: Final = "sprawl.openid.issuer"
 _RETURN: Final = "sprawl.openid.redirect.url"

@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Final
-
-from sprawl_protocol.dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

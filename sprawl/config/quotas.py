@@ -4,12 +4,12 @@ quota`)."""
 from __future__ import annotations
 
 import re
+from dataclasses import dataclass
 from functools import lru_cache
 from ipaddress import ip_address
 from typing import Final
 
 from sprawl.config.definitions import INT, STRING, Allowed, at_least, setting
-from sprawl_protocol.dataclass import dataclass
 
 UNLIMITED: Final = 2**31 - 1
 OPEN_FILES: Final = "the limit of open files"

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final
 
 from sprawl.config.consumer_groups import GroupSettingChecks, highest, lowest
 from sprawl.config.definitions import BOOLEAN, INT, MIB, SHORT, STRING, at_least, between, setting
-from sprawl_protocol.dataclass import dataclass
 
 SESSION_TIMEOUT: Final = "share.session.timeout.ms"
 HEARTBEAT_INTERVAL: Final = "share.heartbeat.interval.ms"

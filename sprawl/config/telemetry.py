@@ -6,6 +6,7 @@ A subscription is a CLIENT_METRICS resource. DescribeConfigs shows its settings;
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 
 from sprawl.config.definitions import (
@@ -19,7 +20,6 @@ from sprawl.config.definitions import (
     compile_pattern,
     setting,
 )
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 METRICS: Final = "metrics"

@@ -5,10 +5,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.definitions import BOOLEAN, LIST, PASSWORD, STRING, Allowed, one_of, setting
-from sprawl_protocol.dataclass import dataclass
 
 REQUIRED: Final = "required"
 TLS_VERSIONS: Final = ("TLSv1.2", "TLSv1.3")

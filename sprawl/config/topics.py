@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cached_property
 from typing import Any, Final
@@ -39,7 +39,6 @@ from sprawl.config.definitions import (
 )
 from sprawl.config.delays import LONGEST_DELAY_MS
 from sprawl.config.tables import OTHER_TABLES, column_problem
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)

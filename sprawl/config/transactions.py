@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from sprawl.config.definitions import BOOLEAN, INT, MIB, SHORT, at_least, setting
-from sprawl_protocol.dataclass import dataclass
 
 
 @dataclass(frozen=True, kw_only=True)

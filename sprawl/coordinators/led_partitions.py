@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, Generic
 
 from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.coordinators.shard import MakeShard, ShardT
 from sprawl.routing.keyed_log import KeyedLog
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger(__name__)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, Generic
 from uuid import UUID
@@ -17,7 +18,6 @@ from sprawl.coordinators.shard import MakeShard, ShardT
 from sprawl.quorum.image import MetadataImage
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.runtime.tasks import cancel_all
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 

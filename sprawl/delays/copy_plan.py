@@ -14,11 +14,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final, Self
 
 from sprawl.delays.delay_index import DelayedRecord, DelayIndex, DuePlace, hour_of
-from sprawl_protocol.dataclass import dataclass
 
 _MOST_RECORDS: Final = 1000
 _MOST_OVERDUE_BYTES: Final = 1024 * 1024

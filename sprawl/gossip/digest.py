@@ -5,11 +5,11 @@ Placement and routing use digests as hints. An unknown value is None, never 0.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
 
 from sprawl.gossip.packets import MAX_DIGEST_BYTES
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import Struct, array, field, int32, int64, uint16, uint32, uuid
 from sprawl_protocol.primitives import NO_ID, Buffer

@@ -23,6 +23,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import struct
+from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
@@ -32,7 +33,6 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
 
 from sprawl.gossip.members import Peer
-from sprawl_protocol.dataclass import dataclass
 
 FORMAT: Final = 0x53
 HEADER: Final = struct.Struct(">B4siqiqHI")

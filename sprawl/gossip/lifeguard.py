@@ -7,11 +7,11 @@ Follows Dadgar, Phillips and Currey, "Lifeguard: Local Health Awareness for More
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from math import ceil, log, log10
 from typing import Final
 
 from sprawl.gossip.members import NOBODY
-from sprawl_protocol.dataclass import dataclass
 
 WORST: Final = 8
 _LAG_WORTH_NOTICE: Final = 0.2

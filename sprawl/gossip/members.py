@@ -8,10 +8,9 @@ overrides all earlier opinions about it.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import Enum, IntEnum
 from typing import Final, NamedTuple
-
-from sprawl_protocol.dataclass import dataclass
 
 NOBODY: Final = -1
 

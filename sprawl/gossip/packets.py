@@ -7,12 +7,12 @@ Tagged fields of later versions are skipped.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import IntEnum
 from functools import lru_cache
 from typing import Final
 
 from sprawl.gossip.members import NOBODY, GossipMember, Rumour, State
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import Struct, array, binary, field, int8, int32, int64, string
 from sprawl_protocol.primitives import Buffer

@@ -22,6 +22,7 @@ import hashlib
 import logging
 import ssl
 from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import dataclass
 from functools import lru_cache, partial
 from ipaddress import ip_address
 from typing import Any, Final, TypeVar
@@ -46,7 +47,6 @@ from sprawl.security.peers import (
     PeerServerHandshake,
 )
 from sprawl.wire.client import ClientError, KafkaClient
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.messages import (
     SaslAuthenticateRequest,

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import random
 from collections.abc import Collection, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from sprawl.gossip.lifeguard import Suspicion, SwimSettings
 from sprawl.gossip.members import NOBODY, GossipMember, MemberChange, MemberEvent, Rumour, State, about, transition
-from sprawl_protocol.dataclass import dataclass
 
 
 @dataclass(slots=True)

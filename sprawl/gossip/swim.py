@@ -22,7 +22,7 @@ import math
 import random
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from sprawl.gossip.lifeguard import LocalHealth, SwimSettings
@@ -38,7 +38,6 @@ from sprawl.gossip.packets import (
 )
 from sprawl.gossip.roster import Roster
 from sprawl.gossip.rumours import GossipQueue, LatestDigests, retransmit_limit
-from sprawl_protocol.dataclass import dataclass
 
 MESSAGE_BYTES: Final = MAX_PACKET_BYTES - 64
 """Largest message; the rest of the packet is for the envelope."""

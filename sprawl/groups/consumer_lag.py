@@ -16,6 +16,7 @@ import asyncio
 import contextlib
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass
 from typing import Final, Protocol
 from uuid import UUID
 
@@ -29,7 +30,6 @@ from sprawl.routing.common_topic import NodeLane, TopicDependencies
 from sprawl.routing.topic_client import EARLIEST, LATEST, Leader, offsets_of
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 
 _REQUEST_TIMEOUT_S: Final = 4.0

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Set
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Final
 from uuid import UUID
@@ -37,7 +37,6 @@ from sprawl.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatAnsw
 from sprawl.groups.subscription import SUBSCRIBING
 from sprawl.partitions.waiting import Commit
 from sprawl.routing.keyed_log import TransactionEnd
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger(__name__)

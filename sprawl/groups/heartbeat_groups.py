@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Any, ClassVar, Final, Generic, TypeVar
@@ -26,7 +27,6 @@ from sprawl.groups.streams.group import StreamsGroup
 from sprawl.quorum.image import MetadataImage
 from sprawl.routing.keyed_log import KeyValue
 from sprawl.runtime import Runtime
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger(__name__)

@@ -9,7 +9,7 @@ Pure. Follows Kafka's `GroupMetadataManager` and `group.consumer.migration.polic
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.config.consumer_groups import MigrationPolicy
@@ -36,7 +36,6 @@ from sprawl.groups.subscription import (
     read_subscription,
 )
 from sprawl.quorum.image import MetadataImage
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 
 _STICKY: Final = frozenset({"sticky", "cooperative-sticky"})

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Set
+from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
 
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.rebalance import GroupState
-from sprawl_protocol.dataclass import dataclass
 
 UNKNOWN_TOPIC_ID: Final = UUID(int=0)
 

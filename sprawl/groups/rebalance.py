@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
@@ -36,7 +37,6 @@ from sprawl.groups.requests import (
 )
 from sprawl.groups.roster import Generation, GroupMember, GroupRoster, joined_members, stored_group, subscribed_topics
 from sprawl.groups.subscription import CONSUMER_PROTOCOL_TYPE
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
 
 log: Final = logging.getLogger(__name__)

@@ -12,12 +12,11 @@ from __future__ import annotations
 import enum
 from collections import deque
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.groups.requests import Instant, StoredGroup, StoredMember
 from sprawl.groups.roster import GroupMember
-from sprawl_protocol.dataclass import dataclass
 
 KEPT: Final = 16
 NAMED: Final = 10

@@ -7,6 +7,7 @@ record.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 from uuid import UUID
@@ -18,7 +19,6 @@ from sprawl.groups.share.records import SHARE_FORMATS, ShareGroupRecord
 from sprawl.groups.state_records import RecordFormats
 from sprawl.groups.streams.records import STREAMS_FORMATS, StreamsGroupRecord, StreamsTargetRecord
 from sprawl.routing.keyed_log import KeyValue
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.message import StoredRecord, Struct, array, binary, field, int32, int64, string, uuid
 from sprawl_protocol.primitives import Buffer
 

@@ -6,9 +6,9 @@ error code, answers carry a message for the log, because most of Kafka's respons
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import NewType
 
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
 
 Ticket = NewType("Ticket", int)

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
 
 from sprawl.groups.requests import JoinedMember, JoinRequest, StoredGroup, StoredMember, Strategy, Ticket
 from sprawl.groups.subscription import CONSUMER_PROTOCOL_TYPE, topics_of
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 

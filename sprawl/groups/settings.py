@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.broker import BrokerConfig
@@ -12,7 +13,6 @@ from sprawl.groups.records import TOPIC
 from sprawl.groups.requests import GroupLimits
 from sprawl.groups.share.members import ShareGroupSettings
 from sprawl.groups.streams.members import StreamsGroupSettings
-from sprawl_protocol.dataclass import dataclass
 
 _MINUTE_MS: Final = 60_000
 

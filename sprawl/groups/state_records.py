@@ -8,11 +8,10 @@ its key. Every kind of group lists a `RecordFormat` for each part (`consumer/rec
 from __future__ import annotations
 
 from collections.abc import Callable, MutableMapping
-from dataclasses import fields
+from dataclasses import dataclass, fields
 from typing import Any, Generic, TypeVar
 
 from sprawl.routing.keyed_log import KeyValue
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.message import StoredRecord, field, int32, int64, string
 from sprawl_protocol.primitives import Buffer
 

@@ -7,9 +7,9 @@ that part, because its members compute the assignment. A consumer group needs th
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import Struct, array, field, int16, string
 from sprawl_protocol.messages import (

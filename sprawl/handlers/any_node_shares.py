@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import count
 from typing import Any, Final
 
@@ -23,7 +23,6 @@ from sprawl.share.share_sessions import CLOSING, ShareSession
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     ShareAcknowledgeRequest,

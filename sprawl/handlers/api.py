@@ -13,6 +13,7 @@ example.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
@@ -21,7 +22,6 @@ from sprawl.routing.events import Audit
 from sprawl.security.access import CLUSTER, NODE, Authorizer, Operation, check_access
 from sprawl.wire.dispatch import Handler, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request, Response
 

@@ -11,13 +11,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from typing import Final, Protocol, cast
 
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.security.access import EVERYWHERE, Scope
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.compiler import put_varint
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.framing import frame_parts
 from sprawl_protocol.message import Response, binary, field, int16, int32
 from sprawl_protocol.messages import MetadataResponse, MetadataResponsePartition, MetadataResponseTopic

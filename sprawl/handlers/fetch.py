@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Generator, Iterable
 from contextlib import suppress
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
@@ -37,7 +37,6 @@ from sprawl.storage.transactions import TransactionIndexEntry
 from sprawl.wire.dispatch import Later, RequestContext, answer_of
 from sprawl.wire.memory import MEMORY_SECONDS, AnswerMemory, AnswerRecords
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import AbortedTransaction as Aborted
 from sprawl_protocol.messages import (

@@ -10,7 +10,7 @@ import asyncio
 import json
 import struct
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, Final, Generic, TypeVar
 from uuid import UUID
 
@@ -26,7 +26,6 @@ from sprawl.wire.dispatch import Handler, RequestContext, answer_of
 from sprawl.wire.peers import PeerLinks
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.framing import FrameHeader, frame_response, parse_request_header
 from sprawl_protocol.message import Request, Response

@@ -11,6 +11,7 @@ import logging
 from bisect import bisect_left
 from collections.abc import Hashable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.broker import BrokerConfig
@@ -39,7 +40,6 @@ from sprawl.security.access import (
 )
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     Cursor,

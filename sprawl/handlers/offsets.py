@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence, Set
+from dataclasses import dataclass
 from typing import Any, Final, cast
 from uuid import UUID
 
@@ -28,7 +29,6 @@ from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Authorizer, Operation, check_access, group, topic
 from sprawl.wire.dispatch import Handler, Later, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     OffsetCommitRequest,

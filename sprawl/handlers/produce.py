@@ -17,7 +17,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -40,7 +40,6 @@ from sprawl.security.access import CLUSTER, AllowAll, Authorizer, Operation, top
 from sprawl.wire.dispatch import Hangup, Later, Outcome, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.batches import TRANSACTIONAL
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import (

@@ -20,6 +20,7 @@ import asyncio
 import copy
 from collections import Counter
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final, TypeVar
 
@@ -28,7 +29,6 @@ from sprawl.handlers.api import refused
 from sprawl.handlers.forwarder import NOBODY, Forwarder, SplitRequest
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext, answer_of
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.items import Items
 from sprawl_protocol.message import Request, Response, Struct

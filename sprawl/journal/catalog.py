@@ -6,11 +6,11 @@ A diskless partition is its tier segments and one section of one journal. `spraw
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Protocol
 
 from sprawl.partitions.unified_log import Beginning
 from sprawl.quorum.image import TopicIdPartition
-from sprawl_protocol.dataclass import dataclass
 
 
 class LeaderReplaced(Exception):

@@ -30,13 +30,13 @@ import json
 import re
 import struct
 from collections.abc import Container, Iterable
+from dataclasses import dataclass
 from typing import Final, Self
 from uuid import UUID
 
 from sprawl.objects.errors import MALFORMED_JSON
 from sprawl.runtime import Buffer
 from sprawl_protocol.checksum import crc32c
-from sprawl_protocol.dataclass import dataclass
 
 ROOT: Final = "journal/"
 _PREFIX: Final = struct.Struct(">8sII")

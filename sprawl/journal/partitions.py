@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import dataclass
 from itertools import count
 from typing import Any, Final
 from uuid import UUID
@@ -43,7 +44,6 @@ from sprawl.runtime.turns import in_turns
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 
 log_ = logging.getLogger(__name__)

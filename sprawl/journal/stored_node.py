@@ -23,7 +23,7 @@ import posixpath
 import tarfile
 from collections.abc import Mapping
 from contextlib import closing, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import count
 from typing import Any, Final
 
@@ -63,7 +63,6 @@ from sprawl.runtime.interface import is_directory
 from sprawl.runtime.tasks import cancel_all, until_first_ends
 from sprawl.storage.log import Log
 from sprawl.storage.manager import logs_to_restore
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import headers
 

@@ -14,7 +14,7 @@ import asyncio
 import logging
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl.journal.objects import (
@@ -37,7 +37,6 @@ from sprawl.quorum.image import BrokerImage, TopicIdPartition
 from sprawl.runtime.tasks import cancel_all
 from sprawl_protocol.batches import headers
 from sprawl_protocol.checksum import crc32c
-from sprawl_protocol.dataclass import dataclass
 
 log = logging.getLogger(__name__)
 

@@ -19,7 +19,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, Self
 
@@ -35,7 +35,6 @@ from sprawl.runtime.tasks import cancel_all, until_first_ends
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.log import Log
 from sprawl_protocol.checksum import crc32c
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 
 log_ = logging.getLogger(__name__)

@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, Generic, TypeVar
 
 from sprawl.lake.conversion import TakeRecords
 from sprawl.lake.table_metadata import Gap, Position, Positions
 from sprawl_protocol.batches import headers
-from sprawl_protocol.dataclass import dataclass
 
 Q = TypeVar("Q")
 Ends = Mapping[int, int]

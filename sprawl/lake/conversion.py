@@ -9,12 +9,11 @@ from __future__ import annotations
 import enum
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, field
+from dataclasses import asdict, dataclass, field
 from typing import Any, Final, get_args
 
 from sprawl.lake.table_columns import Column
 from sprawl.storage.batches_in_file import BatchesInFile
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.primitives import Buffer
 
 

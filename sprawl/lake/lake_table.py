@@ -11,7 +11,7 @@ import json
 import logging
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from dataclasses import asdict, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
@@ -31,7 +31,6 @@ from sprawl.lake.table_store import TableDirectory, TableStore
 from sprawl.objects.contract import Content, ListedObject
 from sprawl.objects.errors import NotFound, PreconditionFailed
 from sprawl.runtime import Buffer, Runtime
-from sprawl_protocol.dataclass import dataclass
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

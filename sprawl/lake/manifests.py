@@ -9,6 +9,7 @@ import io
 import json
 import struct
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 import fastavro
@@ -16,7 +17,6 @@ import fastavro
 from sprawl.lake.conversion import DataFile
 from sprawl.lake.table_columns import PARTITION_ID
 from sprawl.runtime.turns import in_turns
-from sprawl_protocol.dataclass import dataclass
 
 ADDED: Final = 1
 EXISTING: Final = 0

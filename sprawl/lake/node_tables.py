@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from typing import Final, TypeVar
 from uuid import UUID
 
@@ -28,7 +29,6 @@ from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Response
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 import pyarrow as pa
@@ -14,7 +15,6 @@ from sprawl.lake.conversion import DataFile
 from sprawl.lake.refitting import rows_of_file
 from sprawl.lake.schema import arrow_schema
 from sprawl.lake.table_columns import KAFKA, OFFSET_ID, PARTITION_ID, TIMESTAMP_ID, TableSchema
-from sprawl_protocol.dataclass import dataclass
 
 _ROW_GROUP_BYTES: Final = 16 * 1024 * 1024
 """Memory of the rows that wait. Larger row groups make files hardly smaller."""

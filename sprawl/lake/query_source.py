@@ -7,11 +7,11 @@ topic without a table, into the same columns. It needs Arrow; `table_content` do
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from sprawl.lake.conversion import BeginTable, DataFile, KnownSchema, TakenRecords, TakeRecords
 from sprawl.lake.table_columns import NEW_TABLE, Column
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     import pyarrow as pa

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl_protocol.batches import BatchHeader, headers
 from sprawl_protocol.contents_in_columns import Column, UnusualError, column_of, read_piece
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.primitives import INT32_MAX, Buffer
 from sprawl_protocol.records import content_of, read_record_headers, records_of

@@ -7,13 +7,13 @@ answers with a table, it asks for a commit, so that a query also sees the record
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import parse_qs, unquote
 
 from sprawl.lake.table_metadata import TableVersion, until
 from sprawl.lake.topic_table import TopicTable
 from sprawl.runtime.turns import in_turns
-from sprawl_protocol.dataclass import dataclass
 
 NAMESPACES: Final = ("topics", "invalid")
 _READS: Final = (

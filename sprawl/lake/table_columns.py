@@ -6,9 +6,8 @@ This module does without Arrow, because a node reads tables and leaves Arrow to 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
-
-from sprawl_protocol.dataclass import dataclass
 
 KAFKA: Final = "kafka"
 REST: Final = "rest"

@@ -9,11 +9,10 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from sprawl.lake.table_columns import TableSchema
-from sprawl_protocol.dataclass import dataclass
 
 OFFSETS: Final = "sprawl.offsets"
 INVALID: Final = "sprawl.invalid"

@@ -10,6 +10,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
 from sprawl.config.tables import column_types
@@ -39,7 +40,6 @@ from sprawl.runtime.pauses import Backoff, set_within
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.schemas.errors import RegistryError
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)

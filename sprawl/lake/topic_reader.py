@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
 from sprawl.lake.table_metadata import Position, Positions
 from sprawl.routing.topic_client import EARLIEST, LATEST, LED_ELSEWHERE, ClusterRequests, Leader, TopicClient, check
 from sprawl.storage.batches_in_file import BatchesInFile
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     OffsetCommitRequest,

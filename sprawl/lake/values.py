@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import pyarrow as pa
@@ -20,7 +20,6 @@ from sprawl.lake.schema_values import SchemaValues, framed_value
 from sprawl.lake.table_columns import REST, TableSchema, has_renewed
 from sprawl.schemas.errors import SchemaError, UnknownSchema
 from sprawl.schemas.exact_json import exact_number
-from sprawl_protocol.dataclass import dataclass
 
 FEW_VALUES: Final = 50
 """So many are read faster one by one: Arrow takes 0.7 ms to begin."""

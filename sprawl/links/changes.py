@@ -6,6 +6,7 @@ Pure: an image and facts in, records out, or an `ApiError`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
 
@@ -38,7 +39,6 @@ from sprawl.quorum.records import (
     RemoveTopicRecord,
 )
 from sprawl.quorum.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
 

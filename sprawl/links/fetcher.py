@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 from uuid import UUID
 
@@ -43,7 +43,6 @@ from sprawl.routing.topic_client import EARLIEST, LATEST, Leader, check, offsets
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.batches import end_of_whole, headers, stamp
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.messages import (
     FetchRequest,

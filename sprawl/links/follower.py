@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 from uuid import UUID
@@ -26,7 +27,6 @@ from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger(__name__)

@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, Final
 
 from sprawl.coordinators.topic import CoordinatorTopic
@@ -24,7 +25,6 @@ from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import EPOCHS, LINK, PROMOTED, STOPPED, has_failed_over, promoted_from
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     FindCoordinatorRequest,

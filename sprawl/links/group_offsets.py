@@ -8,11 +8,10 @@ in both directions, and offsets that were set on purpose stay.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
-from sprawl_protocol.dataclass import dataclass
 
 _RENEWED_MS: Final = 86_400_000
 """Age at which an unchanged offset is written again. It would expire here otherwise, also if the group is active at the

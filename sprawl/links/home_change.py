@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, Final
 
 from sprawl.links.fetcher import MirrorPartition
@@ -26,7 +27,6 @@ from sprawl.routing.topic_client import LATEST, Leader, offsets_of
 from sprawl.runtime import Clock
 from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 
 HOLD_SECONDS: Final = 5.0

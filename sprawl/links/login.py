@@ -9,7 +9,7 @@ import asyncio
 import json
 from base64 import b64encode
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, Self
 from urllib.parse import quote_plus, urlencode, urlsplit
 
@@ -20,7 +20,6 @@ from sprawl.runtime import Runtime
 from sprawl.runtime.http_get import http_request
 from sprawl.wire.client import KafkaClient
 from sprawl.wire.sasl import OAUTHBEARER, Credentials, SaslError, credentials_in, jaas_options, prove
-from sprawl_protocol.dataclass import dataclass
 
 _URL: Final = "sasl.oauthbearer.token.endpoint.url"
 _CLIENT: Final = "sasl.oauthbearer.client.credentials.client"

@@ -10,11 +10,11 @@ Pure. In: the end of the mirror's log, and the source's answer to a fetch from t
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.links.epoch_shift import EpochShift
 from sprawl_protocol.batches import HEADER_SIZE, read_header
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionData
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cached_property
 from typing import Any, Final
@@ -24,7 +25,6 @@ from sprawl.config.definitions import (
 )
 from sprawl.config.delays import PROGRESS_GROUP
 from sprawl.wire.sasl import MECHANISMS, OAUTHBEARER
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,100}", re.ASCII)

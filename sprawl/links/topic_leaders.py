@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from sprawl.links.changes import link_settings, raise_epochs
@@ -18,7 +19,6 @@ from sprawl.quorum.records import MetadataRecord
 from sprawl.quorum.topic_changes import Ground
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _AT_ONCE: Final = 8

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
@@ -21,7 +21,6 @@ from sprawl.quorum.mirrors import FOLLOWED
 from sprawl.quorum.records import MetadataRecord
 from sprawl.quorum.topic_changes import Ground
 from sprawl.runtime import Clock
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     DescribeConfigsResponse,

@@ -11,11 +11,11 @@ for which that is impossible.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.links.producer_ids import RANGE, first_producer_id
 from sprawl_protocol.batches import HEADER_SIZE, NO_PRODUCER_ID, BatchHeader, headers
-from sprawl_protocol.dataclass import dataclass
 
 _SEQUENCES: Final = 2**31
 """Sequence numbers begin at 0 again behind this number."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from math import isfinite
 from typing import Final
 from uuid import UUID
@@ -17,7 +17,6 @@ from uuid import UUID
 from sprawl.observability.metrics import Counter, Described, Family, Gauge, Registry, Rows, label_pairs
 from sprawl.telemetry.otlp import Attributes, MetricKind, PushedMetric
 from sprawl.telemetry.service import ClientPush
-from sprawl_protocol.dataclass import dataclass
 
 MOST_CLIENTS: Final = 1000
 MOST_LABELS: Final = 16

@@ -10,7 +10,7 @@ import asyncio
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from sprawl.groups.consumer_lag import ConsumerLag, LagMeasurement, NextRead, PartitionKey
@@ -25,7 +25,6 @@ from sprawl.share.share_partitions import SharePartitions
 from sprawl.transactions.coordinator import TransactionCoordinator
 from sprawl.wire.client import ClientError
 from sprawl_protocol.batches import headers
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ProtocolError
 
 _DOUBTED_SECONDS: Final = 30.0

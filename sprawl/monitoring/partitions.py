@@ -8,6 +8,7 @@ Values of a partition come only from its leader, so that sums over all nodes are
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
@@ -18,7 +19,6 @@ from sprawl.quorum.image import MetadataImage, PartitionImage
 from sprawl.runtime.turns import TURN, finish
 from sprawl.storage.cleaner import Cleaner
 from sprawl.storage.scrubber import Scrubber
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     from sprawl.delays.copier import DelayCopier

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from sprawl.handlers.forwarder import envelope_of, result_of
 from sprawl.quorum.image import ConfigKind
 from sprawl.security.access import NODE, Principal, Requester
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages import EnvelopeResponse
 
 if TYPE_CHECKING:

@@ -7,11 +7,11 @@ the system does not report its counter. The class reads nothing itself.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from heapq import nlargest
 
 from sprawl.gossip.digest import MOST_PARTITIONS, Digest, HotPartition
 from sprawl.quorum.image import TopicIdPartition
-from sprawl_protocol.dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from sprawl.config.broker import Routing
@@ -31,7 +32,6 @@ from sprawl.node.tiers_feature import TiersFeature
 from sprawl.node.transactions_feature import TransactionsFeature
 from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     from sprawl.quorum.bootstrap import Bootstrap

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final, Protocol, runtime_checkable
 
 from sprawl.objects.errors import InvalidKey
 from sprawl.runtime import Buffer
-from sprawl_protocol.dataclass import dataclass
 
 MIB: Final = 1024 * 1024
 Content = bytes | bytearray

@@ -14,6 +14,7 @@ import errno
 import posixpath
 import struct
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from sprawl.objects.contract import Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
@@ -30,7 +31,6 @@ from sprawl.objects.errors import (
 from sprawl.runtime import Buffer, File, Runtime
 from sprawl.runtime.interface import is_directory, is_full
 from sprawl_protocol.checksum import crc32c as checksum
-from sprawl_protocol.dataclass import dataclass
 
 R = TypeVar("R")
 

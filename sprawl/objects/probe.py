@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import json
 from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Final, Self, TypeVar
 
 from sprawl.objects.contract import Content, ObjectInfo
@@ -27,7 +28,6 @@ from sprawl.objects.errors import (
     Unsupported,
 )
 from sprawl.objects.store import ObjectStore
-from sprawl_protocol.dataclass import dataclass
 
 MARKER: Final = "cluster.json"
 TRIALS: Final = "probe/"

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import ssl
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from typing import Any, Final, Self
 
@@ -47,7 +48,6 @@ from sprawl.objects.errors import (
     Unsupported,
     WrongCredentials,
 )
-from sprawl_protocol.dataclass import dataclass
 
 CREDENTIALS: Final = (
     "Set them as for any AWS tool: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (AWS_SESSION_TOKEN with temporary "

@@ -6,12 +6,12 @@ In: text. Out: a `Location`, or `BadUrl` with the allowed forms. Opens nothing.
 from __future__ import annotations
 
 import re
+from dataclasses import dataclass
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from sprawl.objects.contract import check_prefix
 from sprawl.objects.errors import InvalidKey
-from sprawl_protocol.dataclass import dataclass
 
 _BUCKET: Final = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]", re.ASCII)
 _PROFILE: Final = re.compile(r"profile=([A-Za-z0-9._@-]{1,100})", re.ASCII)

@@ -7,11 +7,9 @@ stop firing. The classes read no clock and send nothing.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
-
-from sprawl_protocol.dataclass import dataclass
 
 
 class Severity(StrEnum):

@@ -10,11 +10,11 @@ from array import array
 from bisect import bisect_right
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
 from sprawl.observability.alerts import Alert
-from sprawl_protocol.dataclass import dataclass
 
 SAMPLES: Final = 120
 MOST_GROUPS: Final = 1000

@@ -15,7 +15,7 @@ import logging
 import re
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, Protocol, cast
 
 import h11
@@ -23,7 +23,6 @@ import h11
 from sprawl.observability.metrics import Registry
 from sprawl.observability.service_manager import HealthStatus
 from sprawl.runtime import ListeningSocket, Network
-from sprawl_protocol.dataclass import dataclass
 
 log = logging.getLogger(__name__)
 

@@ -13,10 +13,9 @@ import re
 import sys
 from collections import deque
 from collections.abc import Hashable
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Final, TextIO
-
-from sprawl_protocol.dataclass import dataclass
 
 log = logging.getLogger(__name__)
 

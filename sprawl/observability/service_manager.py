@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-
-from sprawl_protocol.dataclass import dataclass
+from dataclasses import dataclass
 
 Send = Callable[[bytes], None]
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from sprawl.operations.acls import Rule, What, entries
@@ -26,7 +27,6 @@ from sprawl.security.acl import (
     allowed,
     effect_of,
 )
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages import DescribeAclsRequest
 
 OPTIONS: Final = {

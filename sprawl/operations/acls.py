@@ -6,6 +6,7 @@ The words are Kafka's own, in lower case: `read`, `describe-configs`, `topic`, `
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
@@ -13,7 +14,6 @@ from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation, ResourceType, word
 from sprawl.security.acl import ANY_HOST, ANY_NAME, AclEntry, Pattern, Permission
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages import (
     AclCreation,
     CreateAclsRequest,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
@@ -20,7 +20,6 @@ from sprawl.operations.record_lines import RecordLine
 from sprawl.operations.record_reading import Reader, StartPosition, begins
 from sprawl.operations.record_writing import Writer
 from sprawl_protocol.compression import Codec
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.records import Record
 
 MOST: Final = 1000

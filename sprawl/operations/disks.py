@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import must_succeed
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages import DescribeLogDirsRequest, DescribeLogDirsResponse
 
 

@@ -10,13 +10,12 @@ from __future__ import annotations
 import enum
 import shlex
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from sprawl.operations.alerts import cause_and_step
 from sprawl.operations.disks import Disk
 from sprawl.operations.layout import Placed
-from sprawl_protocol.dataclass import dataclass
 
 MOST_LAG: Final = 100_000
 """Records. A group with a larger lag is worth a warning."""

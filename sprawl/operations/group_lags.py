@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
@@ -27,7 +27,6 @@ from sprawl.operations.groups import (
 from sprawl.operations.layout import layout, leaders
 from sprawl.operations.listings import groups_by_coordinator
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
-from sprawl_protocol.dataclass import dataclass
 
 _AT_ONCE: Final = 500
 _WITH_COMMITS: Final = ("", "classic", "consumer", "streams")

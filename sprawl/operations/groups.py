@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from sprawl.groups.subscription import (
@@ -23,7 +23,6 @@ from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, m
 from sprawl.operations.listings import groups_by_coordinator
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets, leaders_of
 from sprawl.runtime.turns import in_turns
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (

@@ -8,11 +8,10 @@ what to do.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from sprawl.operations.doctor import WAKE, Finding, Level
-from sprawl_protocol.dataclass import dataclass
 
 _EFFECTS: Final = ("offline", "under-replicated", "controller")
 _FENCED: Final = "fenced"

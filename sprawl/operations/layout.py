@@ -6,11 +6,11 @@ Unlike Metadata, this names the true leaders even with `sprawl.routing=any`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from uuid import UUID
 
 from sprawl.operations.errors import must_succeed
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages.metadata import (
     Cursor,
     DescribeTopicPartitionsRequest,

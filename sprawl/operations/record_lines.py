@@ -13,12 +13,11 @@ from __future__ import annotations
 import enum
 import json
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from sprawl.schemas.exact_json import COMPACT, bytes_of_json, bytes_to_json, write_json
 from sprawl.schemas.framing import Header, RecordPart, headers_of
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     from sprawl_protocol.primitives import Buffer

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -18,7 +19,6 @@ from sprawl.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, o
 from sprawl.routing.topic_client import LED_ELSEWHERE, Leader, fetch_of
 from sprawl_protocol.batches import headers
 from sprawl_protocol.compression import MAX_DECOMPRESSED
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.primitives import INT32_MAX, INT64_MAX, Buffer

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -20,7 +21,6 @@ from sprawl.operations.record_lines import RecordLine
 from sprawl.routing.topic_client import Leader, TopicClient
 from sprawl.runtime.turns import InThread, without_thread
 from sprawl_protocol.compression import Codec
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.keys import partition_of
 from sprawl_protocol.records import Record, build_batch

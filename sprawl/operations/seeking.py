@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.groups import committed, refuse_if_busy, share_offsets
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, leaders_of, offsets_at
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsRequestPartition,

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages import (
     CreatableTopic,
     CreatableTopicConfig,

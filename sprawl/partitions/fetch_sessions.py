@@ -18,13 +18,13 @@ from __future__ import annotations
 import random
 from collections import OrderedDict
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
 
 from sprawl.partitions.insync import FollowerState, LatestFetch
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import Room
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic
 

@@ -20,8 +20,7 @@ A plain class: fetches and `now` in seconds go in, offsets and requested ISR cha
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-
-from sprawl_protocol.dataclass import dataclass
+from dataclasses import dataclass
 
 NOT_FETCHED = -1
 NO_ROOM = -1

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.topics import Durability
@@ -30,7 +31,6 @@ from sprawl.quorum.image import PartitionImage
 from sprawl.quorum.mirrors import refuse_producer
 from sprawl.runtime import Clock
 from sprawl.storage.log import Log, LogEvents
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 NO_LEADER: Final = -1

@@ -13,10 +13,10 @@ less one second. So a replica that has nearly caught up is not delayed any more,
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.partitions.partition import Partition
-from sprawl_protocol.dataclass import dataclass
 
 _EVERY: Final = "*"
 UNLIMITED: Final = 2**63 - 1

@@ -6,6 +6,7 @@ client may read.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Protocol
 
 from sprawl.runtime import FilePart
@@ -13,7 +14,6 @@ from sprawl.storage.large_batches import Located
 from sprawl.storage.log import Log
 from sprawl.storage.producers import ProducerStates
 from sprawl.storage.reading import LogPart, LogRead
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 
 

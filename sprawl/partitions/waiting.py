@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Collection
+from dataclasses import dataclass
 from typing import Protocol
 
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 
 

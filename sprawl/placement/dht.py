@@ -10,14 +10,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, TypeVar
 from uuid import UUID
 
 from sprawl.placement.placements import Bounds, Placements, bounds, whole
 from sprawl.placement.rebalancing import Rebalancing
 from sprawl.placement.ring import SLOTS, Candidate, first_slot, ring_of
-from sprawl_protocol.dataclass import dataclass
 
 __all__ = ["Candidate", "Load", "ReplicaMove", "TooFewNodes", "propose", "rebalance"]
 

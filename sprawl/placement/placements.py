@@ -11,11 +11,11 @@ Nodes are identified by their place: first those of the ring, then nodes that ho
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from math import ceil, floor
 from typing import Final
 
 from sprawl.placement.ring import Candidate, Ring
-from sprawl_protocol.dataclass import dataclass
 
 SLACK: Final = 0.05  # tolerated deviation from the fair share before replicas move
 STRAIN: Final = 2.0  # largest multiple of its weight's share that a node carries for the sake of spreading over racks

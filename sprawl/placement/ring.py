@@ -13,13 +13,12 @@ from __future__ import annotations
 import sys
 from array import array
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from functools import lru_cache
 from hashlib import blake2b, shake_128
 from math import log
 from typing import Final
 from uuid import UUID
-
-from sprawl_protocol.dataclass import dataclass
 
 SLOTS: Final = 16_384
 _BLOCK: Final = 64  # slots whose random words come from one SHAKE-128

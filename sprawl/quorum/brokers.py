@@ -6,7 +6,7 @@ caught up with the metadata. A fenced broker leads nothing."""
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 from uuid import UUID
 
@@ -21,7 +21,6 @@ from sprawl.quorum.records import (
     UnregisterBrokerRecord,
 )
 from sprawl.quorum.snapshots import broker_record
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 PARTITIONS_AT_ONCE: Final = 256

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.quorum import brokers, leadership
@@ -19,7 +20,6 @@ from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.quorum.records import NO_CHANGE, NO_LEADER, PartitionChangeRecord
 from sprawl.quorum.settings import ClusterSettings
 from sprawl.runtime import Clock
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)

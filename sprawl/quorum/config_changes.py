@@ -7,6 +7,7 @@ contradict each other are refused whichever of them is set last.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Set
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
@@ -33,7 +34,6 @@ from sprawl.quorum.image import CLUSTER_WIDE, INTERNAL_TOPICS, ConfigKind, Metad
 from sprawl.quorum.mirrors import check_mirror_settings, kept_settings
 from sprawl.quorum.records import ConfigRecord, MetadataRecord
 from sprawl.quorum.settings import obeys
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _DEFINITIONS: Final[Mapping[ConfigKind, Mapping[str, Definition]]] = {

@@ -10,6 +10,7 @@ hides values that were set under such another name. Sprawl lists them, because t
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
@@ -23,7 +24,6 @@ from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.quorum.addresses import start_command
 from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage
 from sprawl.quorum.settings import ClusterSettings
-from sprawl_protocol.dataclass import dataclass
 
 
 class ConfigSource(IntEnum):

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import Enum
 
 from sprawl.quorum.voters import QuorumState, ReplicaKey
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
 
 

@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence, Set
+from dataclasses import dataclass
 from enum import IntEnum
 from itertools import islice
 from typing import Final
@@ -19,7 +20,6 @@ from sprawl.quorum.image import MetadataImage, Move, PartitionImage, TopicIdPart
 from sprawl.quorum.leadership import RulesOf, all_partitions, changed, is_active
 from sprawl.quorum.records import NO_CHANGE, NO_LEADER, MetadataRecord, PartitionChangeRecord
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
 

@@ -7,6 +7,7 @@ take part, the levels of a new cluster, and the records that change a level.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -14,7 +15,6 @@ from sprawl.config.definitions import ConfigError
 from sprawl.quorum.image import BrokerImage, MetadataImage
 from sprawl.quorum.records import FeatureLevelRecord, MetadataRecord
 from sprawl.quorum.voters import KRAFT_VERSION
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 METADATA_VERSION: Final = "metadata.version"

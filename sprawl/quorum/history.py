@@ -8,13 +8,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from sprawl.quorum.delta import apply
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.records import Control, MetadataBatch, MetadataRecord
 from sprawl.quorum.voters import Voters
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages import LeaderChangeMessage, VotersRecord
 
 

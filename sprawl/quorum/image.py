@@ -8,14 +8,13 @@ Plain data: nothing here decides, reads or writes.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, KeysView, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import IntEnum
 from types import MappingProxyType
 from typing import Final
 from uuid import UUID
 
 from sprawl.quorum.security_image import NO_SECURITY, SecurityImage
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.primitives import NO_ID
 
 METADATA_TOPIC: Final = "__cluster_metadata"

@@ -5,13 +5,12 @@ Pure: an image and a request in, records out, or an `ApiError`.
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from uuid import UUID
 
 from sprawl.quorum.image import LOST, OFFLINE, MetadataImage, PartitionImage, TopicImage
 from sprawl.quorum.leadership import RulesOf, changed, is_active
 from sprawl.quorum.records import MetadataRecord, PartitionChangeRecord
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
 

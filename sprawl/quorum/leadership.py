@@ -22,6 +22,7 @@ The rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
@@ -31,7 +32,6 @@ from sprawl.quorum.records import (
     MetadataRecord,
     PartitionChangeRecord,
 )
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.primitives import NO_ID
 
 _UNCHANGED: Final = PartitionChangeRecord()

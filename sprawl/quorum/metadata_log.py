@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.config.broker import BrokerConfig
@@ -23,7 +23,6 @@ from sprawl.quorum.snapshots import MetadataSnapshotId, Snapshot, read_snapshot,
 from sprawl.quorum.voters import Voters
 from sprawl.runtime import Buffer, File, FileSystem, Runtime
 from sprawl.storage.log import Log, LogEvents
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import crc32c, headers
 

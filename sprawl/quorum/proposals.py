@@ -12,6 +12,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.quorum import requests
@@ -25,7 +26,6 @@ from sprawl.quorum.voters import KRAFT_VERSION, Address, ReplicaKey
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import PeerLinks
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     BeginQuorumEpochResponse,

@@ -16,6 +16,7 @@ import contextlib
 import logging
 import random
 from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from sprawl.config.identity import Identity
@@ -36,7 +37,6 @@ from sprawl.quorum.voters import NOBODY, Address, ReplicaKey, Voters
 from sprawl.runtime import Clock, SmallState
 from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.peers import PeerLinks
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import uuid_of
 

@@ -32,7 +32,7 @@ Voters change one at a time. Each replica counts the voters of the newest record
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final, Protocol
 
@@ -50,7 +50,6 @@ from sprawl.quorum.decisions import (
     VoteAnswer,
 )
 from sprawl.quorum.voters import NOBODY, QuorumState, ReplicaKey, Voters
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.identifiers import text_of, uuid_of
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from sprawl.quorum.decisions import Effect, Keep
@@ -22,7 +22,6 @@ from sprawl.quorum.raft import Raft, RaftTimeouts, Role
 from sprawl.quorum.snapshots import Snapshot
 from sprawl.quorum.voters import NOBODY, QuorumState, ReplicaKey, Voters, keep, state_in
 from sprawl.runtime import Clock, SmallState
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 
 R = TypeVar("R")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import ipaddress
 import math
 from collections.abc import Collection, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from ipaddress import ip_address
 from itertools import product
@@ -31,7 +31,6 @@ from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation, ResourceType
 from sprawl.security.acl import ANY_HOST, AclEntry, AclFilter, Pattern, Permission
 from sprawl.security.scram import LEAST_ITERATIONS, MOST_ITERATIONS, DelegationToken, ScramMechanism, credential_of
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import new_uuid
 

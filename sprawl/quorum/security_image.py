@@ -7,7 +7,7 @@ and fields. `records_of_security` yields the records that rebuild an image, for 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, Generic, TypeVar
 from uuid import UUID
 
@@ -25,7 +25,6 @@ from sprawl.quorum.records import (
 from sprawl.security.access import Operation, ResourceType
 from sprawl.security.acl import AclEntry, Pattern, Permission
 from sprawl.security.scram import DelegationToken, ScramCredential, ScramMechanism
-from sprawl_protocol.dataclass import dataclass
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 from uuid import UUID
@@ -22,7 +23,6 @@ from sprawl.quorum.snapshots import MetadataSnapshotId
 from sprawl.quorum.voters import NOBODY, Address, ReplicaKey, Voters
 from sprawl.runtime import Clock
 from sprawl.wire.dispatch import Later
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     BeginQuorumEpochRequest,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from sprawl.config.broker import BrokerConfig
@@ -27,7 +27,6 @@ from sprawl.quorum.image import (
 )
 from sprawl.quorum.leadership import LeadershipRules, RulesOf
 from sprawl.quorum.mirrors import mirror_config
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)

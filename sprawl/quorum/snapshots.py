@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
@@ -31,7 +32,6 @@ from sprawl.quorum.records import (
 )
 from sprawl.quorum.security_image import records_of_security
 from sprawl.quorum.voters import KRAFT_VERSION
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages import KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord
 
 _NAME: Final = re.compile(r"([0-9]{20})-([0-9]{10})\.checkpoint", re.ASCII)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 from uuid import UUID
 
@@ -38,7 +38,6 @@ from sprawl.quorum.image import (
 from sprawl.quorum.mirrors import check_mirror_settings
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord
 from sprawl.quorum.snapshots import partition_record
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _DISKLESS: Final = "diskless.enable"

@@ -7,12 +7,11 @@ the old disk.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Final, NamedTuple
 from uuid import UUID
 
 from sprawl.runtime import SmallState
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages import (
     KRaftVersionFeature,
     Listener,

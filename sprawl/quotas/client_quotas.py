@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterator, Mapping
+from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
 from sprawl.config.quotas import usual_address
@@ -17,7 +18,6 @@ from sprawl.quorum.security_image import QuotaEntity
 from sprawl.quotas.rates import TokenBucket, WindowedRate, Windows
 from sprawl.runtime import Clock
 from sprawl.wire.dispatch import RequestContext
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 K = TypeVar("K", bound=Hashable)

@@ -7,9 +7,8 @@ window of that request has passed. A token bucket refills continuously, so it su
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import dataclass
 from typing import Final
-
-from sprawl_protocol.dataclass import dataclass
 
 LONGEST_WAIT: Final = 3600.0
 """Operators block clients by a quota of 1. Responses have no room for the weeks that it would ask for."""

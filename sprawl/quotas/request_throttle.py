@@ -18,7 +18,7 @@ from __future__ import annotations
 import copy
 import math
 from collections.abc import Awaitable, Callable, Generator
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from sprawl.partitions.fetch_sessions import FetchSessions
@@ -26,7 +26,6 @@ from sprawl.quorum.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas
 from sprawl.runtime import Clock
 from sprawl.wire.dispatch import Handler, Later, Outcome, Postponed, RequestContext, Settled
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import (
     FetchRequest,

@@ -8,13 +8,12 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from sprawl.schemas.avro import full_name
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.exact_json import COMPACT, exact_number, with_sorted_keys, write_json
-from sprawl_protocol.dataclass import dataclass
 
 PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")

@@ -7,7 +7,7 @@ twice.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import astuple, replace
+from dataclasses import astuple, dataclass, replace
 from typing import Any, Final
 
 from sprawl.registry import refusals
@@ -38,7 +38,6 @@ from sprawl.registry.subject_name import DEFAULT_CONTEXT, GLOBAL_CONTEXT, Subjec
 from sprawl.registry.tags import Place, tags_in, with_tags
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.registry import Reference, references_of
-from sprawl_protocol.dataclass import dataclass
 
 MODES: Final = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT", "FORWARD")
 _READ_ONLY: Final = ("READONLY", "READONLY_OVERRIDE")

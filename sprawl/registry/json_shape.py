@@ -7,12 +7,11 @@ which one must fit. The comparison needs no more than that, for every draft from
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import unquote, urldefrag
 
 from sprawl.schemas.errors import SchemaError
-from sprawl_protocol.dataclass import dataclass
 
 _TYPES: Final = ("null", "boolean", "integer", "number", "string", "array", "object")
 _OF_TYPE: Final = {

@@ -10,6 +10,7 @@ import base64
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor, FileDescriptor
@@ -19,7 +20,6 @@ from sprawl.registry.formats import ParsedSchema
 from sprawl.registry.proto_text import json_name_of, proto_text
 from sprawl.schemas.proto_files import ProtoFiles, all_messages, descriptor_in
 from sprawl.schemas.proto_source import parse_proto
-from sprawl_protocol.dataclass import dataclass
 
 _GROUPS: Final = (
     ("INT32", "INT64", "UINT32", "UINT64", "BOOL", "ENUM"),

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import parse_qs, unquote
 from uuid import UUID
@@ -26,7 +26,6 @@ from sprawl.registry.tags import tags_in
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.exact_json import exact_number, write_json
 from sprawl.security.access import Operation
-from sprawl_protocol.dataclass import dataclass
 
 _MOST_SCHEMAS: Final = 1000
 """Schemas in one answer; clients ask for further ones with `offset`."""

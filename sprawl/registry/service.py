@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.routing.common_topic import CommonTopic, TopicDependencies
@@ -18,7 +19,6 @@ from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.turns import InThread
 from sprawl.security.access import NODE, Authorizer, Principal, Requester
 from sprawl.wire.client import ClientError, ConnectionLostError, NotConnectedError, TimedOutError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ Both are JSON. A key says what its record is about: a version of a subject, a co
 from __future__ import annotations
 
 import json
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from enum import StrEnum
 from hashlib import md5
 from typing import Any, Final
@@ -14,7 +14,6 @@ from uuid import UUID
 
 from sprawl.schemas.exact_json import COMPACT
 from sprawl.schemas.registry import Reference, references_of
-from sprawl_protocol.dataclass import dataclass
 
 AVRO: Final = "AVRO"
 JsonObject = dict[str, Any]

@@ -5,9 +5,8 @@ Each context has its own ids. Subjects without a context belong to the default o
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
-
-from sprawl_protocol.dataclass import dataclass
 
 DEFAULT_CONTEXT: Final = "."
 GLOBAL_CONTEXT: Final = ".__GLOBAL"

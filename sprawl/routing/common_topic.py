@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final, TypeVar
 from uuid import UUID
 
@@ -19,7 +20,6 @@ from sprawl.routing.topic_client import Leader, TopicClient, check
 from sprawl.runtime import Clock
 from sprawl.wire.peers import PeerLinks
 from sprawl_protocol.compression import Codec
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.records import Record, build_batch

@@ -14,10 +14,10 @@ the true leaders, in DescribeCluster and DescribeTopicPartitions.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 
 from sprawl.quorum.image import BrokerImage, MetadataImage
 from sprawl.wire.dispatch import RequestContext
-from sprawl_protocol.dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,6 +19,7 @@ import json
 import logging
 from collections import deque
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from itertools import accumulate
 from typing import Any, Final
 
@@ -33,7 +34,6 @@ from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.pauses import set_within
 from sprawl.security.access import Operation, Requester, Resource, word
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import headers, records_of
 

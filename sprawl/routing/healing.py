@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 from uuid import UUID
 
@@ -28,7 +28,6 @@ from sprawl.quorum.elections import Reassignment
 from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.quorum.topic_changes import placeable
 from sprawl.routing.own_topics import MIN_IN_SYNC, OWN_REPLICAS, best_homes, fit_replicas, is_own, min_in_sync
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 WEIGHT: Final = "sprawl.weight"

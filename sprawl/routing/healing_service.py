@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.quorum.brokers import RAMP
@@ -20,7 +21,6 @@ from sprawl.routing.healing import Healing, HealingAction, MovePartition, SetMin
 from sprawl.routing.own_topics import MIN_IN_SYNC
 from sprawl.runtime import Runtime
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.messages import DescribeLogDirsRequest, DescribeLogDirsResponse, TopicPartition
 

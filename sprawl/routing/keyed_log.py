@@ -6,6 +6,7 @@ Only the leader of a partition may use it, and only in the leader epoch that the
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Sequence
+from dataclasses import dataclass
 from itertools import chain
 from typing import NamedTuple
 
@@ -14,7 +15,6 @@ from sprawl.partitions.transaction_verification import TransactionGuard, Transac
 from sprawl.partitions.waiting import Commit
 from sprawl.routing.router import Router
 from sprawl.runtime import Clock
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record, build_batch, headers, read_header, records_of

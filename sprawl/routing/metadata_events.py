@@ -9,7 +9,7 @@ request and an automatic action look alike there.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from sprawl.quorum.history import Step
@@ -29,7 +29,6 @@ from sprawl.quorum.records import (
 )
 from sprawl.quorum.voters import ReplicaKey
 from sprawl.routing.healing import WEIGHT, weight_of
-from sprawl_protocol.dataclass import dataclass
 
 _NAMED_MOST: Final = 1000
 """Limit of partitions listed in one event."""

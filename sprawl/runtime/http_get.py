@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
 from urllib.parse import SplitResult
 
@@ -12,7 +13,6 @@ import h11
 
 from sprawl import __version__
 from sprawl.runtime.interface import Network
-from sprawl_protocol.dataclass import dataclass
 
 USER_AGENT: Final = f"sprawl/{__version__}"
 """Firewalls refuse requests without one."""

@@ -10,6 +10,7 @@ import math
 import re
 import struct
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from functools import partial
 from typing import Any, Final
@@ -17,7 +18,6 @@ from uuid import UUID
 
 from sprawl.schemas.decimal_bytes import read_decimal, show_decimal
 from sprawl.schemas.exact_json import bytes_of_json, bytes_to_json
-from sprawl_protocol.dataclass import dataclass
 
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - seconds are counted from it, in any zone
 _DAY: Final = 86_400

@@ -7,13 +7,12 @@ A union of null and one type is shown as its value. A value of another union nam
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from sprawl.schemas.avro_binary import READERS, WRITERS, AvroInput, write_long
 from sprawl.schemas.avro_text import JsonText
 from sprawl.schemas.errors import SchemaError
-from sprawl_protocol.dataclass import dataclass
 
 
 class AvroType(Protocol):

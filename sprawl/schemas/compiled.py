@@ -10,6 +10,7 @@ The codec of a schema is made once, with the schemas that it refers to.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -17,7 +18,6 @@ from sprawl.runtime import Runtime
 from sprawl.schemas.errors import RegistryError, SchemaError, needs_extra
 from sprawl.schemas.framing import Framed, Header, RecordPart, SchemaId, SchemaName, frame, headers_of, unframe
 from sprawl.schemas.registry import Schema, SchemaRegistry
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.records import Record
 
 _KEPT: Final = 1000

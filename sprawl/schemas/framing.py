@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 from sprawl.schemas.errors import NotFramed
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     from sprawl_protocol.records import Record

@@ -18,13 +18,13 @@ import json
 import operator
 import re
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal, InvalidOperation
 from functools import partial
 from typing import Any, Final, Protocol
 
 from sprawl.schemas.exact_json import write_json
-from sprawl_protocol.dataclass import dataclass
 
 ROOTS: Final = ("key", "value", "headers", "partition", "offset", "timestamp")
 MOST_CHARACTERS: Final = 2000

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -17,7 +17,6 @@ from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.exact_json import bytes_to_json, exact_number
 from sprawl.schemas.framing import RecordPart, SchemaId, headers_of, unframe
 from sprawl.schemas.record_filter import RecordFilter
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.records import Record
 
 _JSON: Final = (b"{", b"[", b'"')

@@ -11,6 +11,7 @@ import json
 import math
 import ssl
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final, Protocol
 from urllib.parse import SplitResult, quote
 from uuid import UUID
@@ -22,7 +23,6 @@ from sprawl.runtime.http_get import HttpAnswer, http_request
 from sprawl.schemas.errors import RegistryError, UnknownSchema
 from sprawl.schemas.framing import SchemaId
 from sprawl.schemas.settings import RegistrySettings
-from sprawl_protocol.dataclass import dataclass
 
 SECONDS: Final = 5.0
 """Longest wait for an answer."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Final
 
@@ -12,7 +13,6 @@ from sprawl.schemas.avro_types import AvroEnum, AvroFixed, AvroPrimitive, AvroRe
 from sprawl.schemas.errors import SchemaError, needs_extra
 from sprawl.schemas.json_schema_parts import JsonSchemaPart, parts_of
 from sprawl.schemas.registry import Schema
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     from google.protobuf.descriptor import Descriptor

@@ -8,12 +8,11 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from sprawl.schemas.errors import SchemaError
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     import ssl

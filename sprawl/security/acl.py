@@ -12,11 +12,11 @@ from __future__ import annotations
 import enum
 import ipaddress
 from collections.abc import Iterable
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
 from sprawl.security.access import Operation, Resource, ResourceType, word
-from sprawl_protocol.dataclass import dataclass
 
 ANY_NAME: Final = "*"
 ANY_HOST: Final = "*"

@@ -13,6 +13,7 @@ import logging
 import math
 import re
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
@@ -27,7 +28,6 @@ from sprawl.runtime import Runtime
 from sprawl.runtime.http_get import http_request
 from sprawl.security.access import Principal
 from sprawl.security.logins import AuthenticatedClient, LoginRefused, SaslReply
-from sprawl_protocol.dataclass import dataclass
 
 _ALGORITHMS: Final = (
     *("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),

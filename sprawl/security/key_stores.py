@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import ssl
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from cryptography import x509
@@ -25,7 +25,6 @@ from cryptography.hazmat.primitives.serialization import (
 
 from sprawl.named_files import read_file
 from sprawl.runtime.real.files import readable_path
-from sprawl_protocol.dataclass import dataclass
 
 _JAVA: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
 """The first bytes of Java's own formats, JKS and JCEKS."""

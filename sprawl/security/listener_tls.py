@@ -10,6 +10,7 @@ import hashlib
 import posixpath
 import ssl
 from collections.abc import Callable, Sequence, Set
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Final, TypeVar
 
@@ -23,7 +24,6 @@ from sprawl.runtime.real.files import readable_path
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.security.certificate_principals import PrincipalMapping, subject_of
 from sprawl.security.key_stores import KeyStore, KeyStoreError, read_key_store, read_trust_store, trust
-from sprawl_protocol.dataclass import dataclass
 
 R = TypeVar("R")
 

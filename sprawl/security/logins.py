@@ -11,6 +11,7 @@ import hmac
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final, Protocol
 
@@ -18,7 +19,6 @@ from sprawl.runtime.pauses import pause_after
 from sprawl.security.access import Principal
 from sprawl.security.peers import PeerIdentity
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.messages import ApiVersionsRequest
 
 FREE_FAILURES: Final = 10

@@ -10,6 +10,7 @@ import asyncio
 import base64
 import json
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import quote, urlencode, urlsplit
 
@@ -21,7 +22,6 @@ from sprawl.config.openid import OpenIdRules
 from sprawl.runtime import Runtime
 from sprawl.runtime.http_get import http_request
 from sprawl.security.bearer_tokens import BearerTokens, InvalidToken, KeysUnavailable
-from sprawl_protocol.dataclass import dataclass
 
 _DISCOVERY: Final = "/.well-known/openid-configuration"
 _SECONDS: Final = 10.0

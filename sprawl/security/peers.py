@@ -23,9 +23,9 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+from dataclasses import dataclass
 from typing import Final, TypeVar
 
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import Struct, binary, field, int32, string
 from sprawl_protocol.primitives import Buffer

@@ -19,12 +19,11 @@ import hashlib
 import hmac
 import re
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final
 
 from sprawl.security.logins import LoginRefused
-from sprawl_protocol.dataclass import dataclass
 
 LEAST_ITERATIONS: Final = 4096
 MOST_ITERATIONS: Final = 16_384

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from sprawl.share.offset_ranges import OffsetRanges
 from sprawl.share.record_states import NEW, Delivery, DeliverySettings, RecordState, RecordStatus
 from sprawl.storage.transactions import TransactionIndexEntry
 from sprawl_protocol.batches import BatchHeader
-from sprawl_protocol.dataclass import dataclass
 
 _LEAST_THROTTLED: Final = 2
 """Records that were delivered less often are never held back."""

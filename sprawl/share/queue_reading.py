@@ -12,6 +12,7 @@ import logging
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -25,7 +26,6 @@ from sprawl.share.record_states import KeyOrderMode
 from sprawl.storage.large_batches import InThread, look_inside
 from sprawl.storage.reading import LogRead
 from sprawl_protocol.batches import HEADER_SIZE, BatchHeader, with_records
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.keyed_records import keyed_records
 from sprawl_protocol.primitives import INT64_MAX, Buffer

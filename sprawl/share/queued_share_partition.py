@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from itertools import chain, groupby, takewhile
 from math import inf
 from typing import Final, NamedTuple
@@ -35,7 +36,6 @@ from sprawl.share.record_states import (
     StateWrite,
 )
 from sprawl.share.share_partition import DeliverySummary, SharePartition, count_finished, decide
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _ONLY_ACCEPTED: Final = frozenset({AcknowledgeType.ACCEPT})

@@ -7,14 +7,13 @@ records, and the answer has only the batches with acquired ones.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl.partitions.partition import READ_COMMITTED
 from sprawl.share.led_share_partition import LedSharePartition
 from sprawl.share.open_delivery import AcquiredRange, describe_fetched
 from sprawl_protocol.batches import BatchHeader
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import headers
 

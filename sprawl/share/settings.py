@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Final
 
@@ -21,7 +21,6 @@ from sprawl.config.share_groups import (
 )
 from sprawl.coordinators.led_partitions import CoordinatorTopicSettings
 from sprawl.share.record_states import DeliverySettings, KeyOrderMode, QueueSettings, ReleasePause
-from sprawl_protocol.dataclass import dataclass
 
 TOPIC: Final = "__share_group_state"
 _BY_DURATION: Final = "by_duration:"

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from math import inf
 
 from sprawl.share.offset_ranges import OffsetRange, OffsetRanges
@@ -34,7 +35,6 @@ from sprawl.share.record_states import (
     RecordStatus,
     StateWrite,
 )
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _Range = OffsetRange[RecordStatus]

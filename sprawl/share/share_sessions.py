@@ -7,11 +7,10 @@ An old connection may end late, when the member has a new session already: that 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from sprawl.quorum.image import TopicIdPartition
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 OPENING: Final = 0

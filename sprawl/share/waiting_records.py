@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from heapq import nsmallest
 
 from sprawl.partitions.partition import Partition
 from sprawl.share.queued_share_partition import QueuedSharePartition
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.records import headers, records_of
 
 

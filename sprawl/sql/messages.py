@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, field
+from dataclasses import asdict, dataclass, field
 from typing import Any, Final, get_args
 
 from sprawl.lake.table_columns import NEW_TABLE, Column
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.primitives import Buffer
 
 TableName = tuple[str, ...]

@@ -7,6 +7,7 @@ UUIDs are text as DuckDB writes them.
 from __future__ import annotations
 
 import json
+from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, Final
 
@@ -14,7 +15,6 @@ import duckdb
 
 from sprawl.schemas.exact_json import bytes_to_json
 from sprawl.sql.sql_text import quoted_name
-from sprawl_protocol.dataclass import dataclass
 
 _PLAIN: Final = frozenset(
     {

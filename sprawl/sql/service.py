@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from sprawl.lake.node_requests import NodeRequests
@@ -21,7 +22,6 @@ from sprawl.sql.query_processes import QueryProcesses
 from sprawl.sql.topic_access import TopicAccess
 from sprawl.sql.topic_names import asks_for_topics, list_of_topics, why_ambiguous, with_quotes, with_topics
 from sprawl.sql.topic_reading import QueriedTopic, QuerySources, TopicReading
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     from sprawl.lake.node_tables import NodeTables

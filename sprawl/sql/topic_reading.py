@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
@@ -37,7 +37,6 @@ from sprawl.sql.messages import (
 )
 from sprawl.sql.topic_access import TopicAccess
 from sprawl.sql.topic_records import TopicRecords
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     from sprawl.lake.node_tables import NodeTables

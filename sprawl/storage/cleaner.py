@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final, Self
 from uuid import UUID
 
@@ -35,7 +36,6 @@ from sprawl.storage.segments import MAX_OFFSET_DELTA
 from sprawl.storage.transactions import AbortedBatches
 from sprawl.storage.walking import Pace, batches
 from sprawl_protocol.compression import TooLargeError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.records import BatchHeader, read_header
 

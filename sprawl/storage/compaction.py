@@ -29,13 +29,13 @@ that each transaction there is decided:
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Final
 
 from sprawl.storage.transactions import AbortedBatches, TransactionIndexEntry
 from sprawl_protocol.batches import CODEC_MASK, DELETE_HORIZON, HEADER_SIZE, NO_TIMESTAMP, empty_batch, pack_batch
 from sprawl_protocol.compression import Codec, compress
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.keyed_records import keyed_records, with_times_from
 from sprawl_protocol.primitives import INT64_MAX, Buffer
 from sprawl_protocol.records import BatchHeader, content_of

@@ -11,11 +11,11 @@ from __future__ import annotations
 import itertools
 import logging
 import posixpath
+from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
 
 from sprawl.runtime import FileSystem
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.identifiers import text_of, uuid_of
 
 log = logging.getLogger(__name__)

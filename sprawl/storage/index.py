@@ -24,7 +24,7 @@ import json
 import logging
 import struct
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from dataclasses import asdict, astuple
+from dataclasses import asdict, astuple, dataclass
 from itertools import islice
 from typing import Any, Final
 from uuid import UUID
@@ -32,7 +32,6 @@ from uuid import UUID
 from sprawl.runtime import KeyValueStore
 from sprawl.storage.segment import Segment
 from sprawl.storage.transactions import TransactionIndexEntry
-from sprawl_protocol.dataclass import dataclass
 
 log_ = logging.getLogger(__name__)
 

@@ -24,6 +24,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.topics import Durability, TopicConfig
@@ -43,7 +44,6 @@ from sprawl.storage.transactions import TransactionIndexEntry
 from sprawl.storage.truncation import Truncation
 from sprawl.storage.writing import LogWriter
 from sprawl_protocol.batches import CONTROL
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, newest_timestamp, stamp, stamp_log_append_time
 from sprawl_protocol.transaction_markers import read_marker

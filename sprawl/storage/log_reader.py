@@ -10,6 +10,7 @@ Replicas close their segments at different offsets. So a new leader may continue
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypeVar
 
 from sprawl.runtime import Buffer
@@ -20,7 +21,6 @@ from sprawl.storage.reading import CutError, LogFiles, LogPart, LogRead
 from sprawl.storage.segment import DamagedError, Segment
 from sprawl.storage.tail import Tail
 from sprawl.storage.transactions import TransactionIndexEntry
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
 

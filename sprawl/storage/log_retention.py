@@ -11,12 +11,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Final, Protocol
 
 from sprawl.runtime import FileSystem
 from sprawl.storage.log import Log
 from sprawl.storage.segment import Segment
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 
 log_ = logging.getLogger(__name__)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from sprawl.runtime import Clock, FileSystem
 from sprawl.storage.epochs import LeaderEpochs
 from sprawl.storage.index import LogIndex
@@ -9,7 +11,6 @@ from sprawl.storage.large_batches import InThread
 from sprawl.storage.producers import ProducerStates
 from sprawl.storage.segments import Segments
 from sprawl.storage.transactions import AbortedTransactions
-from sprawl_protocol.dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

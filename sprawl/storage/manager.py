@@ -17,6 +17,7 @@ import logging
 import posixpath
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
@@ -44,7 +45,6 @@ from sprawl.storage.recovery import Recovered, recover
 from sprawl.storage.reserve import DiskReserve
 from sprawl.storage.segments import Segments
 from sprawl.storage.tail import MemoryBudget
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.framing import ReusedMemory
 

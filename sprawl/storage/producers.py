@@ -27,11 +27,11 @@ Format of a dump: version 1, then the producers. With transactions: version 2, t
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from sprawl.storage.transactions import EndedTransaction, TransactionIndexEntry, UnstableTransactions
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import BatchHeader

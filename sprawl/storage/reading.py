@@ -9,6 +9,7 @@ import asyncio
 import logging
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.runtime import Buffer, FilePart
@@ -21,7 +22,6 @@ from sprawl.storage.segment import DamagedError, Segment, TornError, checked, si
 from sprawl.storage.segments import Segments
 from sprawl.storage.transactions import TransactionIndexEntry
 from sprawl_protocol.batches import in_a_row
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, newest_timestamp
 
 log_ = logging.getLogger(__name__)

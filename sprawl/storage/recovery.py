@@ -27,7 +27,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import posixpath
-from dataclasses import field
+from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Final
 
@@ -48,7 +48,6 @@ from sprawl.storage.segment import (
 )
 from sprawl.storage.transactions import AbortedTransactions
 from sprawl_protocol.checksum import crc32c
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, MAGIC, BatchHeader, check_crc, newest_timestamp, read_header
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.runtime import Clock
@@ -17,7 +18,6 @@ from sprawl.runtime.turns import in_turns
 from sprawl.storage.log import Log
 from sprawl.storage.reading import CutError
 from sprawl.storage.walking import Pace, batches
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 
 log_ = logging.getLogger(__name__)

@@ -6,10 +6,10 @@ segment knows only its file; the index maps offsets to positions.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.runtime import File
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import LOG_OVERHEAD, BatchHeader, check_crc, read_header
 

@@ -18,7 +18,7 @@ holds. If it dies before 4, look-ups in the segment begin at its beginning, unti
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from sprawl.runtime import File
@@ -27,7 +27,6 @@ from sprawl.storage.log_state import LogState
 from sprawl.storage.reading import LogFiles
 from sprawl.storage.segment import CLEANED, Segment
 from sprawl.storage.tail import Tail
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.records import BatchHeader
 
 if TYPE_CHECKING:

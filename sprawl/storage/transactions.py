@@ -11,10 +11,10 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final
 
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.records import BatchHeader
 
 _MOST_ENDED: Final = 1000

@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Iterable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from sprawl.storage.index import Checkpoint
@@ -36,7 +37,6 @@ from sprawl.storage.reading import LogFiles
 from sprawl.storage.segment import DamagedError, Segment
 from sprawl.storage.syncing import LogSync
 from sprawl.storage.writing import LogWriter
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
 

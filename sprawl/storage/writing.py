@@ -6,6 +6,7 @@ rolled where they are full. `log.py` decides when to write, and what follows fro
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.topics import TopicConfig
@@ -16,7 +17,6 @@ from sprawl.storage.segment import Segment
 from sprawl.storage.syncing import LogSync
 from sprawl.storage.tail import MemoryBudget, Tail
 from sprawl_protocol.batches import CONTROL
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.records import BatchHeader
 
 _LARGE_RUN: Final = 64 * 1024

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 from uuid import UUID
 from zlib import crc32
@@ -27,7 +28,6 @@ from sprawl.config.telemetry import (
     client_patterns,
 )
 from sprawl_protocol.compression import Codec
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger(__name__)

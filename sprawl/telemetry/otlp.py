@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
 from sprawl_protocol.compression import TooLargeError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 
 MOST_POINTS: Final = 10_000

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 from typing import Final, Protocol
 from uuid import UUID
 
@@ -23,7 +24,6 @@ from sprawl.telemetry.client_instance import (
 from sprawl.telemetry.otlp import PushedMetrics, read_metrics
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.compression import Codec, TooLargeError, decompress
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.identifiers import new_uuid, text_of
 from sprawl_protocol.primitives import Buffer

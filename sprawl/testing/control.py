@@ -4,6 +4,7 @@ nothing."""
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any
 from uuid import UUID
 
@@ -11,7 +12,6 @@ from sprawl.quorum.image import METADATA_TOPIC
 from sprawl.runtime import Runtime
 from sprawl.testing.faults import CONTROL
 from sprawl.wire.client import KafkaClient
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     AlterPartitionReassignmentsRequest,

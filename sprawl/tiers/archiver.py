@@ -21,6 +21,7 @@ import itertools
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -45,7 +46,6 @@ from sprawl.tiers.segment_repair import TierSegmentRepair
 from sprawl.tiers.segments import object_name
 from sprawl.tiers.uploads import Uploads
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger(__name__)

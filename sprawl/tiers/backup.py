@@ -15,6 +15,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any, Final, Self
 from uuid import UUID
 
@@ -23,7 +24,6 @@ from sprawl.objects.errors import MALFORMED_JSON
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.segments import TierSegment
 from sprawl_protocol.checksum import crc32c
-from sprawl_protocol.dataclass import dataclass
 
 BACKUP: Final = "backup/"
 FORMAT: Final = 1

@@ -6,7 +6,7 @@ In: an object store. Out: a `Backup`, or an error that names the object and the 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from sprawl.objects.errors import MALFORMED_JSON, Corrupt, NotFound
@@ -33,7 +33,6 @@ from sprawl.tiers.backup import (
     damaged_body,
     section_key,
 )
-from sprawl_protocol.dataclass import dataclass
 
 B = TypeVar("B")
 

@@ -13,7 +13,7 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol
 from uuid import UUID
 
@@ -47,7 +47,6 @@ from sprawl.tiers.catalog import Entry
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.owned_partitions import OwnedPartitions
 from sprawl_protocol.checksum import crc32c
-from sprawl_protocol.dataclass import dataclass
 
 log = logging.getLogger(__name__)
 

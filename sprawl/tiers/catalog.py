@@ -20,14 +20,13 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import Enum
 from operator import attrgetter
 from typing import Final, Self
 
 from sprawl.tiers.records import RecordKind, TierRecord
 from sprawl.tiers.segments import TierSegment
-from sprawl_protocol.dataclass import dataclass
 
 
 class SegmentState(Enum):

@@ -23,7 +23,7 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import aclosing
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from sprawl.objects.store import ObjectStore
@@ -45,7 +45,6 @@ from sprawl.tiers.manifest import BadSegment, Manifest
 from sprawl.tiers.segments import LOG, MANIFEST, epochs_of, object_name
 from sprawl.tiers.uploads import Uploads
 from sprawl_protocol.checksum import crc32c
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, check_crc, read_header
 

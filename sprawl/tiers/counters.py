@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sprawl_protocol.dataclass import dataclass
+from dataclasses import dataclass
 
 
 @dataclass(slots=True)

@@ -12,6 +12,7 @@ import asyncio
 import logging
 from collections import OrderedDict
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.objects.errors import StoreError
@@ -21,7 +22,6 @@ from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.fetching import TierFetching
 from sprawl.tiers.manifest import BadSegment
 from sprawl.tiers.segments import TierSegment
-from sprawl_protocol.dataclass import dataclass
 
 HOT: Final = 1.5
 """A segment of this heat is fetched."""

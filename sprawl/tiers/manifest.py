@@ -18,7 +18,7 @@ import base64
 import json
 from bisect import bisect_right
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final, Self
 from uuid import UUID
 
@@ -30,7 +30,6 @@ from sprawl.storage.segment import size_at
 from sprawl.storage.transactions import AbortedBatches, TransactionIndexEntry
 from sprawl.tiers.segments import TierSegment
 from sprawl_protocol.checksum import crc32c
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, check_crc, newest_timestamp, read_header
 

@@ -14,13 +14,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.catalog import Entry
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.segments import epochs_of
-from sprawl_protocol.dataclass import dataclass
 
 
 @dataclass(slots=True)

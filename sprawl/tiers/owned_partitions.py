@@ -8,14 +8,13 @@ region. No I/O.
 
 from __future__ import annotations
 
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from sprawl.quorum.image import TIER_TOPIC, TopicIdPartition
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.runtime import Clock
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.topic import TierTopic, partition_of
-from sprawl_protocol.dataclass import dataclass
 
 
 @dataclass(slots=True)

@@ -12,6 +12,7 @@ import logging
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
 
@@ -29,7 +30,6 @@ from sprawl.tiers.chunked import Chunks, Missing, beginning_in, read_chunks
 from sprawl.tiers.fetching import TierFetching
 from sprawl.tiers.manifest import BadSegment, Manifest
 from sprawl_protocol.batches import headers
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, newest_timestamp
 

@@ -7,6 +7,7 @@ its writer's leader epoch: records of a leader are void once the next one has cl
 from __future__ import annotations
 
 import json
+from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Final, Self
 from uuid import UUID
@@ -15,7 +16,6 @@ from sprawl.objects.errors import MALFORMED_JSON
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl.tiers.segments import TierSegment
-from sprawl_protocol.dataclass import dataclass
 
 TOPIC_IS_GONE: Final = 2**31 - 1
 """Leader epoch of records about a deleted topic: higher than any leader's."""

@@ -7,6 +7,7 @@ them while the cluster runs. Writes nothing.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.journal.tails import LeftRecords, find_left_records
@@ -16,7 +17,6 @@ from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, TopicIdPartitio
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.later_segments import with_later_segments
 from sprawl.tiers.restore import Loss, RestorePlan, plan_restore
-from sprawl_protocol.dataclass import dataclass
 
 _OWN_TOPICS: Final = INTERNAL_TOPICS | {METADATA_TOPIC}
 """A node without a volume has their records in journals, too."""

@@ -15,7 +15,7 @@ its first leader finds them. All its records must be in the bucket, so each gap 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 from uuid import UUID
 
@@ -25,7 +25,6 @@ from sprawl.tiers.backup import BackedPartition, BackedSegment, BackedTopic, Log
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.records import RecordKind, TierRecord
 from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
-from sprawl_protocol.dataclass import dataclass
 
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 UNKNOWN: Final = -1

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 from uuid import UUID
 
@@ -46,7 +46,6 @@ from sprawl.storage.producers import ProducerStates
 from sprawl.tiers.catalog import Catalog
 from sprawl.tiers.restore import OFFSETS_TOPIC, RestoredPartition, RestorePlan, tier_records
 from sprawl.tiers.topic import CONFIGS, PARTITIONS, partition_of
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.identifiers import new_uuid, uuid_of
 from sprawl_protocol.primitives import NO_ID
 from sprawl_protocol.records import Record, build_batch, headers

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 
 from sprawl.storage.segment import Segment
 from sprawl.tiers.catalog import Entry
-from sprawl_protocol.dataclass import dataclass
 
 
 class Tier(enum.StrEnum):

@@ -14,7 +14,7 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncGenerator, Collection
 from contextlib import aclosing
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, Protocol
 
@@ -34,7 +34,6 @@ from sprawl.tiers.segments import LOG, object_name
 from sprawl.tiers.uploads import Uploads
 from sprawl.wire.client import ClientError
 from sprawl_protocol.batches import end_of_whole
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.records import headers
 from sprawl_protocol.transaction_markers import read_marker

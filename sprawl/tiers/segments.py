@@ -7,10 +7,9 @@ deleted first. Names are never used twice: a second upload of the same records h
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Any, Final, Self
 from uuid import UUID
-
-from sprawl_protocol.dataclass import dataclass
 
 ROOT: Final = "topics/"
 LOG: Final = ".log"

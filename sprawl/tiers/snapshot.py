@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Any, Final, Self
 from uuid import UUID
 
@@ -17,7 +17,6 @@ from sprawl.objects.errors import MALFORMED_JSON
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.catalog import NO_JOURNAL, Catalog, Entry, JournalTail, SegmentState
 from sprawl.tiers.segments import TierSegment
-from sprawl_protocol.dataclass import dataclass
 
 KEY: Final = b"snapshot"
 _FORMAT: Final = 1

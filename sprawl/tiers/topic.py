@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
 
@@ -25,7 +26,6 @@ from sprawl.tiers.snapshot import KEY as SNAPSHOT
 from sprawl.tiers.snapshot import SnapshotPart, join
 from sprawl.wire.client import ClientError
 from sprawl_protocol.checksum import crc32c
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.records import Record, build_batch, check_crc, headers, records_of

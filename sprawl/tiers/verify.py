@@ -10,6 +10,7 @@ when it is older than the time in which the cluster deletes such objects.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
@@ -23,7 +24,6 @@ from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.manifest import BadSegment, Manifest
 from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
 from sprawl_protocol.checksum import crc32c
-from sprawl_protocol.dataclass import dataclass
 
 _READ_BYTES: Final = 8 * 1024 * 1024
 

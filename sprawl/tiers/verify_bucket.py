@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.objects.contract import ListedObject
@@ -24,7 +25,6 @@ from sprawl.tiers.later_segments import with_later_segments
 from sprawl.tiers.restorable import read_restorable
 from sprawl.tiers.segments import ROOT
 from sprawl.tiers.verify import TierFinding, Trouble, check_list, read_through, still_spoken_of
-from sprawl_protocol.dataclass import dataclass
 
 log = logging.getLogger(__name__)
 

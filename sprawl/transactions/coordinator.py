@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from collections.abc import Set as AbstractSet
 from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.broker import BrokerConfig
@@ -24,7 +25,6 @@ from sprawl.transactions.metadata import (
     TransactionStatus,
 )
 from sprawl.transactions.shard import TransactionShard, not_sure
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _LONGEST_ID: Final = 32_767

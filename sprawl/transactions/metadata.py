@@ -13,10 +13,9 @@ KIP-98 defines the states. KIP-890 adds the transitions to PrepareAbort without 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple
-
-from sprawl_protocol.dataclass import dataclass
 
 NO_PRODUCER_ID: Final = -1
 NO_EPOCH: Final = -1

@@ -6,6 +6,7 @@ read. Keys and values begin with a two-byte version; the version of a key also t
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from sprawl.transactions.metadata import (
@@ -18,7 +19,6 @@ from sprawl.transactions.metadata import (
     TransactionStatus,
     indexes_by_topic,
 )
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import StoredRecord, Struct, array, field, int8, int16, int32, int64, string
 

@@ -12,6 +12,7 @@ import asyncio
 import ssl
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, TypeVar, cast
 
@@ -19,7 +20,6 @@ from sprawl import __version__
 from sprawl.runtime import Runtime
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.compiler import read_varint
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode, ProtocolError, UnansweredError
 from sprawl_protocol.framing import FrameReader
 from sprawl_protocol.message import Request, Response

@@ -10,14 +10,13 @@ import asyncio
 import logging
 import struct
 from collections.abc import Awaitable, Callable, Container, Iterator, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.security.logins import ConnectionLogin
 from sprawl.security.peers import PeerIdentity
 from sprawl_protocol.api import CONTROLLER_APIS, ApiKey
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.framing import FrameHeader, parse_request_header
 from sprawl_protocol.message import Request, Response

@@ -13,6 +13,7 @@ import asyncio
 import hashlib
 import ssl
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from sprawl.runtime import Clock, Runtime
@@ -27,7 +28,6 @@ from sprawl.security.peers import (
 )
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError, NotListeningError, TimedOutError
 from sprawl.wire.node_encryption import NodeEncryption
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
     SaslAuthenticateRequest,

@@ -8,6 +8,7 @@ import re
 import struct
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing, suppress
+from dataclasses import dataclass
 from itertools import combinations
 from pathlib import Path
 from typing import Final
@@ -30,7 +31,6 @@ from sprawl.operations.record_reading import Reader, StartPosition, begins
 from sprawl.operations.record_writing import Writer
 from sprawl.schemas.framing import Header
 from sprawl_protocol.compression import Codec
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from sprawl_protocol.primitives import Buffer

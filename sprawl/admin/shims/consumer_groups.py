@@ -7,6 +7,7 @@ from __future__ import annotations
 import argparse
 import csv
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -25,7 +26,6 @@ from sprawl.operations.groups import DEAD, GroupMembers, Partitions, delete_grou
 from sprawl.operations.listings import list_groups
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition
 from sprawl.operations.seeking import Aim, forget, named_partitions, plan_seek, seek
-from sprawl_protocol.dataclass import dataclass
 
 _ACTIONS: Final = ("list", "describe", "delete", "reset-offsets", "delete-offsets")
 _NAME: Final = 15

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from rich.text import Text
@@ -25,7 +26,6 @@ from sprawl.admin.tui.views.partitions import SEGMENTS, PartitionsView, Segments
 from sprawl.admin.tui.views.pulse import DoctorView, EventsView, ProfilesView, PulseView, QuorumView
 from sprawl.admin.tui.views.topics import ConfigsView, TopicsView
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.dataclass import dataclass
 
 Known = Mapping[str, Sequence[str]]
 """Names of topics and so on, as far as they were seen."""

@@ -7,10 +7,9 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
-
-from sprawl_protocol.dataclass import dataclass
 
 Cell = str | int | float | None
 _GAP: Final = 2

@@ -7,7 +7,7 @@ Views run in the connection's own thread and never touch the terminal. If the cl
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final
 
 from sprawl.admin.session import Session
@@ -17,7 +17,6 @@ from sprawl.operations.group_lags import GroupLagSummary
 from sprawl.operations.layout import Placed
 from sprawl.operations.offsets import Partition
 from sprawl.operations.record_schemas import RecordSchemas
-from sprawl_protocol.dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 
 from sprawl.config.consumer_groups import ASSIGNMENT_INTERVAL, ASSIGNOR_OFFLOAD, HEARTBEAT_INTERVAL, SESSION_TIMEOUT
 from sprawl.groups.requests import Strategy
 from sprawl.quorum.image import TopicIdPartition
-from sprawl_protocol.dataclass import dataclass
 
 Partitions = frozenset[TopicIdPartition]
 PartitionEpochs = Mapping[TopicIdPartition, int]

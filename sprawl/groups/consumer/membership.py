@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 from uuid import UUID
 
@@ -27,7 +27,6 @@ from sprawl.groups.records import encode
 from sprawl.groups.requests import Instant
 from sprawl.groups.subscribed_topics import ids_of, ids_of_many
 from sprawl.quorum.image import MetadataImage, TopicImage
-from sprawl_protocol.dataclass import dataclass
 
 _SMALL: Final = 300
 """Members and partitions that are assigned in less than 2 ms, whatever the members subscribe to."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from dataclasses import field as dataclass_field
 from typing import Final, Protocol, TypeVar
 from uuid import UUID
@@ -31,7 +32,6 @@ from sprawl.groups.state_records import (
     target_epoch_format,
 )
 from sprawl.quorum.image import TopicIdPartition
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.message import StoredRecord, Struct, array, binary, field, int8, int32, int64, string, struct, uuid
 from sprawl_protocol.primitives import NO_ID, Buffer
 

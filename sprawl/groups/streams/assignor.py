@@ -10,11 +10,10 @@ from __future__ import annotations
 import heapq
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl.groups.streams.topology import AssignedTasks, TaskId, TaskIds, all_tasks
-from sprawl_protocol.dataclass import dataclass
 
 NAME: Final = "sticky"
 

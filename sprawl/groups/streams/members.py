@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from operator import attrgetter
 
 from sprawl.config.definitions import split_list
@@ -20,7 +20,6 @@ from sprawl.config.streams_groups import (
 )
 from sprawl.groups.streams.topic_plan import StatusDetail
 from sprawl.groups.streams.topology import AssignedTasks, InternalTopic, StreamsTopology, TaskId
-from sprawl_protocol.dataclass import dataclass
 
 Endpoint = tuple[str, int]
 """Host and port where an application answers interactive queries."""

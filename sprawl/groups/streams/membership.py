@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from sprawl.groups.consumer.records import by_topic
@@ -28,7 +28,6 @@ from sprawl.groups.streams.topic_plan import TopicPlan, plan_topics
 from sprawl.groups.streams.topology import NO_TASKS, AssignedTasks, CurrentTasks, TaskIds
 from sprawl.groups.subscribed_topics import hash_of
 from sprawl.quorum.image import MetadataImage
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 SMALL: Final = 300

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from dataclasses import field as dataclass_field
 from typing import Final
 
@@ -19,7 +20,6 @@ from sprawl.groups.streams.topology import (
     read_topology,
     topology_message,
 )
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.message import StoredRecord, Struct, array, field, int8, int32, int64, string, struct
 from sprawl_protocol.messages.streams_groups import Endpoint, KeyValue, Subtopology, TaskIds, Topology

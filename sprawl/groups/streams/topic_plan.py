@@ -8,14 +8,13 @@ changelog has a partition for each task of its subtopology. Follows Kafka's `Int
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Set
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Final
 
 from sprawl.groups.rebalance import named
 from sprawl.groups.streams.topology import InternalTopic, StreamsTopology, invalid_topology
 from sprawl.quorum.image import MetadataImage
-from sprawl_protocol.dataclass import dataclass
 
 _NAMED: Final = 3
 """Topics that a message names."""

@@ -6,10 +6,9 @@ Members send it when they join, and the group's log keeps it, both in the same f
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from sprawl.groups.consumer.members import JOINING, MemberState
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages.streams_groups import CopartitionGroup, KeyValue, Subtopology, TopicInfo, Topology
 

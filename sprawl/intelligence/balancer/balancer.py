@@ -7,7 +7,7 @@ will be, and why.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 from zlib import crc32
 
@@ -18,7 +18,6 @@ from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
 from sprawl.intelligence.balancer.survey import ClusterSurvey, renumbered
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES
 from sprawl.quorum.image import TopicIdPartition
-from sprawl_protocol.dataclass import dataclass
 
 _REMEMBERED_MS: Final = 2 * 3_600_000
 """Age up to which a move influences the next ones."""

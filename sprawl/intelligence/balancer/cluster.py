@@ -10,14 +10,13 @@ Their functions return the single most useful move, or None.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 import numpy as np
 
 from sprawl.intelligence.balancer.moves import Goal, MoveKind, PlannedMove
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
-from sprawl_protocol.dataclass import dataclass
 
 FOLLOWER: Final = 0.25
 NOBODY: Final = -1

@@ -7,7 +7,7 @@ times, pending outcomes and moves to undo.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Any, Final
 
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
@@ -15,7 +15,6 @@ from sprawl.quorum.controller import Controller
 from sprawl.quorum.elections import Election, ElectionType, Reassignment, find
 from sprawl.quorum.image import MetadataImage, Move
 from sprawl.routing.events import EventLog
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 MOVED: Final = "balance"

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import Enum, IntEnum
-
-from sprawl_protocol.dataclass import dataclass
 
 
 class Goal(IntEnum):

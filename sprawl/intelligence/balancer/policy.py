@@ -14,7 +14,7 @@ worsen an earlier one.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import numpy as np
@@ -33,7 +33,6 @@ from sprawl.intelligence.balancer.cluster import (
 from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, MoveKind, PlannedMove
 from sprawl.intelligence.balancer.projection import Expected, Margin, Projection
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
-from sprawl_protocol.dataclass import dataclass
 
 _SOURCES: Final = 3
 """Number of most loaded nodes that are examined for the next move."""

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
@@ -23,7 +24,6 @@ from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.forecast.grid import Array, Integers
 from sprawl.intelligence.forecast.trees import UPPER
 from sprawl.quorum.image import TopicIdPartition
-from sprawl_protocol.dataclass import dataclass
 
 _TOGETHER: Final = 0.05
 _UNIT: Final = 10.0

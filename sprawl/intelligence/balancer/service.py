@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 from sprawl.config.balance import BalancerMode
@@ -26,7 +26,6 @@ from sprawl.routing.healing_service import disks_of
 from sprawl.runtime import Runtime
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.wire.client import ClientError
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:  # imported later, because other nodes need neither these modules nor NumPy

@@ -7,7 +7,7 @@ known loads or capacities is not pursued, and a node that does not report its di
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 from uuid import UUID
 
@@ -20,7 +20,6 @@ from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 from sprawl.quorum.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicIdPartition
 from sprawl.routing.healing_service import NodeDisk
-from sprawl_protocol.dataclass import dataclass
 
 _ENOUGH: Final = 0.5
 """Part of the partitions that must be in the outlook for it to describe nodes."""

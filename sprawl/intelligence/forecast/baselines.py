@@ -8,6 +8,7 @@ series.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import Enum
 from itertools import product
 from typing import Final
@@ -15,7 +16,6 @@ from typing import Final
 import numpy as np
 
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers
-from sprawl_protocol.dataclass import dataclass
 
 _ALPHAS: Final = (0.1, 0.35, 0.7)
 _SEASONS: Final = ("day", "week")

@@ -7,12 +7,12 @@ records per step. Features use nothing outside the window.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
 
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers, Mask
-from sprawl_protocol.dataclass import dataclass
 
 _LAGS: Final = (1, 2, 3, 4, 5, 6, 8, 11)
 _MEANS: Final = (3, 6, 12, 36)

@@ -4,12 +4,11 @@ series.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
-
-from sprawl_protocol.dataclass import dataclass
 
 Array = NDArray[np.float64]
 Mask = NDArray[np.bool_]

@@ -7,6 +7,7 @@ later choices.
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
@@ -14,7 +15,6 @@ import numpy as np
 
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers, Mask
 from sprawl.intelligence.forecast.trees import UPPER
-from sprawl_protocol.dataclass import dataclass
 
 _QUANTILE_PACE: Final = 0.05
 """Change per outcome, as a part of the usual error."""

@@ -8,6 +8,7 @@ used.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
@@ -17,7 +18,6 @@ from sprawl.intelligence.forecast import sums, trees
 from sprawl.intelligence.forecast.baselines import Baselines, Tuning, tune
 from sprawl.intelligence.forecast.features import Recent, ahead, look_back, topic_context
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers, Mask, filled
-from sprawl_protocol.dataclass import dataclass
 
 GAP: Final = 12
 """Steps between the last target used for learning and the origin."""

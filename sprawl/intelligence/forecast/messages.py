@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import io
 import json
-from dataclasses import asdict, field
+from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 from uuid import UUID
 
@@ -17,7 +17,6 @@ import numpy as np
 
 from sprawl.intelligence.forecast.grid import Array
 from sprawl.quorum.image import TopicIdPartition
-from sprawl_protocol.dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,13 +11,13 @@ Huber's loss limits the effect of outliers.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
 
 from sprawl.intelligence.forecast.features import Recent, ago, around
 from sprawl.intelligence.forecast.grid import Array, Grid
-from sprawl_protocol.dataclass import dataclass
 
 _LAGS: Final = 6
 _ALPHAS: Final = (0.12, 0.5, 0.25, 0.06, 0.02)

@@ -10,13 +10,13 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
 from sprawl.intelligence.forecast import sums
 from sprawl.intelligence.forecast.grid import Array
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     import lightgbm

@@ -6,13 +6,13 @@ The active controller answers; other nodes forward the request (`handlers/forwar
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from math import isnan, nan
 from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.intelligence.load_monitor import LoadMonitor
 from sprawl.quorum.image import MetadataImage
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.projection import Outlook

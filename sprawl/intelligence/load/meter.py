@@ -9,13 +9,12 @@ this node began or ceased to lead. All other led partitions had no traffic. Lags
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime.turns import TURN
-from sprawl_protocol.dataclass import dataclass
 
 Lags = Mapping[TopicIdPartition, int]
 """Largest lag of any group, in records. Partitions without a group are missing."""

@@ -9,7 +9,7 @@ leads, and those that it follows (`FOLLOWER`), by their traffic. One request cou
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from math import nan
 from typing import Final
 
@@ -22,7 +22,6 @@ from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Array
 from sprawl.intelligence.forecast.messages import Expectation
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicIdPartition
-from sprawl_protocol.dataclass import dataclass
 
 LATE_MINUTES: Final = 3
 """Time without reports after which the load of a busy node is unknown."""

@@ -12,13 +12,12 @@ from __future__ import annotations
 import math
 import struct
 from collections.abc import Generator, Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from heapq import nlargest
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 from sprawl.intelligence.load.meter import Carried, Counting, Lags, Span, TrafficMeter
-from sprawl_protocol.dataclass import dataclass
 
 if TYPE_CHECKING:
     from sprawl.intelligence.forecast.grid import Array, Integers, Mask

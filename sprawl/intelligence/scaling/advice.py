@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final
 
@@ -18,7 +19,6 @@ from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Sums
 from sprawl.intelligence.balancer.survey import ClusterSurvey
 from sprawl.intelligence.load.picture import Past
-from sprawl_protocol.dataclass import dataclass
 
 FULL: Final = 0.85
 """Part of its capacity that a node may use, with 90% probability."""

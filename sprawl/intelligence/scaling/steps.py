@@ -11,9 +11,8 @@ learns from the event log which node is leaving (`service.py`).
 from __future__ import annotations
 
 from collections.abc import Collection
+from dataclasses import dataclass
 from typing import Final
-
-from sprawl_protocol.dataclass import dataclass
 
 AGAIN_SECONDS: Final = 600.0
 

@@ -10,6 +10,7 @@ import json
 import shlex
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
@@ -25,7 +26,6 @@ from sprawl.operations.record_schemas import schema_of
 from sprawl.operations.record_writing import Writer
 from sprawl.schemas.framing import RecordPart
 from sprawl_protocol.compression import Codec
-from sprawl_protocol.dataclass import dataclass
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
 
