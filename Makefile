@@ -109,7 +109,7 @@ oldest: $(OLDEST) $(DUCKDB) ## test with the oldest libraries that pyproject.tom
 	PYTHONPATH="$(CURDIR)/$(DUCKDB)" $(BIN)/pytest -n $(WORKERS) tests/sql
 	PYTHONPATH="$(CURDIR)/$(OLDEST)" $(BIN)/pytest -n $(WORKERS) tests/protocol/test_compression.py tests/protocol/test_records.py \
 		tests/storage/test_compaction.py tests/storage/test_index_store.py tests/storage/test_log.py tests/storage/test_recovery.py \
-		tests/monitoring/test_otel.py tests/schemas tests/security/test_bearer.py tests/wire/test_certificates.py \
+		tests/collectors/test_otel.py tests/schemas tests/security/test_bearer.py tests/wire/test_certificates.py \
 		tests/admin/test_every_command.py
 
 kafka: $(TOOLS) ## download Apache Kafka for comparisons (needs Java and Maven)

@@ -32,7 +32,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch
 from tests.api.test_elsewhere import CLUSTER_ID, SECRET
-from tests.monitoring.watched import Watched, watched
+from tests.collectors.watched import Watched, watched
 from tools.balancer_day import CAPACITY, GRID, NUMBERS, PARTITIONS, carried, foreseen, outlook_of, places, traffic
 
 DAYS = 3

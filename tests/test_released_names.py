@@ -20,12 +20,12 @@ from sprawl.admin.application import app as sprawl_admin
 from sprawl.api.document import document
 from sprawl.api.http_logins import HttpLogins
 from sprawl.api.login_routes import LoginRoutes
+from sprawl.collectors.client_metrics import ClientMetrics, count_left_out
 from sprawl.config.broker import BROKER_DEFINITIONS
 from sprawl.config.definitions import Definition, text_of
 from sprawl.config.groups import GROUP_DEFINITIONS
 from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS
 from sprawl.config.topics import TOPIC_DEFINITIONS
-from sprawl.monitoring.client_metrics import ClientMetrics, count_left_out
 from sprawl.server.commands import app as sprawl_server
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse

@@ -63,15 +63,15 @@ SHELL = {
     "sprawl/server/health_check.py",
     "sprawl/server/options.py",
     "sprawl/server/process.py",
-    "sprawl/monitoring/cpu_limit.py",
-    "sprawl/monitoring/process.py",
+    "sprawl/collectors/cpu_limit.py",
+    "sprawl/collectors/process.py",
 }
 SHELL |= {
     "sprawl/server/start_command.py",
     "sprawl/server/data_directory.py",
     "sprawl/server/supervisor.py",
     "sprawl/server/child.py",
-    "sprawl/named_files.py",
+    "sprawl/config/named_files.py",
 }
 """The process around a node: command line, environment, signals, its own memory and CPU time; several of them."""
 SHELL |= {"sprawl/sql/locked_database.py", "sprawl/sql/memory_share.py", "sprawl/sql/query_process.py"}

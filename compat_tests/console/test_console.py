@@ -18,12 +18,12 @@ import pytest
 
 from compat_tests import brokers
 from sprawl.api.diagnosis import incident_json
-from sprawl.observability.alerts import Alerts, Readings
-from sprawl.observability.conditions import built_in
 from sprawl.operations.disks import Disk
 from sprawl.operations.doctor import Facts, diagnose
 from sprawl.operations.incidents import incidents_of
 from sprawl.operations.layout import Placed
+from sprawl.reporting.alerts import Alerts, Readings
+from sprawl.reporting.conditions import built_in
 from sprawl.testing import Cluster
 from tools.bench.sprawl_server import SprawlServer
 from tools.console.pretended_cluster import PretendedCluster, served

@@ -47,9 +47,9 @@ def read_settings(path: Path) -> dict[str, str]:
 
 def read_properties(path: Path) -> dict[str, str]:
     """Reads a file of Java properties as it is. Raises `BadSettings`."""
+    from sprawl.config.named_files import read_file
     from sprawl.config.properties import PropertiesError, parse_properties
     from sprawl.config.text_files import EncodingError, decode_text
-    from sprawl.named_files import read_file
 
     try:
         text = decode_text(read_file(str(path)), properties=True)

@@ -18,7 +18,6 @@ from typing import Any, Final
 from sprawl import __version__
 from sprawl.admin.http_api import address_at, read_page
 from sprawl.admin.session import Session, Target
-from sprawl.observability.logs import redacted, without_secrets
 from sprawl.operations.configs import describe_settings, topic_settings
 from sprawl.operations.disks import disks_of
 from sprawl.operations.doctor import diagnose
@@ -29,6 +28,7 @@ from sprawl.operations.group_lags import group_lags
 from sprawl.operations.layout import layout
 from sprawl.operations.listings import describe_cluster, list_brokers
 from sprawl.operations.quorum import describe_quorum
+from sprawl.reporting.logs import redacted, without_secrets
 from sprawl_protocol.api import ApiKey
 
 ERRORS: Final = "errors.txt"

@@ -13,8 +13,8 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from typing import Final
 
+from sprawl.config.named_files import was_read
 from sprawl.config.text_files import EncodingError, TextStream
-from sprawl.named_files import was_read
 
 _READ: Final = 64 * 1024
 _COMPRESSED: Final = {

@@ -7,12 +7,6 @@ from uuid import UUID
 
 from sprawl.admin.session import Session
 from sprawl.admin.tier_access import exit_code_of
-from sprawl.lake.conversion import TableMode
-from sprawl.lake.converter_process import ConverterProcess
-from sprawl.lake.table_store import TableStore, location, open_table_store
-from sprawl.lake.table_writer import TableWriter, WriterProgress, WriterSettings
-from sprawl.lake.topic_reader import LostRecords, TopicReader
-from sprawl.lake.topic_table import Lake
 from sprawl.objects.errors import StoreError
 from sprawl.objects.opening import open_store_here
 from sprawl.objects.urls import BadUrl
@@ -25,6 +19,12 @@ from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.schemas.registry import SchemaRegistry
 from sprawl.schemas.settings import RegistrySettings
+from sprawl.tables.conversion import TableMode
+from sprawl.tables.converter_process import ConverterProcess
+from sprawl.tables.table_store import TableStore, location, open_table_store
+from sprawl.tables.table_writer import TableWriter, WriterProgress, WriterSettings
+from sprawl.tables.topic_reader import LostRecords, TopicReader
+from sprawl.tables.topic_table import Lake
 from sprawl.wire.client import NotConnectedError
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Request, Response

@@ -16,13 +16,13 @@ from sprawl.api.records import RecordRoutes
 from sprawl.api.shapes import array, integer, nullable, number, obj, text
 from sprawl.config.definitions import text_of
 from sprawl.handlers.local_queries import ALERTS
-from sprawl.observability.alerts import Severity
 from sprawl.operations.alerts import alert_history, list_alerts, merged, silence_alert
 from sprawl.operations.doctor import CHECKS, MOST_LAG, SLOW, Facts, Finding, Level, diagnose
 from sprawl.operations.doctor_facts import BEARING, facts_of
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.incidents import Incident, incidents_of
 from sprawl.operations.layout import Placed
+from sprawl.reporting.alerts import Severity
 from sprawl.runtime.turns import in_turns, interruptible
 from sprawl.security.access import CLUSTER, Operation, topic
 

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, Protocol
 
 from sprawl.api.problems import Problem
-from sprawl.observability.http import HttpPage, HttpRequest
+from sprawl.reporting.http import HttpPage, HttpRequest
 
 log = logging.getLogger(__name__)
 

@@ -22,8 +22,8 @@ from typing import Final
 from sprawl.api.problems import Problem
 from sprawl.config.access import PLAIN, SCRAM, ListenerLogins
 from sprawl.config.listeners import is_loopback
-from sprawl.observability.http import HttpRequest
 from sprawl.quorum.security_image import SecurityImage
+from sprawl.reporting.http import HttpRequest
 from sprawl.runtime import Runtime
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.security.logins import LoginDelays, LoginRefused, PlainExchange

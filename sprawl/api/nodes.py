@@ -9,7 +9,7 @@ from sprawl import __version__
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.api.problems import Problem
 from sprawl.api.shapes import array, integer, obj, text
-from sprawl.observability.logs import newest_lines, redacted
+from sprawl.reporting.logs import newest_lines, redacted
 from sprawl.security.access import Operation
 
 NODE = obj(

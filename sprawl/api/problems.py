@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from sprawl.observability.http import HttpPage
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, UNREACHABLE, USAGE, ClusterRefusedError, NoAnswerError
+from sprawl.reporting.http import HttpPage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 CONTENT_TYPE: Final = "application/problem+json"

@@ -26,9 +26,9 @@ from sprawl.api.document import document
 from sprawl.api.front import SAFE
 from sprawl.api.problems import Problem, problem_of, problem_of_refusal
 from sprawl.api.shapes import Schema, validate
-from sprawl.observability.http import HttpPage, HttpRequest
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.retries import patiently, refusal_of
+from sprawl.reporting.http import HttpPage, HttpRequest
 from sprawl.runtime.turns import TURN, InThread, give_way, in_turns, without_thread
 from sprawl.schemas.exact_json import exact_number
 from sprawl.security.access import ANONYMOUS, Principal

@@ -11,7 +11,7 @@ from functools import partial
 from posixpath import dirname
 from typing import Final
 
-from sprawl.observability.http import HttpPage, Pages
+from sprawl.reporting.http import HttpPage, Pages
 from sprawl.runtime import FileSystem
 
 PATH: Final = "/console/"

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, Self
 
 from sprawl.delays.delay_index import DelayedRecord, DelayIndex, DuePlace, hour_of
@@ -30,7 +30,7 @@ class CopyProgress:
     start: int = 0
     """No record before this offset waits."""
     read: int = 0
-    place: DuePlace = DuePlace(-1, -1)
+    place: DuePlace = field(default=DuePlace(-1, -1))
     epoch: int = -1
     """Leader epoch of the last record before `read`. It tells whether an unclean election has removed that record."""
     early: int = 0

@@ -30,7 +30,7 @@ from sprawl.gossip.members import GossipMember, MemberChange, MemberEvent, Peer,
 from sprawl.gossip.packets import check, decode, encode
 from sprawl.gossip.pushpull import Addresses, Exchanges, IncomingPushPull, TlsTo
 from sprawl.gossip.swim import Swim
-from sprawl.observability.logs import LogLimiter
+from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Datagram, Runtime
 from sprawl.runtime.pauses import set_within
 from sprawl_protocol.errors import ProtocolError

@@ -34,7 +34,7 @@ from sprawl.gossip.envelope import expand, extract
 from sprawl.gossip.members import State
 from sprawl.gossip.packets import MAX_SNAPSHOT_BYTES, GossipSnapshot, decode_snapshot, encode_snapshot
 from sprawl.gossip.swim import Swim
-from sprawl.observability.logs import LogLimiter
+from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Runtime
 from sprawl.security.peers import (
     GOSSIP_MECHANISM,

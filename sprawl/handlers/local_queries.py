@@ -13,11 +13,11 @@ from uuid import UUID
 
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.rebalance_history import Rebalance, RebalanceMember
-from sprawl.observability.history import NodeHistory
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import MetadataImage
 from sprawl.quotas.client_quotas import ClientQuotas
+from sprawl.reporting.history import NodeHistory
 from sprawl.routing.router import Router
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns

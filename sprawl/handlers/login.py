@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from sprawl.config.access import OAUTHBEARER, PLAIN, ListenerLogins
 from sprawl.handlers.api import ApiHandlers, Callers, api
-from sprawl.observability.logs import LogLimiter
 from sprawl.quorum.security_changes import is_valid_token
 from sprawl.quorum.security_image import SecurityImage
+from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.security.access import Principal

@@ -1,15 +1,15 @@
 """Telemetry of clients (KIP-714): GetTelemetrySubscriptions (71) and PushTelemetry (72).
 
-Every client may use them. The subscriptions decide which metrics clients push (`sprawl.telemetry`).
+Every client may use them. The subscriptions decide which metrics clients push (`sprawl.client_metrics`).
 """
 
 from __future__ import annotations
 
 from typing import Final
 
+from sprawl.client_metrics.client_instance import PushAttempt
+from sprawl.client_metrics.service import ClientTelemetry, TelemetryConnection
 from sprawl.handlers.api import Access, ApiHandlers, api
-from sprawl.telemetry.client_instance import PushAttempt
-from sprawl.telemetry.service import ClientTelemetry, TelemetryConnection
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.compression import Codec

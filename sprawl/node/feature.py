@@ -14,9 +14,9 @@ from sprawl_protocol.messages import EnvelopeResponse
 if TYPE_CHECKING:
     from sprawl.config.broker import BrokerConfig
     from sprawl.config.identity import Identity
+    from sprawl.diskless.partitions import JournalNames
     from sprawl.gossip.digest import Digest
     from sprawl.handlers.forwarder import Forwarder
-    from sprawl.journal.partitions import JournalNames
     from sprawl.node.listeners import Listeners
     from sprawl.objects.opening import OpenStore
     from sprawl.quorum.controller_link import ServeHere

@@ -26,11 +26,11 @@ from typing import TYPE_CHECKING, Final
 from sprawl.gossip.digest import Digest
 from sprawl.gossip.lifeguard import SwimSettings
 from sprawl.gossip.members import GossipMember, MemberChange, MemberEvent, State
-from sprawl.observability.conditions import rough_duration
 from sprawl.quorum.addresses import peer_address
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.reporting.conditions import rough_duration
 from sprawl.runtime import Runtime
 from sprawl.runtime.own_past import AGREEMENT_MS
 from sprawl.runtime.pauses import set_within

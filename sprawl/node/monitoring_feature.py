@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from sprawl.client_metrics.service import ClientTelemetry
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.local_queries import (
     ALERTS,
@@ -28,9 +29,8 @@ from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.tiers_feature import TiersFeature
-from sprawl.observability.history import NodeHistory
 from sprawl.quorum.image import ConfigKind
-from sprawl.telemetry.service import ClientTelemetry
+from sprawl.reporting.history import NodeHistory
 
 
 class MonitoringFeature(NodeFeature):

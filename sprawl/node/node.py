@@ -32,7 +32,6 @@ from sprawl.node.load import LoadMeter, ProcessCounts
 from sprawl.node.membership import Membership
 from sprawl.node.peer_addresses import know_peers, meet_seeds
 from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
-from sprawl.observability.metrics import Registry
 from sprawl.quorum.addresses import AddressBook, speaks_tls
 from sprawl.quorum.controller_link import ServeHere
 from sprawl.quorum.elections import HANDOVER_SECONDS
@@ -43,6 +42,7 @@ from sprawl.quorum.records import MetadataRecord
 from sprawl.quorum.replica import SnapshotPolicy
 from sprawl.quorum.settings import ClusterSettings
 from sprawl.quorum.voters import Address, state_in
+from sprawl.reporting.metrics import Registry
 from sprawl.runtime import Runtime, SmallState
 from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
@@ -59,7 +59,7 @@ from sprawl_protocol.framing import ReusedMemory
 from sprawl_protocol.message import Request, Response
 
 if TYPE_CHECKING:
-    from sprawl.journal.stored_node import StoredNode
+    from sprawl.diskless.stored_node import StoredNode
     from sprawl.objects.opening import OpenStore
     from sprawl.wire.certificates import Certificates
 
@@ -341,7 +341,7 @@ class BrokerNode:
 
     async def _restored(self) -> StoredNode:
         """Builds the data directory from the object store, because the node has no volume. Raises `ConfigError`."""
-        from sprawl.journal.stored_node import restored_node
+        from sprawl.diskless.stored_node import restored_node
 
         self.start_step = "reading this node's state from the object store (sprawl.tier.url)"
         stored, store = await restored_node(self._config, self._runtime, self._open_store)
@@ -349,7 +349,7 @@ class BrokerNode:
         return stored
 
     async def _until_taken_over(self, stored: StoredNode, state: SmallState) -> str:
-        from sprawl.journal.stored_node import TakenOver
+        from sprawl.diskless.stored_node import TakenOver
 
         try:
             reason = await stored.run(state)

@@ -18,7 +18,6 @@ from sprawl.handlers.log_dirs import LogDirHandlers
 from sprawl.handlers.log_offsets import LogOffsetHandlers
 from sprawl.handlers.produce import PassOn, ProduceHandlers
 from sprawl.handlers.read_scheduler import ReadScheduler
-from sprawl.lake.unwritten_records import UnwrittenRecords
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.tiers_feature import TiersFeature
@@ -40,6 +39,7 @@ from sprawl.routing.router import Congestion, NearestReplica, Router
 from sprawl.storage.cleaner import Cleaner, CleanerSettings
 from sprawl.storage.log_retention import RetentionLimits
 from sprawl.storage.scrubber import Scrubber, ScrubSettings
+from sprawl.tables.unwritten_records import UnwrittenRecords
 from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.identifiers import new_uuid, uuid_of

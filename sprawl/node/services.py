@@ -13,7 +13,6 @@ from sprawl.handlers.api_versions import ApiVersionsHandlers
 from sprawl.handlers.cluster import QuorumHandlers
 from sprawl.handlers.forwarder import EnvelopeHandlers, Forwarder
 from sprawl.handlers.login import LoginHandlers
-from sprawl.lake.unwritten_records import UnwrittenRecords
 from sprawl.node.balancer_feature import BalancerFeature
 from sprawl.node.delays_feature import DelaysFeature
 from sprawl.node.feature import NodeFeature, NodeParts
@@ -30,6 +29,7 @@ from sprawl.node.sql_feature import SqlFeature
 from sprawl.node.tables_feature import TablesFeature
 from sprawl.node.tiers_feature import TiersFeature
 from sprawl.node.transactions_feature import TransactionsFeature
+from sprawl.tables.unwritten_records import UnwrittenRecords
 from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
 

@@ -8,8 +8,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.config.tables import TABLES_FILE, can_write_tables, has_table
-from sprawl.lake.node_requests import NodeRequests
-from sprawl.lake.unwritten_records import UnwrittenRecords
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
@@ -19,9 +17,11 @@ from sprawl.quorum.image import ConfigKind
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.pauses import set_within
 from sprawl.security.access import Requester
+from sprawl.tables.node_requests import NodeRequests
+from sprawl.tables.unwritten_records import UnwrittenRecords
 
 if TYPE_CHECKING:
-    from sprawl.lake.node_tables import NodeTables
+    from sprawl.tables.node_tables import NodeTables
 
 _CATCH_UP: Final = "tables"
 _SECONDS: Final = 10.0
@@ -60,9 +60,9 @@ class TablesFeature(NodeFeature):
 
     async def _write(self) -> None:
         node = self._node
-        await import_in_thread(node.runtime.in_thread, "sprawl.lake.node_tables")  # takes 80 ms
-        from sprawl.lake.node_tables import NodeTables  # most nodes write no tables
-        from sprawl.lake.table_store import open_table_store
+        await import_in_thread(node.runtime.in_thread, "sprawl.tables.node_tables")  # takes 80 ms
+        from sprawl.tables.node_tables import NodeTables  # most nodes write no tables
+        from sprawl.tables.table_store import open_table_store
 
         self.service = NodeTables(
             node.config,

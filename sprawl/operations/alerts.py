@@ -1,6 +1,6 @@
 """Lists, silences and remembers the alerts of all nodes.
 
-Each node evaluates its own alerts (`observability/conditions.py`). Their changes are events of the cluster, so their
+Each node evaluates its own alerts (`reporting/conditions.py`). Their changes are events of the cluster, so their
 history survives restarts. Silences are a setting of all brokers. A silenced alert is still listed, but not sent to the
 webhook, and no problem for the doctor.
 """
@@ -13,12 +13,12 @@ from itertools import chain
 from typing import Any, Final
 
 from sprawl.config.http_settings import AlertSilence, silenced_until
-from sprawl.observability.alerts import Severity
-from sprawl.observability.conditions import built_in
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import alter_settings, setting_of
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError
 from sprawl.operations.events import read_events, time_text
+from sprawl.reporting.alerts import Severity
+from sprawl.reporting.conditions import built_in
 
 SETTING: Final = "sprawl.alerts.silenced"
 STARTED: Final = "alert"

@@ -44,7 +44,7 @@ _ROLES_AT_ONCE: Final = 64
 
 
 class DisklessLeaders(Protocol):
-    """Leads partitions whose records are in the object store (`sprawl/journal`). It opens and closes them itself."""
+    """Leads partitions whose records are in the object store (`sprawl/diskless`). It opens and closes them itself."""
 
     def assign(self, topic: TopicImage, wanted: PartitionImage, config: TopicConfig) -> None:
         """Called for each changed partition, whoever leads it."""

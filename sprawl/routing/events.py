@@ -23,10 +23,10 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import Any, Final
 
-from sprawl.observability.logs import LogLimiter
 from sprawl.quorum.history import Step
 from sprawl.quorum.image import EVENTS_TOPIC
 from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.reporting.logs import LogLimiter
 from sprawl.routing.common_topic import CommonTopic, TopicDependencies
 from sprawl.routing.metadata_events import FORMING, events_of
 from sprawl.routing.topic_client import EARLIEST, LATEST

@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.serialization import (
     pkcs12,
 )
 
-from sprawl.named_files import read_file
+from sprawl.config.named_files import read_file
 from sprawl.runtime.real.files import readable_path
 
 _JAVA: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")

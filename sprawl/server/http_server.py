@@ -14,17 +14,18 @@ from sprawl import __version__
 from sprawl.api.front import LOOPBACK, HttpFront, HttpService
 from sprawl.api.http_logins import HttpLogins
 from sprawl.api.service import ApiService
+from sprawl.client_metrics.service import ClientTelemetry
+from sprawl.collectors.client_metrics import ClientMetrics, count_left_out
+from sprawl.collectors.watch import Watch
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import secret_in
 from sprawl.config.listeners import HTTP, HttpAddress, address
-from sprawl.monitoring.client_metrics import ClientMetrics, count_left_out
-from sprawl.monitoring.watch import Watch
 from sprawl.node.listeners import Listeners
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
-from sprawl.observability.http import HttpRequest, StatusServer
 from sprawl.registry.service import RegistryService
+from sprawl.reporting.http import HttpRequest, StatusServer
 from sprawl.runtime import Runtime
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.turns import in_turns
@@ -32,14 +33,13 @@ from sprawl.security.access import Principal
 from sprawl.security.logins import LoginDelays
 from sprawl.server.registry_http import AnyRegistry, RegistryHttp
 from sprawl.server.tables_http import TablesHttp
-from sprawl.telemetry.service import ClientTelemetry
 from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
 
 if TYPE_CHECKING:
     from sprawl.api.declarations import HttpOperation
-    from sprawl.monitoring.otel import OtelExport
-    from sprawl.observability.webhook import Webhook
+    from sprawl.collectors.otel import OtelExport
+    from sprawl.reporting.webhook import Webhook
     from sprawl.security.listener_tls import ListenerTls
 
 log = logging.getLogger(__name__)
@@ -201,7 +201,7 @@ class HttpServer:
             most_series = _CLIENT_SERIES * config.sprawl_metrics_series_max
             telemetry.add_receiver(ClientMetrics(registry, self._runtime.clock.monotonic, most_series, left_out))
         if self._environment:
-            from sprawl.monitoring.client_metrics_export import ClientMetricsExport
+            from sprawl.collectors.client_metrics_export import ClientMetricsExport
 
             try:
                 export = self._watch.client_metrics_export = ClientMetricsExport(left_out, self._environment)
@@ -214,7 +214,7 @@ def _wants_otel(environment: Mapping[str, str]) -> bool:
     """Imports the exporter only if OpenTelemetry has variables at all."""
     if not any(name.startswith("OTEL_") for name in environment):
         return False
-    from sprawl.monitoring.otel import wanted
+    from sprawl.collectors.otel import wanted
 
     return wanted(environment)
 
@@ -222,7 +222,7 @@ def _wants_otel(environment: Mapping[str, str]) -> bool:
 def _otel(
     node: BrokerNode, config: BrokerConfig, runtime: Runtime, environment: Mapping[str, str]
 ) -> OtelExport | None:
-    from sprawl.monitoring.otel import OtelExport
+    from sprawl.collectors.otel import OtelExport
 
     try:
         return OtelExport(node.metrics, runtime, config.id, environment)
@@ -234,7 +234,7 @@ def _otel(
 
 
 def _webhook(config: BrokerConfig, runtime: Runtime) -> Webhook:
-    from sprawl.observability.webhook import Webhook
+    from sprawl.reporting.webhook import Webhook
 
     url = config.sprawl_alerts_webhook_url
     try:

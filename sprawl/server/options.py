@@ -93,8 +93,8 @@ def read(file: str) -> str:
     """Returns the text of a settings file. Raises `ConfigError`."""
     from sprawl.config.definitions import ConfigError
     from sprawl.config.loading import is_toml
+    from sprawl.config.named_files import read_file
     from sprawl.config.text_files import EncodingError, decode_text
-    from sprawl.named_files import read_file
 
     try:
         return decode_text(read_file(file), properties=not is_toml(file))

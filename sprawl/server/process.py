@@ -18,15 +18,15 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from sprawl.collectors.process import ProcessMetrics, capacity_seconds, seconds_since_start
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.listeners import address
 from sprawl.config.loading import Loaded
 from sprawl.config.quotas import OPEN_FILES
-from sprawl.monitoring.process import ProcessMetrics, capacity_seconds, seconds_since_start
-from sprawl.observability import logs
-from sprawl.observability.metrics import Registry
-from sprawl.observability.service_manager import HealthStatus, ServiceManager, watchdog_seconds
+from sprawl.reporting import logs
+from sprawl.reporting.metrics import Registry
+from sprawl.reporting.service_manager import HealthStatus, ServiceManager, watchdog_seconds
 from sprawl.runtime import Clock, Runtime, collector
 from sprawl.runtime.interface import is_full
 from sprawl.runtime.real import RealRuntime
@@ -40,7 +40,7 @@ from sprawl.storage.reserve import DiskReserve
 from sprawl_protocol.errors import ApiError
 
 if TYPE_CHECKING:
-    from sprawl.observability.http import StatusServer
+    from sprawl.reporting.http import StatusServer
     from sprawl.server.http_server import HttpServer
 
 log = logging.getLogger(__name__)
@@ -251,7 +251,7 @@ class _NodeProcess:
         if self._config.http is None:
             return None
         from sprawl.console.pages import console_pages
-        from sprawl.observability.http import StatusServer, status_pages
+        from sprawl.reporting.http import StatusServer, status_pages
 
         status = status_pages(
             live=lambda: HealthStatus(not self._failed, "the node has failed"),

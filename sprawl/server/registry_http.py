@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, Protocol
 
 from sprawl.api.problems import Problem
-from sprawl.observability.http import HttpPage, HttpRequest
 from sprawl.registry.service import RegistryCaller
+from sprawl.reporting.http import HttpPage, HttpRequest
 from sprawl.security.access import Principal, Requester
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode

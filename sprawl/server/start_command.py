@@ -15,7 +15,7 @@ from typing import Final
 from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.config.listeners import plain_key
 from sprawl.config.members import MEMBER_SOURCE
-from sprawl.observability.logs import HIDDEN, redacted
+from sprawl.reporting.logs import HIDDEN, redacted
 
 _SETTING: Final = "sprawl.start.command"
 _LONGEST: Final = 16 * 1024

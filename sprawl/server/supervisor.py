@@ -23,13 +23,13 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, Literal
 
+from sprawl.collectors.cpu_limit import cpu_limit
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.listeners import address
 from sprawl.config.loading import Loaded
 from sprawl.config.members import directory_of, handover, members_of
-from sprawl.monitoring.cpu_limit import cpu_limit
-from sprawl.observability import logs
+from sprawl.reporting import logs
 from sprawl.runtime.pauses import Backoff, set_within
 from sprawl.runtime.tasks import cancel_all
 from sprawl.server.options import OTHER_PORTS

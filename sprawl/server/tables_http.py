@@ -13,9 +13,9 @@ from urllib.parse import parse_qsl
 from sprawl.api.problems import Problem
 from sprawl.config.tables import TABLES_EXTRA, has_table
 from sprawl.objects.errors import StoreError
-from sprawl.observability.http import HttpPage, HttpRequest
 from sprawl.quorum.image import ConfigKind
 from sprawl.registry.service import RegistryCaller
+from sprawl.reporting.http import HttpPage, HttpRequest
 from sprawl.security.access import Operation, Principal, Requester, topic
 
 if TYPE_CHECKING:
@@ -63,8 +63,8 @@ class TablesHttp:
         tables = await services.tables.begun()
         if tables is None:
             raise Problem(503, _NO_TABLES)
-        from sprawl.lake.metadata_json import encoded
-        from sprawl.lake.rest_catalog import CatalogError, RestCatalog  # needs an extra, as tables do
+        from sprawl.tables.metadata_json import encoded
+        from sprawl.tables.rest_catalog import CatalogError, RestCatalog  # needs an extra, as tables do
 
         now_ms = services.runtime.clock.agreed_ms
         image, may_read = services.image(), partial(_may_read, services, caller)

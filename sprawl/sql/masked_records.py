@@ -8,8 +8,6 @@ from functools import partial
 from uuid import UUID
 
 from sprawl.config.http_settings import MaskedField
-from sprawl.lake.conversion import KnownSchema, TakeRecords
-from sprawl.lake.record_columns import committed_records
 from sprawl.operations.dead_letters import schema_topic
 from sprawl.operations.topic_mask import OriginNeeded, TopicMask
 from sprawl.schemas.compiled import compiled
@@ -17,6 +15,8 @@ from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.record_matching import LoadedCodecs, SchemaNeeded
 from sprawl.schemas.registry import Schema
 from sprawl.sql.messages import MaskFacts, MaskNeeds, MaskTopic
+from sprawl.tables.conversion import KnownSchema, TakeRecords
+from sprawl.tables.record_columns import committed_records
 from sprawl_protocol.batches import headers
 from sprawl_protocol.messages import AbortedTransaction
 from sprawl_protocol.records import Record, build_batch

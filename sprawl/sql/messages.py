@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, get_args
 
-from sprawl.lake.table_columns import NEW_TABLE, Column
+from sprawl.tables.table_columns import NEW_TABLE, Column
 from sprawl_protocol.primitives import Buffer
 
 TableName = tuple[str, ...]
@@ -84,7 +84,7 @@ class AddFile:
 
 @dataclass(frozen=True, slots=True)
 class ForTopic:
-    """A message of `sprawl.lake.conversion` for the topic that was opened last."""
+    """A message of `sprawl.tables.conversion` for the topic that was opened last."""
 
     message: Buffer
 
@@ -98,7 +98,7 @@ class TopicSize:
     most: int
     """Memory that they may take."""
     answer: Buffer
-    """A message of `sprawl.lake.conversion`."""
+    """A message of `sprawl.tables.conversion`."""
 
 
 @dataclass(frozen=True, slots=True)

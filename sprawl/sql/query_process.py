@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 import duckdb
 
-from sprawl.lake import conversion
 from sprawl.sql.locked_database import LockedDatabase, locked_connection, refusal_of
 from sprawl.sql.memory_share import memory_share
 from sprawl.sql.messages import (
@@ -32,11 +31,12 @@ from sprawl.sql.messages import (
     unpack,
 )
 from sprawl.sql.statement import tables_of
+from sprawl.tables import conversion
 from sprawl_protocol.primitives import Buffer
 
 if TYPE_CHECKING:
-    from sprawl.lake.query_source import RecordRows
     from sprawl.sql.masked_records import MaskedRecords
+    from sprawl.tables.query_source import RecordRows
 
 log = logging.getLogger(__name__)
 
@@ -176,7 +176,7 @@ class OpenedTopic:
 
     def _records(self) -> RecordRows:
         """Imports Arrow, which a table without newer records does not need."""
-        from sprawl.lake.query_source import RecordRows
+        from sprawl.tables.query_source import RecordRows
 
         if self._rows is None:
             opened = self._opened

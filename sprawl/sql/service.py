@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from sprawl.lake.node_requests import NodeRequests
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import give_way
 from sprawl.schemas.compiled import CompiledSchemas
@@ -22,9 +21,10 @@ from sprawl.sql.query_processes import QueryProcesses
 from sprawl.sql.topic_access import TopicAccess
 from sprawl.sql.topic_names import asks_for_topics, list_of_topics, why_ambiguous, with_quotes, with_topics
 from sprawl.sql.topic_reading import QueriedTopic, QuerySources, TopicReading
+from sprawl.tables.node_requests import NodeRequests
 
 if TYPE_CHECKING:
-    from sprawl.lake.node_tables import NodeTables
+    from sprawl.tables.node_tables import NodeTables
 
 _QUERY_SECONDS: Final = 30.0
 _GRACE: Final = 5.0

@@ -14,12 +14,6 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.config.tables import column_types
 from sprawl.config.topics import TopicConfig
-from sprawl.lake.conversion import DataFile, Message, TakenRecords, TakeRecords, pack, unpack
-from sprawl.lake.known_schemas import known_schema
-from sprawl.lake.node_requests import NodeRequests
-from sprawl.lake.query_source import table_content
-from sprawl.lake.table_columns import TIMESTAMP_ID
-from sprawl.lake.topic_reader import Fetched
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import give_way
 from sprawl.schemas.compiled import CompiledSchemas
@@ -37,10 +31,16 @@ from sprawl.sql.messages import (
 )
 from sprawl.sql.topic_access import TopicAccess
 from sprawl.sql.topic_records import TopicRecords
+from sprawl.tables.conversion import DataFile, Message, TakenRecords, TakeRecords, pack, unpack
+from sprawl.tables.known_schemas import known_schema
+from sprawl.tables.node_requests import NodeRequests
+from sprawl.tables.query_source import table_content
+from sprawl.tables.table_columns import TIMESTAMP_ID
+from sprawl.tables.topic_reader import Fetched
 
 if TYPE_CHECKING:
-    from sprawl.lake.node_tables import NodeTables
-    from sprawl.lake.topic_table import TopicTable
+    from sprawl.tables.node_tables import NodeTables
+    from sprawl.tables.topic_table import TopicTable
 
 _NEWEST_SCHEMA: Final = "value_schema_latest"
 _FILE: Final = "file://"

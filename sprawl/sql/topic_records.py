@@ -14,9 +14,9 @@ from math import ceil
 from typing import Final, TypeVar
 from uuid import UUID
 
-from sprawl.lake.table_metadata import Position, Positions
-from sprawl.lake.topic_reader import Fetched, FindInFile, GroupRequests, LostRecords, TopicReader
 from sprawl.routing.topic_client import Leader
+from sprawl.tables.table_metadata import Position, Positions
+from sprawl.tables.topic_reader import Fetched, FindInFile, GroupRequests, LostRecords, TopicReader
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Request, Response

@@ -30,7 +30,7 @@ from sprawl.testing.killable import KillableRuntime
 from sprawl_protocol.identifiers import uuid_of
 
 if TYPE_CHECKING:
-    from sprawl.observability.http import HttpRequest, StatusServer
+    from sprawl.reporting.http import HttpRequest, StatusServer
 
 log = logging.getLogger(__name__)
 R = TypeVar("R")
@@ -384,7 +384,7 @@ async def serve_registry(services: Services, runtime: Runtime, host: str, port: 
     Returns the server and its port. `port` 0: any free one. Raises `OSError`.
     """
     from sprawl.api.front import HttpFront  # most tests need none
-    from sprawl.observability.http import StatusServer
+    from sprawl.reporting.http import StatusServer
     from sprawl.server.registry_http import RegistryHttp
 
     async def anonymous(_: HttpRequest) -> Principal:

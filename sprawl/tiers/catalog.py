@@ -53,7 +53,7 @@ class JournalTail:
     """The place of a diskless partition's newest records, and facts about its log that its segments may not tell."""
 
     section: str = ""
-    """The section of a journal with all records behind the tier's end (`sprawl/journal`). Empty: it never had one."""
+    """The section of a journal with all records behind the tier's end (`sprawl/diskless`). Empty: it never had one."""
     until: int = -1
     """Number of the first object without records of the section, once its owner writes no more to it; -1 before."""
     log_start: int = 0

@@ -1,4 +1,4 @@
-"""Tells the journal where the records of diskless partitions are, and notes what it changes (`sprawl/journal`).
+"""Tells the journal where the records of diskless partitions are, and notes what it changes (`sprawl/diskless`).
 
 In: claims and sections. Out: records of `__sprawl_tier`, and the standing of a partition by its catalog.
 """
@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 from uuid import UUID
 
-from sprawl.journal.catalog import LeaderReplaced, PartitionStanding
+from sprawl.diskless.catalog import LeaderReplaced, PartitionStanding
 from sprawl.partitions.unified_log import Beginning
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.journal.tails import LeftRecords, find_left_records
+from sprawl.diskless.tails import LeftRecords, find_left_records
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, TopicIdPartition

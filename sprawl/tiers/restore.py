@@ -19,7 +19,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 from uuid import UUID
 
-from sprawl.journal.tails import LeftRecords
+from sprawl.diskless.tails import LeftRecords
 from sprawl.quorum.image import INTERNAL_TOPICS, TopicIdPartition
 from sprawl.tiers.backup import BackedPartition, BackedSegment, BackedTopic, LogExtent
 from sprawl.tiers.backup_reading import Backup

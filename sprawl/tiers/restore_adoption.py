@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from uuid import UUID
 
-from sprawl.journal.objects import start_key
+from sprawl.diskless.objects import start_key
 from sprawl.objects.errors import PreconditionFailed
 from sprawl.objects.probe import MARKER, Marker, read_marker
 from sprawl.objects.store import ObjectStore

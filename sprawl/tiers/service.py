@@ -15,8 +15,8 @@ from uuid import UUID
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import Identity
-from sprawl.journal.partitions import BrokerStanding, DisklessPartitions, JournalNames
-from sprawl.journal.writer import JOURNAL_POLICY, JournalLimits
+from sprawl.diskless.partitions import BrokerStanding, DisklessPartitions, JournalNames
+from sprawl.diskless.writer import JOURNAL_POLICY, JournalLimits
 from sprawl.objects.directory import Directory
 from sprawl.objects.errors import ForeignBucket, StoreError, StoreUnavailable
 from sprawl.objects.opening import OpenStore, open_store

@@ -23,7 +23,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import TYPE_CHECKING, Final, Protocol
 
-from sprawl.observability.logs import LogLimiter
+from sprawl.reporting.logs import LogLimiter
 
 if TYPE_CHECKING:
     from sprawl.wire.connection import Connection

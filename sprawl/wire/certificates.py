@@ -13,7 +13,7 @@ from typing import Final
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
-from sprawl.observability.logs import LogLimiter
+from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Runtime
 from sprawl.security.listener_tls import ListenerTls
 

@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
-from sprawl.observability.logs import LogLimiter
+from sprawl.reporting.logs import LogLimiter
 from sprawl.security.access import Principal
 from sprawl.security.logins import ConnectionLogin, LoginPhase
 from sprawl.wire.admission import ConnectionLimits

@@ -10,7 +10,7 @@ import itertools
 import logging
 from typing import TYPE_CHECKING
 
-from sprawl.observability.logs import LogLimiter
+from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Clock, ListeningSocket, Network
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all

@@ -17,9 +17,9 @@ from typer.testing import CliRunner
 from sprawl.admin import cli
 from sprawl.admin.commands import debug
 from sprawl.admin.debug_bundle import DebugBundle
-from sprawl.observability.http import HealthStatus, StatusServer, status_pages
-from sprawl.observability.logs import configure
 from sprawl.operations.errors import CONFLICT
+from sprawl.reporting.http import HealthStatus, StatusServer, status_pages
+from sprawl.reporting.logs import configure
 from sprawl.testing.settings import ReservedPort
 from tests.api.asked import asked
 

@@ -17,10 +17,10 @@ from sprawl.api.declarations import Caller, HttpOperation
 from sprawl.api.document import document
 from sprawl.api.front import HttpFront
 from sprawl.api.service import ApiService
-from sprawl.observability.http import HttpRequest
+from sprawl.reporting.http import HttpRequest
 from sprawl.security.access import Principal
 from sprawl.server.http_operations import operations_of
-from tests.monitoring.watched import Watched, watched
+from tests.collectors.watched import Watched, watched
 
 RESTRICTED = {
     "authorizer_class_name": "StandardAuthorizer",

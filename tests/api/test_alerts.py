@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from sprawl.observability.alerts import Alert, Severity
+from sprawl.reporting.alerts import Alert, Severity
 from tests.api.asked import Asked, asked
 
 DISK = Alert("SprawlDiskNearlyFull", Severity.WARNING, "node", 0.0, 0.04, "4 % of the disk is free")

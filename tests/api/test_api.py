@@ -14,12 +14,12 @@ from sprawl.admin.session import Session, Target
 from sprawl.api.front import HttpFront
 from sprawl.api.records import page_of
 from sprawl.api.service import ApiService
-from sprawl.observability.alerts import Readings
-from sprawl.observability.http import HttpRequest
 from sprawl.operations import record_writing
 from sprawl.operations.doctor import CHECKS, SLOW
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.groups import list_members
+from sprawl.reporting.alerts import Readings
+from sprawl.reporting.http import HttpRequest
 from sprawl.security.access import Principal
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.keys import murmur2

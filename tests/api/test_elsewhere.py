@@ -17,14 +17,14 @@ from sprawl.api.service import ApiService
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.node.node import BrokerNode
-from sprawl.observability.http import HttpRequest, StatusServer
+from sprawl.reporting.http import HttpRequest, StatusServer
 from sprawl.runtime.real import RealRuntime
 from sprawl.server.data_directory import prepare
 from sprawl.server.http_operations import operations_of
 from sprawl.server.http_server import HttpServer
 from sprawl.wire.client import ClientError
 from tests.api.asked import Asked
-from tests.monitoring.watched import watched
+from tests.collectors.watched import watched
 
 SECRET = b"c2VjcmV0IG9mIGEgY2x1c3RlciBpbiBhIHRlc3Q=\n"
 CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"

@@ -11,8 +11,8 @@ from sprawl.api.http_logins import IDLE_MS, LIFETIME_MS, HttpLogins, HttpSession
 from sprawl.api.problems import Problem
 from sprawl.config.access import ListenerLogins
 from sprawl.config.broker import BrokerConfig
-from sprawl.observability.http import HttpRequest
 from sprawl.quorum.security_image import SecurityImage
+from sprawl.reporting.http import HttpRequest
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.security.logins import LoginDelays

@@ -14,8 +14,8 @@ from sprawl.api.http_logins import HttpLogins
 from sprawl.api.openid_login import OpenIdLogin
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
-from sprawl.observability.http import HttpRequest
 from sprawl.quorum.security_image import SecurityImage
+from sprawl.reporting.http import HttpRequest
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import Principal
 from sprawl.security.logins import LoginDelays

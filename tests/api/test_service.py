@@ -14,7 +14,7 @@ from sprawl.api.declarations import ApiCall, HttpOperation, Parameter
 from sprawl.api.front import HttpFront
 from sprawl.api.service import ApiService
 from sprawl.api.shapes import array, integer, obj, text
-from sprawl.observability.http import HttpRequest
+from sprawl.reporting.http import HttpRequest
 from sprawl.schemas.exact_json import write_json
 from sprawl.wire.client import ClientError, NotConnectedError, TimedOutError
 

@@ -10,11 +10,11 @@ from uuid import UUID
 from sprawl.api.declarations import ApiCall
 from sprawl.api.topics import TopicTableRoutes
 from sprawl.config.broker import BrokerConfig
-from sprawl.lake.table_store import TableDirectory
-from sprawl.lake.topic_table import Lake, TopicTable
 from sprawl.runtime.real import RealRuntime
-from tests.lake.readers import duck
-from tests.lake.writing import written
+from sprawl.tables.table_store import TableDirectory
+from sprawl.tables.topic_table import Lake, TopicTable
+from tests.tables.readers import duck
+from tests.tables.writing import written
 
 
 async def answer(lake: Path, mode: str) -> dict[str, Any]:

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from sprawl.console.pages import PATH, console_pages
-from sprawl.observability.http import HttpPage
 from sprawl.operations.json_records import JsonRecords
 from sprawl.operations.record_lines import RecordLine
 from sprawl.operations.table_records import TableRecords
+from sprawl.reporting.http import HttpPage
 from sprawl.runtime.real import RealRuntime
 
 STATIC = Path(str(files("sprawl.console"))) / "static"

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from sprawl.api.delays import summed
-from sprawl.observability.conditions import delivery_late
+from sprawl.reporting.conditions import delivery_late
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 from tests.api.asked import RESTRICTED, Asked, asked

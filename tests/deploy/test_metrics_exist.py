@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 import yaml  # type: ignore[import-untyped]
 
-from sprawl.observability.alerts import AlertRule
-from sprawl.observability.conditions import built_in
-from tests.monitoring.watched import watched
+from sprawl.reporting.alerts import AlertRule
+from sprawl.reporting.conditions import built_in
+from tests.collectors.watched import watched
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 NAME = re.compile(r"\b((?:kafka|sprawl|process)_[a-z0-9_]+)\b")

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.observability.conditions import built_in
 from sprawl.operations.doctor import PAGES
+from sprawl.reporting.conditions import built_in
 from tools.docs import DOCS, stale
 
 

@@ -8,10 +8,10 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.client_metrics.service import ClientPush, ClientTelemetry
 from sprawl.handlers.telemetry import TelemetryHandlers
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import ANONYMOUS
-from sprawl.telemetry.service import ClientPush, ClientTelemetry
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.compression import Codec, compress
@@ -21,7 +21,7 @@ from sprawl_protocol.messages import (
     GetTelemetrySubscriptionsResponse,
     PushTelemetryRequest,
 )
-from tests.telemetry.payloads import gauge, payload
+from tests.client_metrics.payloads import gauge, payload
 
 NO_ID = UUID(int=0)
 METRICS = payload(gauge("lag", 3))

@@ -42,8 +42,8 @@ async def test_the_first_request_to_the_registry(monkeypatch: pytest.MonkeyPatch
 
 
 async def test_the_first_table(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(sys.modules, "sprawl.lake.node_tables", raising=False)
-    runtime = SimpleNamespace(in_thread=thread_for("sprawl.lake.node_tables"))
+    monkeypatch.delitem(sys.modules, "sprawl.tables.node_tables", raising=False)
+    runtime = SimpleNamespace(in_thread=thread_for("sprawl.tables.node_tables"))
     feature = object.__new__(TablesFeature)
     feature._node = SimpleNamespace(runtime=runtime)  # type: ignore[assignment]
     with pytest.raises(ImportedError):

@@ -8,7 +8,6 @@ from dataclasses import replace
 
 import pytest
 
-from sprawl.lake.table_store import open_table_store
 from sprawl.objects.contract import Condition, ObjectInfo, Page
 from sprawl.objects.directory import Directory
 from sprawl.objects.errors import AccessDenied, Corrupt, ForeignBucket, NoSuchBucket, Unsupported
@@ -17,6 +16,7 @@ from sprawl.objects.probe import MARKER, check_conditions, probe, read_marker, r
 from sprawl.objects.store import ObjectStore, Policy
 from sprawl.objects.urls import BadUrl, BucketAt, DirectoryAt, parse_url
 from sprawl.runtime import Buffer, Runtime
+from sprawl.tables.table_store import open_table_store
 from tests.objects.conftest import aws_environment, new_bucket
 from tests.objects.contract import keys
 from tests.runtime.conftest import Place, RealPlace

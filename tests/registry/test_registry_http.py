@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from sprawl.api.front import HttpFront
-from sprawl.observability.http import HttpRequest
+from sprawl.reporting.http import HttpRequest
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.server.registry_http import RegistryHttp
 

@@ -3,7 +3,7 @@
 import asyncio
 import sys
 
-from sprawl.observability.metrics import Registry
+from sprawl.reporting.metrics import Registry
 from sprawl.runtime.turns import TURN, finish, finish_in_turns, in_turns, interruptible
 
 

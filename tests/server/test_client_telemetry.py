@@ -10,7 +10,7 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportM
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.node.node import BrokerNode
-from sprawl.observability.http import HttpPage, HttpRequest, StatusServer
+from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
 from sprawl.runtime.real import RealRuntime
 from sprawl.server.http_server import HttpServer
 from sprawl.wire.client import KafkaClient
@@ -20,7 +20,7 @@ from sprawl_protocol.messages import (
     PushTelemetryRequest,
     PushTelemetryResponse,
 )
-from tests.telemetry.payloads import LAG, gauge, payload
+from tests.client_metrics.payloads import LAG, gauge, payload
 
 
 class Collector:

@@ -14,9 +14,9 @@ from sprawl.admin import http_api
 from sprawl.admin.client_settings import client_settings
 from sprawl.admin.session import Target
 from sprawl.config.broker import BrokerConfig
-from sprawl.observability.http import HealthStatus, HttpPage, HttpRequest, StatusServer, status_pages
-from sprawl.observability.metrics import Registry
 from sprawl.operations.errors import ClusterRefusedError
+from sprawl.reporting.http import HealthStatus, HttpPage, HttpRequest, StatusServer, status_pages
+from sprawl.reporting.metrics import Registry
 from sprawl.runtime.real import RealRuntime
 from sprawl.server.health_check import ask_ready
 from sprawl.wire.certificates import Certificates

@@ -12,7 +12,7 @@ OF_FEW_NODES = {
     "numpy",
     "opentelemetry",
     "sprawl.registry.rest",
-    "sprawl.lake.topic_reader",
+    "sprawl.tables.topic_reader",
     "sprawl.tiers",
 }
 OF_COMMANDS = {"argparse", "pydantic", "rich", "sprawl.admin", "typer"}
@@ -20,7 +20,7 @@ COSTLY = {"email", "importlib.metadata"}
 """Modules of the standard library that take longer than they are of use."""
 
 
-OF_MONITORED_NODES = {"h11", "sprawl.api.service", "sprawl.monitoring.watch"}
+OF_MONITORED_NODES = {"h11", "sprawl.api.service", "sprawl.collectors.watch"}
 
 
 def imported(*modules: str) -> set[str]:

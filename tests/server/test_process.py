@@ -18,7 +18,7 @@ import pytest
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.loading import Loaded
-from sprawl.observability.metrics import Registry
+from sprawl.reporting.metrics import Registry
 from sprawl.runtime import Runtime
 from sprawl.runtime.real.directories import RealFileSystem
 from sprawl.server import process, supervisor

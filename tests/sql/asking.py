@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from sprawl.lake import conversion
 from sprawl.sql.messages import (
     ForTopic,
     OpenTopic,
@@ -19,6 +18,7 @@ from sprawl.sql.messages import (
     unpack,
 )
 from sprawl.sql.query_process import QueryProcess
+from sprawl.tables import conversion
 from sprawl_protocol.records import Record, build_batch
 
 

@@ -10,7 +10,7 @@ from sprawl.api.declarations import Caller
 from sprawl.api.sql import CallersTopics
 from sprawl.node.services import Services
 from sprawl.security.access import ANONYMOUS
-from tests.lake.test_node_tables_simulated import produce
+from tests.tables.test_node_tables_simulated import produce
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulated_runtime import Simulation

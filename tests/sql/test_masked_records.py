@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from sprawl.lake.conversion import TakeRecords
 from sprawl.sql.masked_records import MaskedRecords
 from sprawl.sql.messages import MaskFacts, MaskNeeds, MaskTopic
+from sprawl.tables.conversion import TakeRecords
 from sprawl_protocol.records import Record, build_batch, records_of
 
 

@@ -13,9 +13,6 @@ import pytest
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
-from sprawl.lake.conversion import KnownSchema
-from sprawl.lake.table_store import TableDirectory, location
-from sprawl.lake.topic_table import Lake, TopicTable
 from sprawl.runtime import Buffer
 from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.compiled import CompiledSchemas
@@ -24,9 +21,12 @@ from sprawl.sql.conversation import Conversation
 from sprawl.sql.messages import ParsedQuery, ParseQuery, QueryRows, RunQuery
 from sprawl.sql.query_process import QueryProcess
 from sprawl.sql.topic_reading import QueriedTopic, QuerySources, TopicReading
-from tests.lake.test_schema_values import framed
-from tests.lake.writing import SchemasHere, written
+from sprawl.tables.conversion import KnownSchema
+from sprawl.tables.table_store import TableDirectory, location
+from sprawl.tables.topic_table import Lake, TopicTable
 from tests.sql.topics import TimedTopic
+from tests.tables.test_schema_values import framed
+from tests.tables.writing import SchemasHere, written
 
 
 class WorkerHere:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from sprawl.lake.topic_reader import Fetched
 from sprawl.sql.topic_records import TopicRecords
+from sprawl.tables.topic_reader import Fetched
 from sprawl_protocol.batches import headers
 from sprawl_protocol.records import records_of
 from tests.sql.topics import TimedTopic

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import Any
 from uuid import UUID
 
-from sprawl.lake.topic_reader import Fetched
 from sprawl.routing.topic_client import Leader
 from sprawl.runtime.real import RealRuntime
+from sprawl.tables.topic_reader import Fetched
 from sprawl.wire.client import ConnectionLostError
 from sprawl_protocol.message import Request
 from sprawl_protocol.messages import ListOffsetsRequest

@@ -7,7 +7,7 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.journal.tails import LeftRecords
+from sprawl.diskless.tails import LeftRecords
 from sprawl.tiers.backup import BackedPartition, BackedSegment, BackedTopic, ClusterBody, LogExtent
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.catalog import Catalog

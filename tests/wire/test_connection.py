@@ -13,7 +13,7 @@ from typing import Any, cast
 
 import pytest
 
-from sprawl.observability.logs import LogLimiter
+from sprawl.reporting.logs import LogLimiter
 from sprawl.security.listener_tls import ServerContext
 from sprawl.security.peers import PeerIdentity
 from sprawl.wire.admission import ConnectionLimits

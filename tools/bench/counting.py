@@ -10,9 +10,9 @@ from __future__ import annotations
 import timeit
 from typing import Any
 
-from sprawl.monitoring.traffic import Traffic
-from sprawl.observability.metrics import Registry
+from sprawl.collectors.traffic import Traffic
 from sprawl.quorum.image import MetadataImage
+from sprawl.reporting.metrics import Registry
 from sprawl.security.access import ANONYMOUS
 from sprawl.wire.dispatch import Handler, Later, RequestContext
 from sprawl_protocol.api import ApiKey

@@ -16,8 +16,8 @@ from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
 from sprawl.console.pages import console_pages
-from sprawl.observability.http import HttpPage, HttpRequest, StatusServer
 from sprawl.operations.links import summary, with_progress
+from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
 from sprawl.runtime.real import RealRuntime
 from sprawl.runtime.real.network import RealNetwork
 

@@ -24,9 +24,9 @@ from typing import Final
 
 from sprawl.config.identity import KeptTwice
 from sprawl.coordinators.led_partitions import partition_of
+from sprawl.diskless.objects import key_of, seal_of
+from sprawl.diskless.writer import JournalWriter
 from sprawl.groups.records import TOPIC as GROUPS_TOPIC
-from sprawl.journal.objects import key_of, seal_of
-from sprawl.journal.writer import JournalWriter
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl.quorum.raft import Role

@@ -66,21 +66,21 @@ _OF_LEADERS: Final = (FaultKind.ISOLATION, FaultKind.SPLIT, FaultKind.KILL)
 """Faults that leave a leader with records of which nobody else knows."""
 _DISKLESS: Final = {**_TRANSACTIONS, "transactional": 0, "partitions": 3, "diskless": True}
 _OF_MOVES: Final = (FaultKind.MOVES, FaultKind.KILL)
-_SHORT_JOURNALS: Final = Mutant("", "sprawl.journal.writer:JournalWriter._keep", ">= _TOGETHER", ">= 2")
+_SHORT_JOURNALS: Final = Mutant("", "sprawl.diskless.writer:JournalWriter._keep", ">= _TOGETHER", ">= 2")
 """A node deletes its objects in small groups, and so more often."""
 _SLOW_SEALERS: Final = Mutant(
     "",
-    "sprawl.journal.tails:seal",
+    "sprawl.diskless.tails:seal",
     "number = await _probable_end(",
     "await asyncio.sleep(6); number = await _probable_end(",
     also=Mutant(
         "",
-        "sprawl.journal.partitions:DisklessPartitions._will_leave",
+        "sprawl.diskless.partitions:DisklessPartitions._will_leave",
         "return owner is not None and",
         "return False and",
         also=Mutant(
             "",
-            "sprawl.journal.partitions:DisklessPartitions._leave",
+            "sprawl.diskless.partitions:DisklessPartitions._leave",
             "until = await writer.settled()",
             "return; until = 0",
             also=_SHORT_JOURNALS,
@@ -90,11 +90,11 @@ _SLOW_SEALERS: Final = Mutant(
 """New leaders seal the journals of nodes that are alive, and take long for it. This is no bug."""
 _OFTEN_SWEPT: Final = Mutant(
     "",
-    "sprawl.journal.partitions:DisklessPartitions.sweep",
+    "sprawl.diskless.partitions:DisklessPartitions.sweep",
     "await asyncio.sleep(self._sweep_seconds)",
     "await asyncio.sleep(1)",
     also=Mutant(
-        "", "sprawl.journal.tails:sweep", "now_ms - found.newest_ms < grace_ms", "now_ms - found.newest_ms < 1000"
+        "", "sprawl.diskless.tails:sweep", "now_ms - found.newest_ms < grace_ms", "now_ms - found.newest_ms < 1000"
     ),
 )
 _OF_JOURNALS: Final = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.ELECT, FaultKind.STORE_BAD, FaultKind.ISOLATION)
@@ -505,7 +505,7 @@ MUTANTS: Final = (
     # -- diskless topics
     Mutant(
         "answer-before-the-object-is-stored",
-        "sprawl.journal.writer:JournalWriter._acknowledge",
+        "sprawl.diskless.writer:JournalWriter._acknowledge",
         "if not await asyncio.shield(putting):",
         "if False:",
         kinds=_OF_JOURNALS,
@@ -513,15 +513,15 @@ MUTANTS: Final = (
     ),
     Mutant(
         "takeover-without-a-seal",
-        "sprawl.journal.partitions:DisklessPartitions._sealed",
+        "sprawl.diskless.partitions:DisklessPartitions._sealed",
         "seal(self._store, journal)",
-        "__import__('sprawl.journal.tails', fromlist=['x'])._probable_end(self._store, journal, 0, 0)",
+        "__import__('sprawl.diskless.tails', fromlist=['x'])._probable_end(self._store, journal, 0, 0)",
         kinds=_OF_JOURNALS,
         world=_DISKLESS,
     ),
     Mutant(
         "seal-in-the-own-journal",
-        "sprawl.journal.partitions:DisklessPartitions._sealed",
+        "sprawl.diskless.partitions:DisklessPartitions._sealed",
         "seal(self._store, journal)",
         "seal(self._store, self.writer.journal)",
         kinds=_OF_JOURNALS,
@@ -529,7 +529,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "records-taken-before-the-tail-is-stored",
-        "sprawl.journal.tail_copy:TailCopy.finish",
+        "sprawl.diskless.tail_copy:TailCopy.finish",
         "await self._replica.until_durable()\n    if",
         "pass\n    if",
         kinds=_OF_JOURNALS,
@@ -545,7 +545,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "producers-of-the-tail-forgotten",
-        "sprawl.journal.tail_copy:TailCopy.finish",
+        "sprawl.diskless.tail_copy:TailCopy.finish",
         "log = self._replica.log",
         "log = self._replica.log; log.producers.clear()",
         kinds=_OF_JOURNALS,
@@ -553,7 +553,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "tail-not-copied",
-        "sprawl.journal.partitions:DisklessPartitions._lead",
+        "sprawl.diskless.partitions:DisklessPartitions._lead",
         "if standing.section:",
         "if False:",
         kinds=_OF_JOURNALS,
@@ -561,7 +561,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "answers-before-those-of-earlier-objects",
-        "sprawl.journal.writer:JournalWriter._store_object",
+        "sprawl.diskless.writer:JournalWriter._store_object",
         "self.latency = clock.monotonic() - began",
         "[each.log.stored(part.end_offset) for part, each in zip(wanted.header.parts, wanted.sections)]",
         kinds=_OF_JOURNALS,
@@ -569,7 +569,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "object-put-again-under-the-next-number",
-        "sprawl.journal.writer:JournalWriter._put_soon",
+        "sprawl.diskless.writer:JournalWriter._put_soon",
         "self._store.put(key,",
         "self._store.put(key_of(self.journal, wanted.header.number + len(puts)),",
         kinds=_OF_JOURNALS,
@@ -577,7 +577,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "any-object-taken-for-the-own",
-        "sprawl.journal.writer:JournalWriter._store_object",
+        "sprawl.diskless.writer:JournalWriter._store_object",
         "own = await self._is_own(key, wanted)",
         "own = True",
         kinds=_OF_JOURNALS,
@@ -585,7 +585,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "own-object-taken-for-a-seal",
-        "sprawl.journal.writer:JournalWriter._store_object",
+        "sprawl.diskless.writer:JournalWriter._store_object",
         "own = await self._is_own(key, wanted)",
         "own = False",
         kinds=_OF_JOURNALS,
@@ -604,7 +604,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "clients-served-before-the-section-is-named",
-        "sprawl.journal.partitions:DisklessPartitions._lead",
+        "sprawl.diskless.partitions:DisklessPartitions._lead",
         "await self._catalog.name_section(key, epoch, section.name, standing.section)",
         "asyncio.get_running_loop().call_later(3, self._background.run, "
         "self._catalog.name_section(key, epoch, section.name, standing.section), 'name')",
@@ -613,7 +613,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "start-not-read-after-a-seal",
-        "sprawl.journal.tails:seal",
+        "sprawl.diskless.tails:seal",
         "if await first_number(store, journal) <= number:",
         "if True:",
         kinds=(FaultKind.MOVES,),
@@ -622,7 +622,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "journal-objects-deleted-before-start-is-raised",
-        "sprawl.journal.writer:JournalWriter.trim",
+        "sprawl.diskless.writer:JournalWriter.trim",
         "await raise_start(self._store, self.journal, gone[-1].end)",
         "pass",
         kinds=_OF_JOURNALS,
@@ -631,7 +631,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "seal-deleted-with-its-journal",
-        "sprawl.journal.tails:_sweep_journal",
+        "sprawl.diskless.tails:_sweep_journal",
         "rest = [key for key in rest if key != key_of(journal, end)]",
         "pass",
         kinds=(FaultKind.PAUSE,),
@@ -640,7 +640,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "deleted-records-come-back",
-        "sprawl.journal.tail_copy:TailCopy.finish",
+        "sprawl.diskless.tail_copy:TailCopy.finish",
         "if self._standing.log_start > log.log_start_offset:",
         "if False:",
         kinds=_OF_MOVES,

@@ -18,16 +18,16 @@ from uuid import UUID
 import typer
 from pyarrow import parquet
 
-from sprawl.lake.conversion import TableMode
-from sprawl.lake.converter_process import ConverterProcess
-from sprawl.lake.lake_table import LakeTable
-from sprawl.lake.manifests import read_manifest, read_manifest_list
-from sprawl.lake.table_writer import TableWriter, WriterSettings
-from sprawl.lake.topic_reader import TopicReader
-from sprawl.lake.topic_table import Lake
 from sprawl.objects.store import ObjectStore, Policy
 from sprawl.routing.topic_client import Leader
 from sprawl.runtime import Runtime
+from sprawl.tables.conversion import TableMode
+from sprawl.tables.converter_process import ConverterProcess
+from sprawl.tables.lake_table import LakeTable
+from sprawl.tables.manifests import read_manifest, read_manifest_list
+from sprawl.tables.table_writer import TableWriter, WriterSettings
+from sprawl.tables.topic_reader import TopicReader
+from sprawl.tables.topic_table import Lake
 from sprawl.wire.client import ConnectionLostError
 from sprawl_protocol.batches import stamp
 from sprawl_protocol.errors import ErrorCode

@@ -79,8 +79,8 @@ def _source(given: str) -> dict[str, str]:
     path = Path(given)
     if not path.is_file():
         return {"bootstrap.servers": given}
+    from sprawl.config.named_files import read_file
     from sprawl.links.client_file import link_settings_of
-    from sprawl.named_files import read_file
 
     try:
         return link_settings_of(read_file(str(path)), read_file)

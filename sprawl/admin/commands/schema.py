@@ -170,8 +170,8 @@ def _indented(schema: dict[str, Any]) -> str:
 
 def _body(client: RegistryClient, file: str, kind: str | None, references: list[str] | tuple[()]) -> dict[str, Any]:
     """Ends the command if the file cannot be used."""
+    from sprawl.config.named_files import read_file
     from sprawl.config.text_files import EncodingError, decode_text
-    from sprawl.named_files import read_file
 
     ending = file[file.rfind(".") :].lower() if "." in file else ""
     chosen = (kind or _KINDS.get(ending, "")).upper()

@@ -79,8 +79,8 @@ def table_run(
     if not can_write_tables():
         fail(f"Tables need an extra: pip install '{TABLES_EXTRA}'.", USAGE)
     from sprawl.admin.table_writing import write_table
-    from sprawl.lake.conversion import TableMode
-    from sprawl.lake.table_writer import WriterSettings
+    from sprawl.tables.conversion import TableMode
+    from sprawl.tables.table_writer import WriterSettings
 
     if mode not in list(TableMode):
         fail(f"{mode}: a mode is {', '.join(TableMode)}.", USAGE)

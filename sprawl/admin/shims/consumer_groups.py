@@ -19,8 +19,8 @@ from sprawl.admin.errors import fail
 from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import add_switches, columns, one_action, parser, target_of
 from sprawl.config.groups import duration_ms
+from sprawl.config.named_files import read_file
 from sprawl.config.text_files import EncodingError, decode_text
-from sprawl.named_files import read_file
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE, ClusterRefusedError
 from sprawl.operations.groups import DEAD, GroupMembers, Partitions, delete_groups, describe_group, membership
 from sprawl.operations.listings import list_groups

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 from typing import Any, Final
 from uuid import UUID
 
+from sprawl.diskless.objects import BadJournalObject, JournalHeader, JournalPart
 from sprawl.intelligence.load import report
 from sprawl.intelligence.load.meter import Carried
-from sprawl.journal.objects import BadJournalObject, JournalHeader, JournalPart
 from sprawl.objects.errors import StoreError
 from sprawl.objects.probe import Marker
 from sprawl.operations.events import parsed_event

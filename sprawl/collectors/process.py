@@ -1,0 +1,133 @@
+"""Metrics of the process: CPU, memory, open files and the lag of the event loop.
+
+The gauges are read on demand. A timer measures how late the event loop runs. `counts` supplies the load that gossip
+sends to other nodes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections import deque
+from functools import cache, partial
+from typing import Final
+
+from sprawl import __version__
+from sprawl.collectors.cpu_limit import cpu_limit
+from sprawl.node.load import ProcessCounts
+from sprawl.reporting.metrics import Registry
+
+LAG_SECONDS: Final = 1.0
+"""Time between measurements of the event loop's lag."""
+_OF_LATE: Final = 10
+_PAGE: Final = os.sysconf("SC_PAGE_SIZE")
+
+
+class ProcessMetrics:
+    """`start` and `stop` control the timer; the gauges exist from the beginning."""
+
+    def __init__(self, registry: Registry) -> None:
+        registry.gauges("sprawl_build_info", "1, with the version as a label.", "version").of(__version__).value = 1
+        registry.counter("process_cpu_seconds_total", "CPU time used, user and system.", cpu_seconds)
+        if os.path.exists("/proc/self/statm"):  # noqa: PTH110
+            registry.gauge("process_resident_memory_bytes", "Memory in use, as the system counts it.", _resident_bytes)
+            registry.gauge("process_open_fds", "Open files and sockets.", _open_files)
+        for what in ("read", "write"):
+            if _disk_bytes(what) is not None:
+                name, text = f"kafka_server_kafkaserver_linux_disk_{what}_bytes", f"Disk bytes of this process: {what}."
+                registry.counter(name, text, partial(_disk_bytes, what))
+        self._lag = registry.histogram("sprawl_loop_lag_seconds", "Delay of timers on the event loop.")
+        self._timer: asyncio.TimerHandle | None = None
+        self._worst_lag: float | None = None
+        self._lags: deque[float] = deque(maxlen=_OF_LATE)
+
+    def start(self) -> None:
+        self._expect(asyncio.get_running_loop())
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def counts(self) -> ProcessCounts:
+        """Returns the totals of the process so far. The lag is the longest since the last call."""
+        lag, self._worst_lag = self._worst_lag, None
+        received, sent = _net_bytes()
+        return ProcessCounts(capacity_seconds(), received, sent, _disk_bytes("write"), lag)
+
+    def recent_lag(self) -> float | None:
+        """Returns the longest recent lag in seconds; None before the first measurement."""
+        return max(self._lags, default=None)
+
+    def _expect(self, loop: asyncio.AbstractEventLoop) -> None:
+        due = loop.time() + LAG_SECONDS
+        self._timer = loop.call_at(due, self._note, loop, due)
+
+    def _note(self, loop: asyncio.AbstractEventLoop, due: float) -> None:
+        late = max(0.0, loop.time() - due)
+        self._lag.observe(late)
+        self._worst_lag = max(late, self._worst_lag or 0.0)
+        self._lags.append(late)
+        self._expect(loop)
+
+
+def seconds_since_start() -> float | None:
+    """Returns the time since the process started, imports included; None if the system does not report it."""
+    try:
+        ticks = int(_proc("stat").rpartition(")")[2].split()[19])
+        return time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
+    except (OSError, AttributeError, ValueError, IndexError):
+        return None
+
+
+def cpu_seconds() -> float:
+    """Returns the CPU time used by this process, user and system."""
+    times = os.times()
+    return times.user + times.system
+
+
+def capacity_seconds() -> float:
+    """Returns the CPU time relative to what the node can use: one core, or less if its cgroup has less."""
+    return cpu_seconds() / _cores()
+
+
+@cache
+def _cores() -> float:
+    return min(1.0, cpu_limit())
+
+
+def _resident_bytes() -> float:
+    return int(_proc("statm").split()[1]) * _PAGE
+
+
+def _open_files() -> float:
+    return len(os.listdir("/proc/self/fd")) - 1  # noqa: PTH208 - importing pathlib takes its time
+
+
+def _net_bytes() -> tuple[float | None, float | None]:
+    """Returns the bytes received and sent by this machine or container, without its loopback."""
+    received = sent = 0
+    try:
+        for line in _proc("net/dev").splitlines()[2:]:
+            name, _, columns = line.partition(":")
+            if name.strip() != "lo":
+                counted = columns.split()
+                received += int(counted[0])
+                sent += int(counted[8])
+    except (OSError, ValueError, IndexError):
+        return None, None
+    return received, sent
+
+
+def _disk_bytes(what: str) -> float | None:
+    """Returns the bytes that this process read from or wrote to disks; None if they are not accessible."""
+    try:
+        counters = dict(line.split(": ") for line in _proc("io").splitlines())
+        return int(counters[f"{what}_bytes"])
+    except (OSError, ValueError, KeyError):
+        return None
+
+
+def _proc(name: str) -> str:
+    with open(f"/proc/self/{name}", encoding="ascii") as file:  # noqa: PTH123
+        return file.read()

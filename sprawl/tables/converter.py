@@ -1,0 +1,424 @@
+"""Turns fetched record batches into Parquet files. It runs as a worker: from a message to its answer."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+from pyarrow import compute
+
+from sprawl.runtime.real.directories import write_atomic
+from sprawl.storage.batches_in_file import BatchesInFile
+from sprawl.tables.conversion import (
+    BeginTable,
+    FileContent,
+    Files,
+    FinishFiles,
+    FinishMerge,
+    GetColumns,
+    KnownSchema,
+    LearnRest,
+    MergeFile,
+    Message,
+    ReadFile,
+    RenewFile,
+    SeenFile,
+    TableColumns,
+    TableMode,
+    TakenRecords,
+    TakeRecords,
+    pack,
+    unpack,
+)
+from sprawl.tables.fitting import paths_of
+from sprawl.tables.parquet_files import CollectedRows, FileWriter, WrittenFile
+from sprawl.tables.record_columns import RecordColumns, committed_records
+from sprawl.tables.refitting import Refitter, decimals_needed, ids_of_file, rest_of, rows_of_file
+from sprawl.tables.schema import (
+    arrow_schema,
+    column_name,
+    extended,
+    parse_type,
+    value_type,
+    with_texts,
+    with_types,
+)
+from sprawl.tables.table_columns import INVALID_RECORDS, KAFKA, NEW_TABLE, REST, TableSchema, column_ids, has_renewed
+from sprawl.tables.values import ConvertedValues, ValueColumns
+from sprawl_protocol.batches import headers
+from sprawl_protocol.messages import AbortedTransaction
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.transaction_markers import ReadCommitted
+
+_KAFKA_TYPE: Final = arrow_schema(NEW_TABLE).field(KAFKA).type
+_FIRST_RECORDS: Final = 200
+_WAITING_BYTES: Final = 16 * 1024 * 1024
+_FULL_BYTES: Final = 128 * 1024 * 1024
+"""Size of a topic's records, or memory for the rows of all topics, that is enough for files. With 180 MB of rows, the
+process needs 700 MB."""
+_ROWS_OF_A_TYPE: Final = 100
+"""A column of numbers becomes text if more than one in so many rows has another value."""
+_FEW_VALUES: Final = 10
+"""So many other values can be mistakes."""
+_MICROSECONDS: Final = 1000
+_LATEST_MS: Final = (1 << 63) // _MICROSECONDS
+"""Times beyond it have no place in a table."""
+_LAST_OFFSET: Final = (1 << 63) - 1
+
+
+class Converters:
+    """Has a converter for each topic. The first line of a message names the topic."""
+
+    def __init__(self) -> None:
+        self._topics: dict[bytes, Converter] = {}
+
+    def __call__(self, message: bytes) -> bytes:
+        """Answers nothing if the topic's table was not begun in this process."""
+        topic, _, rest = message.partition(b"\n")
+        if not rest:
+            self._topics.pop(topic, None)
+            return b""
+        asked = unpack(rest)
+        if isinstance(asked, BeginTable):
+            self._topics[topic] = Converter(asked)
+        converter = self._topics.get(topic)
+        if converter is None:
+            return b""
+        answer = converter.answer(asked)
+        if isinstance(answer, TakenRecords):
+            answer = replace(answer, is_full=self._is_full(converter))
+        return b"".join(pack(answer))
+
+    def _is_full(self, converter: Converter) -> bool:
+        """Returns True if the topic has enough records, or more than its share of a full memory."""
+        held = [size for each in self._topics.values() if (size := each.held)]
+        is_crowded = sum(held) >= _FULL_BYTES and converter.held * len(held) >= sum(held)
+        return converter.size >= _FULL_BYTES or is_crowded
+
+
+class Converter:
+    def __init__(self, begin: BeginTable, rows: CollectedRows | None = None) -> None:
+        """`rows` takes the rows in place of files."""
+        types = {column_name(name): parse_type(kind) for name, kind in begin.types.items()}
+        begun = TableSchema(tuple(begin.columns), begin.last_id)
+        self._schema = with_types(begun, types)
+        if has_renewed(begun, self._schema):  # some values may not fit the chosen types
+            self._schema = extended(self._schema, pa.struct([(REST, pa.string())]), siblings=False)
+        self._types = types
+        self._values = ValueColumns(TableMode(begin.mode), types, has_registry=begin.has_registry)
+        self._files, self._invalid, self._merged = FileWriter(), FileWriter(), FileWriter()
+        self._rows = rows or self._files
+        self._merge_schema = self._schema
+        self._rest: Counter[str] = Counter()
+        """Values in `rest` since the last `FinishFiles`, by field."""
+        self._table_rows, self._table_rest = begin.rows, Counter(begin.rest)
+        """Numbers of all rows, and of their values in `rest`."""
+        self._merged_rest: Counter[str] = Counter()
+        """Changes by merges."""
+        self.size = 0
+        """Bytes of all records that were taken since the last `FinishFiles`."""
+        self._has_begun = False
+        self._waiting: dict[int, RecordColumns] = {}
+        """Records that wait for more, by partition, because Arrow takes 0.7 ms to begin."""
+        self._finished: list[WrittenFile] = []
+        """Files that the writer may read now."""
+
+    @property
+    def rest(self) -> Mapping[str, int]:
+        """Returns the number of values in `rest` since the last `FinishFiles`, by field."""
+        return self._rest
+
+    @property
+    def held(self) -> int:
+        """Returns the memory that the records need until the next `FinishFiles`."""
+        return sum(each.size for each in self._waiting.values()) + self._rows.size + self._invalid.size
+
+    def answer(self, asked: Message) -> Message:
+        if isinstance(asked, ReadFile):
+            written = self._finished[asked.number]
+            content, written.content = written.content, b""  # an idle topic needs no memory
+            return FileContent(_stored_or_given(content, asked.path))
+        self._finished = []
+        match asked:
+            case BeginTable():
+                return TakenRecords(0, -1, 0)
+            case KnownSchema():
+                self.know(asked)
+                return TakenRecords(0, -1, 0)
+            case TakeRecords():
+                return self.take(asked)
+            case FinishFiles():
+                return self._finish()
+            case MergeFile():
+                return self._merge(asked)
+            case GetColumns():
+                schema = self.settled_schema()
+                return TableColumns(schema.columns, schema.last_id)
+            case LearnRest():
+                return self._learn_rest(asked)
+            case RenewFile():
+                return self._renew(asked)
+            case FinishMerge():
+                merged = self._merged.finish(self._merge_schema)
+                return self._described(self._merge_schema, merged, [], self._merged_rest)
+        raise ValueError("no message for a converter")
+
+    def know(self, schema: KnownSchema) -> None:
+        self._values.schemas.know(schema)
+
+    def settled_schema(self) -> TableSchema:
+        """Returns the schema of all rows, once all records that were taken have one."""
+        self._convert_waiting()
+        mixed = {
+            path: pa.string()
+            for path, count in self._table_rest.items()
+            if count > max(_FEW_VALUES, self._table_rows // _ROWS_OF_A_TYPE) and path not in self._types
+        }
+        if mixed:
+            self._change_schema(with_texts(self._schema, mixed))
+        return self._schema
+
+    def take(self, take: TakeRecords) -> TakenRecords:
+        """Takes fewer records if it cannot read, or lacks a schema for, those behind them. Raises `ProtocolError`."""
+        aborted = [AbortedTransaction(producer_id=producer, first_offset=first) for first, producer in take.aborted]
+        committed = ReadCommitted(aborted)
+        taken = TakenRecords(take.start, -1, 0)
+        for batches in [take.batches] if take.file is None else BatchesInFile(*take.file).read():
+            more = self._take_batches(replace(take, start=taken.next_offset), batches, committed)
+            if more.missing:
+                if taken.next_offset == take.start:
+                    return more
+                break
+            taken = replace(more, rows=taken.rows + more.rows)
+        return replace(taken, is_damaged=take.file is not None and taken.next_offset == take.start)
+
+    def _take_batches(self, take: TakeRecords, batches: Buffer, committed: ReadCommitted) -> TakenRecords:
+        rows = 0
+        pieces: Iterable[RecordColumns] = committed_records(batches, committed, take.start)
+        if self._values.schema != take.schema:
+            self._convert_waiting()
+            self._values.schema = take.schema
+        if self._values.has_registry:
+            pieces = list(pieces)
+            missing = {
+                name
+                for records in pieces
+                if not records.problem
+                for name in self._values.schemas.missing(records, take.schema)
+            }
+            if missing:
+                return TakenRecords(take.start, -1, 0, missing=sorted(missing))
+        end = _LAST_OFFSET if take.end is None else take.end
+        for records in pieces:
+            self.size += records.size
+            if records.problem:
+                if records.offsets[0] < end:
+                    rows += 1
+                    self._convert_waiting()
+                    self._add(take.partition, records, self._invalid_value(records.problem))
+                continue
+            if take.end is not None:
+                records, _ = records.split(bisect_left(records.offsets, end))
+            rows += len(records)
+            for offset in take.fatal:
+                at = bisect_left(records.offsets, offset)
+                if records.offsets[at : at + 1] == [offset]:
+                    before, rest = records.split(at)
+                    fatal, records = rest.split(1)
+                    self._collect(take.partition, before)
+                    self._convert_waiting()
+                    self._add(take.partition, fatal, self._invalid_value("it ends the process that converts records"))
+            self._collect(take.partition, records)
+        next_offset, epoch = take.start, -1
+        for _, header in headers(batches):
+            if header.base_offset < end:
+                next_offset, epoch = max(next_offset, header.next_offset), header.partition_leader_epoch
+        return TakenRecords(min(next_offset, end), epoch, rows)
+
+    def _collect(self, partition: int, records: RecordColumns) -> None:
+        waiting = self._waiting.setdefault(partition, records)
+        if waiting is not records:
+            waiting.extend(records)
+        if waiting.is_full:
+            self._convert(partition, self._waiting.pop(partition))
+        elif sum(each.size for each in self._waiting.values()) >= _WAITING_BYTES:
+            self._convert_waiting()
+
+    def _convert_waiting(self) -> None:
+        while self._waiting:
+            self._convert(*self._waiting.popitem())
+
+    def _convert(self, partition: int, records: RecordColumns) -> None:
+        if not len(records):
+            return
+        if not self._has_begun and len(records) > _FIRST_RECORDS:
+            self._has_begun = True
+            first, records = records.split(_FIRST_RECORDS)  # the others are read together, once there are columns
+            self._convert(partition, first)
+        try:
+            found = self._values.convert(records, self._schema)
+        except (pa.ArrowException, ArithmeticError, LookupError, RecursionError, TypeError, ValueError) as problem:
+            if len(records) > 1:  # find the one that cannot be converted
+                for half in records.split(len(records) // 2):
+                    self._convert(partition, half)
+                return
+            if isinstance(problem, MemoryError):
+                raise  # another process, without the other topics, may have enough
+            found = self._invalid_value(f"it cannot be converted: {problem!r}")
+        self._add(partition, records, found)
+
+    def _invalid_value(self, reason: str) -> ConvertedValues:
+        return ConvertedValues(self._schema, pa.nulls(1, value_type(self._schema)), invalid={0: reason})
+
+    def _add(self, partition: int, records: RecordColumns, found: ConvertedValues) -> None:
+        self._change_schema(found.schema)
+        self._rest.update(found.rest)
+        self._table_rest.update(found.rest)
+        self._table_rows += len(records)
+        kafka = _kafka_column(partition, records, {**found.plain, **{at: records.values[at] for at in found.invalid}})
+        valid = _with_columns(
+            kafka, dict(zip((each.name for each in found.rows.type), found.rows.flatten(), strict=True))
+        )
+        if found.invalid:
+            wrong = sorted(found.invalid)
+            reasons = pa.array([found.invalid[at] for at in wrong], pa.string())
+            self._invalid.add(_with_columns(kafka.take(pa.array(wrong)), {"reason": reasons}), INVALID_RECORDS)
+            valid = valid.filter(pa.array([at not in found.invalid for at in range(len(records))]))
+        if len(valid):
+            self._rows.add(valid, self._schema)
+
+    def _change_schema(self, schema: TableSchema) -> None:
+        """Takes a schema for all rows since the last `FinishFiles`."""
+        if has_renewed(self._schema, schema):
+            schema = self._with_decimals(schema, self._rows.held())
+            refitter = Refitter(schema)
+            self._rows.rewrite(refitter.fitted, schema)
+            self._rest.update(refitter.rest)
+            self._table_rest.update(refitter.rest)
+        self._schema = schema
+
+    def _with_decimals(self, schema: TableSchema, held: Iterable[pa.StructArray]) -> TableSchema:
+        """Returns the schema with decimals where rows have whole numbers that a double cannot hold."""
+        for rows in held:
+            needed = decimals_needed(rows, pa.struct(list(arrow_schema(schema))))
+            if needed is not None:
+                schema = extended(schema, needed, siblings=False, types=self._types)
+        return schema
+
+    def _learn_rest(self, asked: LearnRest) -> SeenFile:
+        for rows in rows_of_file(asked.content):
+            objects = [each for each in rest_of(rows) if isinstance(each, dict)]
+            for each in objects:
+                self._merged_rest.update(paths_of(each))
+                self._table_rest.update(paths_of(each))
+            self._change_schema(self._values.learn(objects, self._schema))
+        return SeenFile()
+
+    def _renew(self, asked: RenewFile) -> SeenFile:
+        has_rest = asked.with_rest and any(map(rest_of, rows_of_file(asked.content)))
+        if ids_of_file(asked.content) <= column_ids(self._schema.columns) and not has_rest:
+            return SeenFile()
+        schema = self._with_decimals(self._schema, rows_of_file(asked.content))
+        if schema is not self._schema:
+            self._change_schema(schema)
+            return SeenFile(is_outgrown=True)
+        self._merge_schema, refitter = schema, Refitter(schema)
+        for rows in rows_of_file(asked.content):
+            self._merged.add(refitter.fitted(rows), schema)
+        self._merged_rest.update(refitter.rest)
+        self._table_rest.update(refitter.rest)
+        return SeenFile(is_current=False)
+
+    def _finish(self) -> Files:
+        schema = self.settled_schema()
+        self.size = 0
+        invalid = self._invalid.finish(INVALID_RECORDS)
+        return self._described(schema, self._files.finish(schema), invalid, self._rest)
+
+    def _merge(self, merged: MergeFile) -> TakenRecords:
+        """Older files lack the columns that came later."""
+        self._merge_schema = TableSchema(tuple(merged.columns), merged.last_id)
+        for rows in rows_of_file(merged.content):
+            for partition, end in merged.ends:
+                kafka = rows.field(KAFKA)
+                is_lost = compute.and_(
+                    compute.equal(kafka.field("partition"), partition),
+                    compute.greater_equal(kafka.field("offset"), end),
+                )
+                rows = rows.filter(compute.invert(is_lost))
+            if len(rows):
+                self._merged.add(rows, self._merge_schema)
+        return TakenRecords(0, -1, 0)
+
+    def _described(
+        self, schema: TableSchema, rows: list[WrittenFile], invalid: list[WrittenFile], rest: Counter[str]
+    ) -> Files:
+        self._finished = [*rows, *invalid]
+        changes = {name: count for name, count in rest.items() if count}
+        rest.clear()
+        return Files(
+            schema.columns,
+            schema.last_id,
+            [each.description for each in rows],
+            [each.description for each in invalid],
+            changes,
+        )
+
+
+def _stored_or_given(content: bytes, path: str) -> bytes:
+    """Returns the content unless it could be stored. The node can say why, because it has the same problem."""
+    if path:
+        with suppress(OSError):
+            write_atomic(path, content)
+            return b""
+    return content
+
+
+def _kafka_column(partition: int, records: RecordColumns, values: dict[int, bytes | None]) -> pa.StructArray:
+    count = len(records)
+    times = [each * _MICROSECONDS if 0 <= each < _LATEST_MS else None for each in records.timestamps]
+    plain: list[bytes | None] = [None] * count
+    for at, value in values.items():
+        plain[at] = value
+    columns = {
+        "partition": [partition] * count,
+        "offset": records.offsets,
+        "timestamp": times,
+        "key": records.keys,
+        "tombstone": [each is None for each in records.values],
+        "value": plain,
+    }
+    arrays = {name: pa.array(each, _KAFKA_TYPE.field(name).type) for name, each in columns.items()}
+    arrays["headers"] = _headers(records)
+    return pa.StructArray.from_arrays([arrays[each.name] for each in _KAFKA_TYPE], fields=list(_KAFKA_TYPE))
+
+
+def _headers(records: RecordColumns) -> pa.ListArray:
+    kind = _KAFKA_TYPE.field("headers").type
+    counts = np.zeros(len(records) + 1, np.int32)
+    for at, some in records.headers.items():
+        counts[at + 1] = len(some)
+    found = [each for at in sorted(records.headers) for each in records.headers[at]]
+    names = [name if name.isascii() else _readable(name) for name, _ in found]
+    parts = [pa.array(names, pa.string()), pa.array([value for _, value in found], pa.binary())]
+    items = pa.StructArray.from_arrays(parts, fields=list(kind.value_type))
+    return pa.ListArray.from_arrays(pa.array(counts.cumsum(dtype=np.int32)), items, type=kind)
+
+
+def _readable(name: str) -> str:
+    """Names that are not UTF-8 get marks in place of the wrong bytes."""
+    return name.encode(errors="surrogateescape").decode(errors="replace")
+
+
+def _with_columns(kafka: pa.StructArray, columns: dict[str, pa.Array]) -> pa.StructArray:
+    fields = [
+        pa.field(KAFKA, kafka.type, nullable=False),
+        *(pa.field(name, each.type) for name, each in columns.items()),
+    ]
+    return pa.StructArray.from_arrays([kafka, *columns.values()], fields=fields)

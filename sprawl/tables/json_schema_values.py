@@ -1,0 +1,74 @@
+"""Reads JSON values with a schema, and the columns that the schema describes."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import Any, Final
+
+import pyarrow as pa
+
+from sprawl.schemas.errors import SchemaError
+from sprawl.schemas.exact_json import exact_number
+from sprawl.schemas.framing import Framed
+from sprawl.schemas.json_schema_parts import parts_of
+from sprawl.tables.avro_values import WHOLE
+from sprawl.tables.schema import MOST_MESSAGES
+
+_KINDS: Final = {"boolean": pa.bool_(), "integer": pa.int64(), "number": pa.float64(), "string": pa.string()}
+_FORMATS: Final = {"date": pa.date32(), "date-time": pa.timestamp("us", "UTC"), "uuid": pa.uuid()}
+
+
+def _number(text: str) -> float:
+    """JSON Schema takes 5.0 for the integer 5, and so do Kafka's converters."""
+    number = exact_number(text)
+    return int(number) if number.is_integer() and Decimal(text) == number else number
+
+
+class JsonSchemaValues:
+    def __init__(self, text: str, references: Mapping[str, str]) -> None:
+        root = json.loads(text)
+        self._others = {name: json.loads(each) for name, each in references.items()}
+        self._left = iter(range(MOST_MESSAGES))
+        found = self._kind(root, root, ())
+        self._is_object = pa.types.is_struct(found)
+        self.shape = found if self._is_object else pa.struct([(WHOLE, found)])
+
+    def read(self, framed: Framed) -> tuple[dict[str, Any], pa.StructType]:
+        """Raises `SchemaError`."""
+        try:
+            value = json.loads(framed.data, parse_float=_number)
+        except (ValueError, RecursionError) as problem:
+            raise SchemaError(f"it is no JSON: {problem}") from None
+        if value is None:
+            return {}, self.shape
+        if self._is_object and not isinstance(value, dict):
+            raise SchemaError("it is no object, as its schema demands")
+        return (value if self._is_object else {WHOLE: value}), self.shape
+
+    def _kind(self, schema: Any, root: Any, around: tuple[int, ...]) -> pa.DataType:
+        """`root` is the document that `#/...` refers to. Returns text for all that has no other column."""
+        parts = list(parts_of(schema, root, self._others))
+        if any(id(each) in around for each, _ in parts) or next(self._left, None) is None:
+            return pa.string()
+        kinds = [self._own_kind(each, document, (*around, id(each))) for each, document in parts]
+        fields = {each.name: each for kind in kinds if pa.types.is_struct(kind) for each in kind}
+        if fields:
+            return pa.struct(list(fields.values()))
+        return next((each for each in kinds if each != pa.string()), pa.string())
+
+    def _own_kind(self, schema: dict[str, Any], root: Any, around: tuple[int, ...]) -> pa.DataType:
+        names = schema.get("type", "object" if "properties" in schema else "")
+        kinds = [each for each in ([names] if isinstance(names, str) else names) if each != "null"]
+        if len(kinds) != 1:
+            return pa.string()
+        if kinds[0] == "object" and schema.get("properties"):
+            return pa.struct([(name, self._kind(each, root, around)) for name, each in schema["properties"].items()])
+        if kinds[0] == "object" and isinstance(schema.get("additionalProperties"), dict):
+            return pa.map_(pa.string(), self._kind(schema["additionalProperties"], root, around))
+        if kinds[0] == "array" and isinstance(schema.get("items"), dict):
+            return pa.list_(self._kind(schema["items"], root, around))
+        if kinds[0] == "string":
+            return _FORMATS.get(schema.get("format", ""), pa.string())
+        return _KINDS.get(kinds[0], pa.string())

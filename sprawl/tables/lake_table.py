@@ -1,0 +1,320 @@
+"""One table in a store: finds its newest version, and adds the next one.
+
+A writer creates `metadata/v<N>.metadata.json` only if it does not exist. So of several writers one succeeds, and the
+others look at the new version before they try again. `version-hint.text` tells readers where to begin to look.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, replace
+from typing import Any, Final, TypeVar
+from uuid import UUID
+
+from sprawl.objects.contract import Content, ListedObject
+from sprawl.objects.errors import NotFound, PreconditionFailed
+from sprawl.runtime import Buffer, Runtime
+from sprawl.tables.conversion import DataFile
+from sprawl.tables.manifests import (
+    ManifestEntry,
+    listed,
+    read_manifest,
+    read_manifest_list,
+    write_manifest,
+    write_manifest_list,
+)
+from sprawl.tables.metadata_json import decoded, joined
+from sprawl.tables.table_columns import TableSchema
+from sprawl.tables.table_metadata import OFFSETS, SNAPSHOT_AGE_MS, Gap, Positions, TableSnapshot, TableVersion
+from sprawl.tables.table_store import TableDirectory, TableStore
+
+log = logging.getLogger("sprawl.lake.lake_table")  # the released name
+T = TypeVar("T")
+R = TypeVar("R")
+KnownManifests = dict[str, list[ManifestEntry]]
+"""Contents of the present manifests by their paths. A manifest never changes, and its path is random."""
+
+_HINT: Final = "version-hint.text"
+_VERSION: Final = re.compile(r".*/v(\d+)\.metadata\.json")
+_DELETED: Final = "deleted/metadata"
+"""Place of manifests with removed files. Version aab9c99 takes all files of all manifests for present ones, and finds a
+manifest by the last two parts of its path. So it finds an empty one in `metadata` instead, while a cluster is
+upgraded."""
+_DIRECTORIES: Final = ("data", "metadata", _DELETED)
+_MOST_MANIFESTS: Final = 100
+"""More become one: each commit reads and writes their list."""
+_FILES_PER_MANIFEST: Final = 1000
+_YOUNG_MS: Final = 86_400_000
+"""Writing all files again for a renewed column can take hours."""
+_OLD_VERSION_MS: Final = 86_400_000
+_READ_AT_ONCE: Final = 16
+_ATTEMPT_SECONDS: Final = 300.0
+"""Longest time between looking for the newest version and adding the next one. Old versions stay much longer, so that a
+writer cannot take the place of a deleted one."""
+
+
+@dataclass(frozen=True, slots=True)
+class TableChange:
+    """Rows for a table, with the offsets that they begin and end at."""
+
+    start: Positions
+    end: Positions
+    schema: TableSchema
+    files: Sequence[DataFile]
+    invalid: Sequence[DataFile] = ()
+    gaps: Sequence[Gap] = ()
+    removed: Sequence[ManifestEntry] = ()
+    """Files whose rows are in `files`, too, or have to leave the table."""
+    rest: Mapping[str, int] = field(default_factory=dict)
+    """Change of the number of values in `rest`, by field."""
+
+
+class LakeTable:
+    def __init__(
+        self, store: TableStore, place: str, location: str, runtime: Runtime, known: KnownManifests | None = None
+    ) -> None:
+        """`place` is the table's directory in the store, `location` the same for readers. Objects of one table may
+        share `known`."""
+        self._store = store
+        self._place = place
+        self.location = location
+        self._runtime = runtime
+        self._newest: TableVersion | None = None
+        self._looked = 0.0
+        self._known = {} if known is None else known
+        self.snapshot_age_ms = SNAPSHOT_AGE_MS
+        """Age at which snapshots leave."""
+        self._texts: dict[tuple[int, int, str], str] = {}
+        """JSON of the snapshots of the last version, by id, time and offsets."""
+
+    async def newest(self) -> TableVersion | None:
+        """Returns None if there is no table yet. Raises `StoreError`."""
+        self._looked = self._runtime.clock.monotonic()
+        number = max(await self._hint(), 0 if self._newest is None else self._newest.number)
+        found = self._newest
+        if found is None or found.number != number:
+            found = await self._read(number) if number else None
+        if found is None:
+            number = await self._highest_listed()
+            found = await self._read(number) if number else None
+        while found is not None and (later := await self._read(found.number + 1)) is not None:
+            found = later
+        self._newest = found
+        return found
+
+    async def create(self, schema: TableSchema, properties: dict[str, str]) -> TableVersion:
+        """Returns the new table, or that of a writer who was quicker. Raises `StoreError`."""
+        number = str(UUID(bytes=self._runtime.token_bytes(16), version=4))
+        first = TableVersion.first(self.location, number, schema, properties, self._runtime.clock.agreed_ms())
+        await self._add(first)
+        found = await self.newest()
+        assert found is not None, "there is a first version"
+        return found
+
+    async def store(self, file: DataFile, read: Callable[[str], Awaitable[Buffer]]) -> DataFile:
+        """Stores a data file, which counts once a snapshot names it. Raises `StoreError`.
+
+        `read` takes a path where it may store the file itself, or nothing. It returns the content unless it did so.
+        """
+        name, store = f"{self._runtime.token_bytes(16).hex()}.parquet", self._store
+        path = await store.path(f"{self._place}/data/{name}") if isinstance(store, TableDirectory) else ""
+        content = await read(path)
+        if len(content):
+            await self._put("data", name, content)
+        return replace(file, path=f"{self.location}/data/{name}")
+
+    async def read(self, file: DataFile) -> Content:
+        """Raises `StoreError`."""
+        return await self._store.get(self._key(file.path))
+
+    async def files(self, version: TableVersion) -> list[ManifestEntry]:
+        """Returns the data files in the order of their rows. Raises `StoreError`."""
+        manifests = await self._manifests(version)
+        found = await _each(self._entries, manifests)
+        self._known.clear()
+        self._known.update(zip((each["manifest_path"] for each in manifests), found, strict=True))
+        return sorted((each for some in found for each in some), key=lambda each: each.sequence)
+
+    async def clean(self, version: TableVersion) -> int:
+        """Deletes objects that no snapshot of the newest version needs. Returns their number. Raises `StoreError`.
+
+        Young ones stay, because another writer may be about to commit them, and old versions stay for a day.
+        """
+        lists = [each["manifest-list"] for each in version.content["snapshots"]]
+        manifests = {each["manifest_path"]: each for some in await _each(self._listed_in, lists) for each in some}
+        files = {each.file.path for some in await _each(self._entries, list(manifests.values())) for each in some}
+        used = {path.rsplit("/", 1)[1] for path in (*lists, *manifests, *files)} | {_HINT}
+        now, gone = self._runtime.clock.expiry_ms(), []
+        for each in [found for directory in _DIRECTORIES async for found in self._listed(f"{directory}/")]:
+            number = _VERSION.fullmatch(each.key)
+            old = now - each.modified_ms > (_YOUNG_MS if number is None else _OLD_VERSION_MS)
+            if old and each.key.rsplit("/", 1)[1] not in used and (number is None or int(number[1]) < version.number):
+                gone.append(each.key)
+        await self._store.delete_many(gone)
+        return len(gone)
+
+    async def delete(self) -> None:
+        """Deletes the table with all its objects. Raises `StoreError`."""
+        for directory in (_DELETED, "data", "metadata"):  # while there is metadata, the next attempt finds the table
+            await self._store.delete_many([each.key async for each in self._listed(f"{directory}/")])
+
+    async def add(self, base: TableVersion, change: TableChange) -> TableVersion | None:
+        """Returns the next version after `base`; None if another writer was quicker. Raises `StoreError`."""
+        version = await self._changed(base, change)
+        in_time = self._runtime.clock.monotonic() - self._looked < _ATTEMPT_SECONDS
+        return version if in_time and await self._add(version) else None
+
+    async def _changed(self, base: TableVersion, change: TableChange) -> TableVersion:
+        base = base.with_schema(change.schema)
+        snapshot_id, sequence = int.from_bytes(self._runtime.token_bytes(8)) >> 2, base.sequence + 1
+        place = max((each.sequence for each in change.removed), default=sequence)
+        entries = [ManifestEntry(each, snapshot_id, place) for each in change.files]
+        manifests, gone = [], {each.file.path for each in change.removed}
+        present = await self._manifests(base)
+        for each in present:
+            small = each["added_files_count"] + each["existing_files_count"] < _FILES_PER_MANIFEST
+            if gone or (small and len(present) > _MOST_MANIFESTS):
+                inside = await self._entries(each)
+                kept = [entry for entry in inside if entry.file.path not in gone]
+                if len(kept) < len(inside) or (small and len(present) > _MOST_MANIFESTS):
+                    entries += kept
+                    continue
+            manifests.append(each)
+        if entries:
+            data = await write_manifest(entries, snapshot_id, base.schema)
+            path = await self._put("metadata", f"{snapshot_id:x}-m0.avro", data)
+            manifests.insert(0, listed(path, len(data), entries, snapshot_id, sequence))
+        if change.removed:
+            name = f"{snapshot_id:x}-m1.avro"
+            data = await write_manifest(change.removed, snapshot_id, base.schema, deleted=True)
+            await self._put("metadata", name, await write_manifest([], snapshot_id, base.schema))
+            path = await self._put(_DELETED, name, data)
+            manifests.append(listed(path, len(data), change.removed, snapshot_id, sequence, deleted=True))
+        data = await write_manifest_list(manifests, snapshot_id, sequence)
+        path = await self._put("metadata", f"snap-{snapshot_id:x}.avro", data)
+        added = sum(each.rows for each in change.files)
+        removed = sum(each.file.rows for each in change.removed)
+        snapshot = TableSnapshot(
+            snapshot_id,
+            _operation(change),
+            path,
+            change.end,
+            added_files=len(change.files),
+            added_rows=added,
+            removed_files=len(change.removed),
+            removed_rows=removed,
+            invalid=[asdict(each) for each in change.invalid],
+            gaps=change.gaps,
+            rest=change.rest,
+        )
+        return base.then(snapshot, self._runtime.clock.agreed_ms(), self.snapshot_age_ms)
+
+    async def _manifests(self, version: TableVersion) -> list[dict[str, Any]]:
+        """Returns those with present files."""
+        found = [] if version.snapshot is None else await self._listed_in(version.snapshot["manifest-list"])
+        return [each for each in found if not each["deleted_files_count"]]
+
+    async def _listed_in(self, path: str) -> list[dict[str, Any]]:
+        return read_manifest_list(await self._get(path))
+
+    async def _entries(self, manifest: Mapping[str, Any]) -> list[ManifestEntry]:
+        path = manifest["manifest_path"]
+        return self._known.get(path) or await read_manifest(await self._get(path))
+
+    async def _add(self, version: TableVersion) -> bool:
+        """Returns False if another writer was quicker."""
+        try:
+            await self._store.put(self._version_key(version.number), self._encoded(version), if_absent=True)
+        except PreconditionFailed:
+            return False
+        self._newest = version
+        await self._raise_hint(version.number)
+        return True
+
+    def _encoded(self, version: TableVersion) -> bytes:
+        """Encodes only the new snapshots: with a commit each second, there are thousands of the last hour."""
+        snapshots = {
+            (each["snapshot-id"], each["timestamp-ms"], each["summary"][OFFSETS]): each
+            for each in version.content["snapshots"]
+        }
+        self._texts = {known: self._texts.get(known) or json.dumps(each) for known, each in snapshots.items()}
+        others = {name: each for name, each in version.content.items() if name != "snapshots"}
+        return joined(others, list(self._texts.values())).encode()
+
+    async def _raise_hint(self, number: int) -> None:
+        """Lets readers find the version. Another writer may have stored a higher number, which stays."""
+        key = f"{self._place}/metadata/{_HINT}"
+        while True:
+            try:
+                etag = (await self._store.head(key)).etag
+            except NotFound:
+                etag = None
+            if await self._hint() >= number:
+                return
+            try:
+                await self._store.put(key, str(number).encode(), if_absent=etag is None, if_match=etag)
+                return
+            except PreconditionFailed:
+                continue
+
+    async def _hint(self) -> int:
+        try:
+            return int(bytes(await self._store.get(f"{self._place}/metadata/{_HINT}")))
+        except (NotFound, ValueError):
+            return 0
+
+    async def _highest_listed(self) -> int:
+        found = [_VERSION.fullmatch(each.key) async for each in self._listed("metadata/")]
+        return max((int(each[1]) for each in found if each), default=0)
+
+    async def _listed(self, directory: str) -> AsyncIterator[ListedObject]:
+        after = None
+        while True:
+            page = await self._store.list(f"{self._place}/{directory}", after=after)
+            for each in page.objects:
+                yield each
+            after = page.after
+            if after is None:
+                return
+
+    async def _read(self, number: int) -> TableVersion | None:
+        try:
+            return TableVersion(number, await decoded(bytes(await self._store.get(self._version_key(number)))))
+        except NotFound:
+            return None
+
+    async def _put(self, directory: str, name: str, data: Buffer) -> str:
+        await self._store.put(f"{self._place}/{directory}/{name}", data)
+        return f"{self.location}/{directory}/{name}"
+
+    async def _get(self, path: str) -> bytes:
+        return bytes(await self._store.get(self._key(path)))
+
+    def _key(self, path: str) -> str:
+        """Finds the file also if the directory was moved."""
+        directory, name = path.rsplit("/", 1)
+        return f"{self._place}/{next(each for each in _DIRECTORIES[::-1] if directory.endswith(f'/{each}'))}/{name}"
+
+    def _version_key(self, number: int) -> str:
+        return f"{self._place}/metadata/v{number}.metadata.json"
+
+
+def _operation(change: TableChange) -> str:
+    """Returns Iceberg's name. Readers that follow changes skip a `replace`, because it has the same rows."""
+    if not change.removed:
+        return "append"
+    if change.start != change.end:
+        return "overwrite"  # records were lost, and others take their offsets
+    return "replace" if change.files else "delete"
+
+
+async def _each(read: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
+    """Reads some at a time: a table with a commit each second has thousands, and its writer waits."""
+    found: list[R] = []
+    for at in range(0, len(items), _READ_AT_ONCE):
+        found += await asyncio.gather(*map(read, items[at : at + _READ_AT_ONCE]))
+    return found

@@ -1,0 +1,342 @@
+"""The columns of a table, and the changes that they may go through.
+
+Arrow types describe what a source has. `extended` adds the missing columns, each with an id of its own.
+A type may only grow as Iceberg allows: int to long, float to double, and decimals with more digits. If the numbers of a
+JSON field need another type, the column is renewed: it gets another id, and all files must be written again.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import pyarrow as pa
+
+from sprawl.tables.simple_kinds import EXACT_DECIMAL, WHOLE_DECIMAL
+from sprawl.tables.table_columns import KAFKA, REST, Column, TableSchema
+
+MOST_COLUMNS: Final = 500
+"""Readers get slow with more, and each costs memory in every file."""
+MOST_MESSAGES: Final = 5000
+"""Objects of a schema that are searched for columns. Types that contain each other have millions; the rest is JSON."""
+_FIELD_ID: Final = b"PARQUET:field_id"
+_DOC: Final = b"doc"
+NO_CONTENT: Final = {_DOC: b"no value with content so far"}
+"""Marks columns for fields that were `[]` or `{}` each time. Their type is a guess until there is content."""
+NO_TYPES: Final[Mapping[str, pa.DataType]] = {}
+_RESERVED: Final = re.compile(rf"({KAFKA}|{REST})_*", re.IGNORECASE)
+_PRIMITIVES: Final = {
+    "boolean": pa.bool_(),
+    "int": pa.int32(),
+    "long": pa.int64(),
+    "float": pa.float32(),
+    "double": pa.float64(),
+    "date": pa.date32(),
+    "timestamp": pa.timestamp("us"),
+    "timestamptz": pa.timestamp("us", "UTC"),
+    "string": pa.string(),
+    "binary": pa.binary(),
+    "uuid": pa.uuid(),
+}
+_NAMES: Final = {kind: name for name, kind in _PRIMITIVES.items()}
+_MOST_NAMES: Final = 10
+"""Names that are tried for a field whose type has changed."""
+_WHOLE: Final = ("int", "long")
+_NUMBERS: Final = (*_WHOLE, "float", "double")
+_SIMPLE: Final = ("boolean", *_NUMBERS, "decimal(38, 0)", "decimal(38, 9)")
+_GROWS: Final = {("int", "long"), ("float", "double")}
+_TURKISH_I: Final = {ord(each): "i" for each in "İı"}
+"""Java, and so Spark, takes these letters for an i if it ignores the case. It cannot read tables with both."""
+_DECIMAL: Final = re.compile(r"decimal\((\d+), ?(\d+)\)")
+_FIXED: Final = re.compile(r"fixed\[(\d+)\]")
+
+
+def arrow_schema(schema: TableSchema) -> pa.Schema:
+    """Returns the same as an Arrow schema, whose fields have their ids for Parquet."""
+    return pa.schema([_arrow_field(each) for each in schema.columns])
+
+
+def value_type(schema: TableSchema) -> pa.StructType:
+    """Returns the columns that come from a record's value."""
+    return pa.struct([each for each in arrow_schema(schema) if each.name != KAFKA])
+
+
+def extended(
+    schema: TableSchema, wanted: pa.StructType, *, siblings: bool, types: Mapping[str, pa.DataType] = NO_TYPES
+) -> TableSchema:
+    """Adds what `wanted` has and the table lacks.
+
+    A field whose type does not fit its column gets a column `name_type` with `siblings`. Otherwise the column is
+    renewed for numbers, and the field gets none for other types. `types` are chosen, by the paths of fields.
+    """
+    return placed(schema, wanted, siblings=siblings, types=types)[0]
+
+
+def placed(
+    schema: TableSchema, wanted: pa.StructType, *, siblings: bool, types: Mapping[str, pa.DataType] = NO_TYPES
+) -> tuple[TableSchema, Mapping[str, str]]:
+    """Extends a schema, and returns the column of each field, too: `{"who.name": "name_string"}`.
+
+    The path before a field has names of columns.
+    """
+    extension = _Extension(schema, types, siblings=siblings)
+    columns = tuple(extension.fields(schema.columns, wanted, ""))
+    grown = schema if columns == schema.columns else TableSchema(columns, extension.last_id)
+    return grown, extension.places
+
+
+def with_types(schema: TableSchema, types: Mapping[str, pa.DataType]) -> TableSchema:
+    """Gives columns the types that were chosen. Those that are missing are added, except parts of others."""
+    present = value_type(schema)
+    new = [pa.field(name, kind) for name, kind in types.items() if "." not in name and name not in present.names]
+    return extended(schema, pa.struct([*present, *new]), siblings=False, types=types)
+
+
+def with_texts(schema: TableSchema, paths: Collection[str]) -> TableSchema:
+    """Makes text of columns for numbers, booleans, or lists of them. Other columns stay."""
+    found = {path for path in paths if _type_at(schema.columns, path) in _SIMPLE}
+    return with_types(schema, {column_name(path): pa.string() for path in found}) if found else schema
+
+
+def _type_at(columns: Sequence[Column], path: str) -> Any:
+    """Returns None if the path has no column. A list has the type of its elements."""
+    for each in columns:
+        name, kind = source_name(each["name"]) or each["name"], each["type"]
+        if name == path:
+            element = kind.get("element") if isinstance(kind, dict) else kind
+            return element if isinstance(element, str) else None
+        if isinstance(kind, dict) and path.startswith(f"{name}."):
+            return _type_at(kind.get("fields", ()), path[len(name) + 1 :])
+    return None
+
+
+def has_no_content(field: pa.Field) -> bool:
+    return _DOC in (field.metadata or ())
+
+
+def column_name(source: str) -> str:
+    """Returns the column of a value's field. The table's own columns get no second meaning."""
+    return f"{source}_" if _RESERVED.fullmatch(source) else source
+
+
+def source_name(column: str) -> str | None:
+    """Returns the field that a column is for; None for the table's own columns."""
+    if column in (KAFKA, REST):
+        return None
+    return column[:-1] if _RESERVED.fullmatch(column) else column
+
+
+def names_for(name: str, kind: pa.DataType) -> Iterator[str]:
+    """Yields the names that a field's column may have: its own first, then others with the type."""
+    yield name
+    other = f"{name}_{_word(kind)}"
+    for _ in range(_MOST_NAMES):
+        yield other
+        other += "_"
+
+
+def parse_type(text: str) -> pa.DataType:
+    """Reads the name of a primitive type. Raises `ValueError`."""
+    if found := _DECIMAL.fullmatch(text):
+        return pa.decimal128(int(found[1]), int(found[2]))
+    if found := _FIXED.fullmatch(text):
+        return pa.binary(int(found[1]))
+    if text not in _PRIMITIVES:
+        raise ValueError(f"{text} is no type: use {', '.join(_PRIMITIVES)}, decimal(P,S) or fixed[L]")
+    return _PRIMITIVES[text]
+
+
+def grown(column: Any, wanted: pa.DataType) -> Any:
+    """Returns the type that a primitive column needs to hold `wanted` too; None if there is none."""
+    if isinstance(column, dict) or pa.types.is_nested(wanted):
+        return None
+    name = type_name(wanted)
+    if column == name or (name, column) in _GROWS:
+        return column
+    if (column, name) in _GROWS:
+        return name
+    old, new = _DECIMAL.fullmatch(column), _DECIMAL.fullmatch(name)
+    if old and new and old[2] == new[2]:
+        return column if int(old[1]) >= int(new[1]) else name
+    return None
+
+
+def type_name(kind: pa.DataType) -> str:
+    if pa.types.is_decimal(kind):
+        return f"decimal({kind.precision}, {kind.scale})"
+    if pa.types.is_fixed_size_binary(kind):
+        return f"fixed[{kind.byte_width}]"
+    return _NAMES[kind]
+
+
+def _is_outgrown(column: Any, wanted: pa.DataType) -> bool:
+    """Returns True if numbers of JSON need another type for a column, which Iceberg does not let grow so."""
+    if isinstance(column, dict):
+        return (
+            column["type"] == "list" and pa.types.is_list(wanted) and _is_outgrown(column["element"], wanted.value_type)
+        )
+    if wanted == EXACT_DECIMAL:
+        return column in _NUMBERS
+    return wanted in (pa.float64(), WHOLE_DECIMAL) and column in _WHOLE
+
+
+class _Extension:
+    """Numbers the columns that one extension adds."""
+
+    def __init__(self, schema: TableSchema, types: Mapping[str, pa.DataType], *, siblings: bool) -> None:
+        self.last_id = schema.last_id
+        self.places: dict[str, str] = {}
+        self._siblings = siblings
+        self._types = types
+        self._paths = {path for each in schema.columns for path in _paths(each, "")}
+
+    def fields(self, columns: Sequence[Column], wanted: pa.StructType, path: str) -> list[Column]:
+        found = list(columns)
+        taken: set[int] = set()
+        for field in wanted:
+            for name in names_for(field.name, field.type) if self._siblings else (field.name,):
+                at = next((at for at, each in enumerate(found) if each["name"] == name), None)
+                if at is None:
+                    if self._add(found, field.with_name(name), path):
+                        taken.add(len(found) - 1)
+                        self.places[path + field.name] = name
+                        break
+                elif at not in taken and (column := self._changed(found[at], field, f"{path}{name}")):
+                    found[at] = column
+                    taken.add(at)
+                    self.places[path + field.name] = name
+                    break
+        return found
+
+    def _add(self, columns: list[Column], field: pa.Field, path: str) -> bool:
+        """Returns False if the column is one too many, or has the name of another one in a query.
+
+        Names cannot be empty or have a zero character, at which DuckDB ends them.
+        """
+        here = _in_queries(f"{path}{field.name}")
+        too_many = field.name != REST and len(self._paths) >= MOST_COLUMNS
+        if not field.name or "\0" in field.name or here in self._paths or too_many:
+            return False
+        self._paths.add(here)
+        column = self._column(field, f"{path}{field.name}")
+        if column is None:
+            self._paths.remove(here)
+            return False
+        columns.append(column)
+        return True
+
+    def _column(self, field: pa.Field, path: str) -> Column | None:
+        """Returns None if no part of the type can be a column."""
+        number, chosen = self._next(), self._chosen(path)
+        kind = self._numbered(chosen or field.type, f"{path}.")
+        column = {"id": number, "name": field.name, "required": not field.nullable, "type": kind}
+        if chosen is None and has_no_content(field):
+            column["doc"] = field.metadata[_DOC].decode()
+        return column if kind else None
+
+    def _chosen(self, path: str) -> pa.DataType | None:
+        return self._types.get(path) or self._types.get(path.replace(".element.", "."))
+
+    def _changed(self, column: Column, field: pa.Field, path: str) -> Column | None:
+        """Returns the column with place for the field, too; None if it can have none."""
+        chosen = self._chosen(path)
+        if chosen is not None and not self._siblings:
+            return column if column["type"] == type_name(chosen) else self._column(field, path)
+        if has_no_content(field):
+            return column
+        had_content = "doc" not in column
+        column = {name: each for name, each in column.items() if name != "doc"}
+        if kind := self._joined(column["type"], field.type, f"{path}."):
+            return {**column, "type": kind}
+        if self._siblings or (had_content and not _is_outgrown(column["type"], field.type)):
+            return None
+        return self._column(field, path)
+
+    def _joined(self, column: Any, wanted: pa.DataType, path: str) -> Any:
+        """Returns the type for both, or None."""
+        kind = column["type"] if isinstance(column, dict) else ""
+        if kind == "struct" and pa.types.is_struct(wanted):
+            return {**column, "fields": self.fields(column["fields"], wanted, path)}
+        if kind == "list" and pa.types.is_list(wanted):
+            element = self._joined(column["element"], wanted.value_type, f"{path}element.")
+            return element and {**column, "element": element}
+        if kind == "map" and pa.types.is_map(wanted):
+            value = self._joined(column["value"], wanted.item_type, f"{path}value.")
+            return value and column["key"] == type_name(wanted.key_type) and {**column, "value": value}
+        return grown(column, wanted)
+
+    def _numbered(self, kind: pa.DataType, path: str) -> Any:
+        """Returns Iceberg's JSON of a type whose parts are new, too; None if no part can be a column."""
+        if pa.types.is_struct(kind):
+            fields = self.fields((), kind, path)
+            return {"type": "struct", "fields": fields} if fields else None
+        if pa.types.is_map(kind):
+            key, number = self._next(), self._next()
+            value = self._numbered(kind.item_type, f"{path}value.")
+            return value and {
+                "type": "map",
+                "key-id": key,
+                "key": type_name(kind.key_type),
+                "value-id": number,
+                "value-required": False,
+                "value": value,
+            }
+        if pa.types.is_list(kind):
+            number = self._next()
+            element = self._numbered(kind.value_type, f"{path}element.")
+            return element and {"type": "list", "element-id": number, "element-required": False, "element": element}
+        return type_name(kind)
+
+    def _next(self) -> int:
+        self.last_id += 1
+        return self.last_id
+
+
+def _arrow_field(column: Column) -> pa.Field:
+    field = _with_id(column["name"], column["type"], column["id"], required=column["required"])
+    return field.with_metadata({**field.metadata, _DOC: column["doc"]}) if "doc" in column else field
+
+
+def _with_id(name: str, kind: Any, number: int, *, required: bool = False) -> pa.Field:
+    return pa.field(name, arrow_type(kind), nullable=not required, metadata={_FIELD_ID: str(number).encode()})
+
+
+def arrow_type(kind: Any) -> pa.DataType:
+    """Returns the Arrow type for Iceberg's JSON of a type."""
+    if isinstance(kind, str):
+        return parse_type(kind)
+    if kind["type"] == "struct":
+        return pa.struct([_arrow_field(each) for each in kind["fields"]])
+    if kind["type"] == "list":
+        return pa.list_(_with_id("element", kind["element"], kind["element-id"]))
+    key = _with_id("key", kind["key"], kind["key-id"], required=True)
+    return pa.map_(key, _with_id("value", kind["value"], kind["value-id"]))
+
+
+def _in_queries(path: str) -> str:
+    """Returns the same for names that engines take for one, because many ignore the case."""
+    return path.translate(_TURKISH_I).casefold()
+
+
+def _paths(column: Column, path: str) -> Iterator[str]:
+    """Yields the names of a column and its parts in queries."""
+    here = _in_queries(f"{path}{column['name']}")
+    yield here
+    yield from _inner_paths(column["type"], f"{here}.")
+
+
+def _inner_paths(kind: Any, path: str) -> Iterator[str]:
+    if isinstance(kind, dict):
+        for each in kind.get("fields", ()):
+            yield from _paths(each, path)
+        for part in ("element", "value"):
+            if part in kind:
+                yield from _inner_paths(kind[part], f"{path}{part}.")
+
+
+def _word(kind: pa.DataType) -> str:
+    """Returns a type's name as a part of a column's name."""
+    if pa.types.is_nested(kind):
+        return "map" if pa.types.is_map(kind) else "list" if pa.types.is_list(kind) else "struct"
+    return re.split(r"\W", type_name(kind))[0]

@@ -1,0 +1,175 @@
+"""Stores the files of the converter in tables, and rewrites those that are small or have rows of lost records.
+
+Of the newest files, 16 of about the same size are merged. Merged files merge again later, so that each row is copied
+about twice, and a day of commits leaves a few dozen files.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from typing import Final, Protocol, TypeVar
+
+from sprawl.runtime import Buffer
+from sprawl.tables.conversion import (
+    DataFile,
+    FileContent,
+    Files,
+    FinishMerge,
+    GetColumns,
+    LearnRest,
+    MergeFile,
+    Message,
+    ReadFile,
+    RenewFile,
+    SeenFile,
+    TableColumns,
+    TakenRecords,
+)
+from sprawl.tables.lake_table import LakeTable, TableChange
+from sprawl.tables.manifests import ManifestEntry
+from sprawl.tables.table_columns import OFFSET_ID, PARTITION_ID, REST, TIMESTAMP_ID, TableSchema, has_renewed
+from sprawl.tables.table_metadata import Positions, TableVersion
+from sprawl.tables.topic_table import TopicTable
+
+log = logging.getLogger("sprawl.lake.table_files")  # the released name
+M = TypeVar("M", bound=Message)
+
+FILES_AT_ONCE: Final = 16
+_MOST_BYTES: Final = 32 * 1024 * 1024
+"""Size of files that stay as they are. The process that merges has them in memory."""
+_NO_ENDS: Final[Mapping[int, int]] = {}
+
+
+class AskConverter(Protocol):
+    async def __call__(self, message: Message, answer: type[M]) -> M: ...
+
+
+class TableFiles:
+    """All methods raise `StoreError`, and `OSError` if the converter's process ended."""
+
+    def __init__(self, ask: AskConverter) -> None:
+        self._ask = ask
+
+    async def store(self, table: LakeTable, files: Sequence[DataFile], first: int = 0) -> list[DataFile]:
+        """Stores files of the converter's last answer, from the number `first` on."""
+
+        async def read(number: int, path: str) -> Buffer:
+            return (await self._ask(ReadFile(number, path), FileContent)).content
+
+        return [await table.store(each, partial(read, number)) for number, each in enumerate(files, first)]
+
+    async def merge(self, topic: TopicTable, base: TableVersion, at_once: int) -> TableVersion | None:
+        """Returns a version with fewer files; None if there are few, or another writer was quicker."""
+        files = files_to_merge(await topic.rows.files(base), at_once)
+        if not files:
+            return None
+        merged = await self._merged(topic.rows, base.table_schema, files)
+        return await topic.change(_replacement(base, merged, files))
+
+    async def renew(self, topic: TopicTable, base: TableVersion) -> TableVersion | None:
+        """Writes files again whose columns have got other types. Returns None if another writer was quicker."""
+        unfitted = await self._learn_rest(topic.rows, base)
+        while True:
+            columns = await self._ask(GetColumns(), TableColumns)
+            schema = TableSchema(tuple(columns.columns), columns.last_id)
+            if not unfitted and not has_renewed(base.table_schema, schema):
+                return base
+            files = await topic.rows.files(base)
+            if not files:
+                return base
+            log.info("table at %s: columns need other types; writing %d files again", topic.rows.location, len(files))
+            renewed = await self._renewed(topic.rows, files, unfitted)
+            if renewed is not None:
+                removed, added, rest = renewed
+                change = TableChange(base.positions, base.positions, schema, added, removed=removed, rest=rest)
+                return await topic.change(change)
+
+    async def _learn_rest(self, table: LakeTable, base: TableVersion) -> Collection[str]:
+        """Returns files by earlier versions of this program, which left numbers in `rest`."""
+        if base.fitted == base.sequence or all(each["name"] != REST for each in base.schema["fields"]):
+            return ()
+        found = [each for each in await table.files(base) if each.sequence > base.fitted]
+        log.info("table at %s: looking for numbers in %d files of an earlier version", table.location, len(found))
+        for each in found:
+            await self._ask(LearnRest(await table.read(each.file)), SeenFile)
+        return {each.file.path for each in found}
+
+    async def _renewed(
+        self, table: LakeTable, files: Sequence[ManifestEntry], unfitted: Collection[str]
+    ) -> tuple[list[ManifestEntry], list[DataFile], Mapping[str, int]] | None:
+        """Returns files to remove, files to add, and the change of `rest`; None if the columns have changed again."""
+        removed, added, rest = [], [], Counter[str]()
+        for each in files:
+            asked = RenewFile(await table.read(each.file), each.file.path in unfitted)
+            seen = await self._ask(asked, SeenFile)
+            if seen.is_outgrown:
+                await self._ask(FinishMerge(), Files)
+                return None
+            if not seen.is_current:
+                removed.append(each)
+            merged = await self._ask(FinishMerge(), Files)
+            rest.update(merged.rest)
+            added += await self.store(table, merged.rows)
+        return removed, added, rest
+
+    async def remove_old(self, topic: TopicTable, base: TableVersion, before: int) -> TableVersion | None:
+        """Removes files whose rows are all older than a time in microseconds. Returns None if there are none."""
+        old = [each for each in await topic.rows.files(base) if each.file.upper.get(TIMESTAMP_ID, before) < before]
+        return await topic.change(_replacement(base, [], old)) if old else None
+
+    async def without_lost(self, table: LakeTable, base: TableVersion, positions: Positions) -> TableChange | None:
+        """Returns the change that takes a table back to earlier positions; None if it is not behind them."""
+        earlier = {at: each for at, each in positions.items() if at in base.positions and each < base.positions[at]}
+        if not earlier:
+            return None
+        ends = {partition: each.offset for partition, each in earlier.items()}
+        files = [
+            each
+            for each in await table.files(base)
+            if any(
+                each.file.lower[PARTITION_ID] <= partition <= each.file.upper[PARTITION_ID]
+                and each.file.upper[OFFSET_ID] >= end
+                for partition, end in ends.items()
+            )
+        ]
+        kept = [one for each in files for one in await self._merged(table, base.table_schema, [each], ends)]
+        return _replacement(base, kept, files, {**base.positions, **earlier})
+
+    async def _merged(
+        self, table: LakeTable, schema: TableSchema, files: Sequence[ManifestEntry], ends: Mapping[int, int] = _NO_ENDS
+    ) -> list[DataFile]:
+        """Stores the rows of some files in one, without those from the offsets `ends` on."""
+        for each in files:
+            content = await table.read(each.file)
+            await self._ask(MergeFile(schema.columns, schema.last_id, list(ends.items()), content), TakenRecords)
+        return await self.store(table, (await self._ask(FinishMerge(), Files)).rows)
+
+
+def _replacement(
+    base: TableVersion, files: list[DataFile], removed: Sequence[ManifestEntry], end: Positions | None = None
+) -> TableChange:
+    return TableChange(base.positions, end or base.positions, base.table_schema, files, removed=removed)
+
+
+def files_to_merge(files: Sequence[ManifestEntry], at_once: int = FILES_AT_ONCE) -> Sequence[ManifestEntry]:
+    """Returns neighbours, or nothing. `files` come in the order of their rows."""
+    largest = 1
+    while largest < max((each.file.rows for each in files), default=0) * at_once:
+        least, largest = largest, largest * at_once
+        run = _newest_up_to(files, largest)
+        if sum(each.file.rows >= least for each in run) >= at_once:
+            return run
+    return ()
+
+
+def _newest_up_to(files: Sequence[ManifestEntry], rows: int) -> Sequence[ManifestEntry]:
+    """Returns the newest files that have fewer rows each, and fit into one file."""
+    size = 0
+    for at, each in enumerate(reversed(files)):
+        size += each.file.size
+        if each.file.rows >= rows or size > _MOST_BYTES:
+            return files[len(files) - at :]
+    return files

@@ -1,0 +1,251 @@
+"""Reads one topic as a `read_committed` consumer, whole batches at a time, from the leaders of its partitions.
+
+Like Kafka's consumers, it checks its positions after each change of a leader. So it notices if an unclean election
+removed records that it has read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Final, NamedTuple, Protocol
+from uuid import UUID
+
+from sprawl.routing.topic_client import EARLIEST, LATEST, LED_ELSEWHERE, ClusterRequests, Leader, TopicClient, check
+from sprawl.storage.batches_in_file import BatchesInFile
+from sprawl.tables.table_metadata import Position, Positions
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+)
+from sprawl_protocol.primitives import NO_ID, Buffer
+
+_COMMIT_VERSION: Final = 9
+_PARTITION_BYTES: Final = 2 * 1024 * 1024
+_PARTITIONS_AT_ONCE: Final = 4
+"""Number of partitions that are read from files at once."""
+
+
+_NO_LEADER: Final = Leader(-1)
+
+
+class GroupRequests(ClusterRequests, Protocol):
+    """The way to a cluster with consumer groups."""
+
+    async def coordinator(self, group: str) -> int:
+        """Returns the coordinator of a group. Raises `ClientError`, `ApiError`."""
+        ...
+
+
+class LostRecords(Exception):
+    """The topic no longer has records that were read."""
+
+    def __init__(self, message: str, split: LogSplit) -> None:
+        super().__init__(message)
+        self.split = split
+
+
+class LogSplit(NamedTuple):
+    """A place where the log of the present leader differs from the one that was read."""
+
+    partition: int
+    epoch: int
+    """The newest leader epoch that both may have."""
+    end: int
+    """Offset behind its last record at the present leader."""
+
+
+@dataclass(frozen=True, slots=True)
+class Fetched:
+    partition: int
+    start: int
+    """First offset that counts. Records before it are known, or were deleted before anybody read them."""
+    aborted: list[tuple[int, int]]
+    """First offset and producer of aborted transactions."""
+    batches: Buffer
+    file: BatchesInFile | None = None
+    """Place of the batches if `batches` is empty."""
+
+
+FindInFile = Callable[[UUID, int, Leader, int], Fetched | None]
+"""Returns the place of many records, if this process has them in a file. Takes the topic, the partition, its leader,
+and the next offset."""
+
+
+class TopicReader:
+    def __init__(
+        self,
+        cluster: GroupRequests,
+        topic: str,
+        partition_bytes: int = _PARTITION_BYTES,
+        find_in_file: FindInFile | None = None,
+    ) -> None:
+        """`partition_bytes` is the limit for each partition in a response, unless a single batch is larger."""
+        self._cluster = cluster
+        self._find_in_file = find_in_file
+        self._damaged: set[int] = set()
+        """Partitions whose files had unexpected batches. Leaders know how to read them."""
+        self._partition_bytes = partition_bytes
+        self.topic = topic
+        self._client = TopicClient(cluster, topic)
+        self._checked: dict[int, int] = {}
+        """Leader epochs for which the positions since `open` were checked. Later ones come from the same leaders."""
+
+    @property
+    def id(self) -> UUID | None:
+        """None for clusters without topic ids."""
+        return self._client.id
+
+    async def open(self) -> None:
+        """Finds the topic, its partitions and their leaders. Raises `ClientError`, `ApiError`."""
+        self._checked = {}  # the next positions may be those of another writer, who read from another leader
+        await self._client.find()
+
+    async def refresh(self) -> None:
+        """Finds new partitions and leaders. Raises `ClientError`, and `ApiError` also for a later topic of the name."""
+        found = TopicClient(self._cluster, self.topic)
+        await found.find()
+        if self._client.leaders and self.id != found.id:
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"{self.topic} was deleted and created again")
+        self._client = found
+
+    async def starts(self, known: Positions) -> dict[int, Position]:
+        """Returns the known positions, and the first offsets of all other partitions."""
+        missing = [each for each in self._client.leaders if each not in known]
+        found = await self._offsets(EARLIEST, missing)
+        return {**known, **{each: Position(offset, -1) for each, offset in found.items()}}
+
+    async def ends(self) -> dict[int, int]:
+        """Returns the offsets behind the last committed records."""
+        return await self._offsets(LATEST)
+
+    async def since(self, timestamp: int) -> dict[int, int]:
+        """Returns the offset of the first record that is as new as `timestamp`; -1 without one."""
+        return await self._offsets(timestamp)
+
+    async def fetch(self, positions: Positions, wait_ms: int) -> list[Fetched]:
+        """Returns new batches; none after a change of leaders, or if none arrive in time.
+
+        Raises `LostRecords`, `ClientError`, `ApiError`.
+        """
+        await self.check(positions)
+        found, others = self._in_files(positions)
+        await asyncio.sleep(0)  # lets requests of producers go before the work on these records
+        answers = await self._client.fetch(
+            {each: positions[each].offset for each in others}, wait_ms=wait_ms, partition_bytes=self._partition_bytes
+        )
+        moved = False
+        for data in answers:
+            at = positions[data.partition_index].offset
+            if data.error_code in LED_ELSEWHERE:
+                moved = True
+            elif data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+                found.append(await self._after_gap(data.partition_index, positions))
+            else:
+                check(data.error_code, f"{self.topic}-{data.partition_index} at offset {at}")
+                if data.records:
+                    aborted = [(each.first_offset, each.producer_id) for each in data.aborted_transactions or ()]
+                    found.append(Fetched(data.partition_index, at, aborted, data.records))
+        if moved:
+            await asyncio.sleep(0.1)
+            await self.refresh()
+        return found
+
+    def _in_files(self, positions: Positions) -> tuple[list[Fetched], list[int]]:
+        """Returns the records of some partitions, and the partitions whose leaders must be asked. The others come first
+        in the next fetch."""
+        if self._find_in_file is None or self.id is None:
+            return [], list(positions)
+        found: list[Fetched] = []
+        others = []
+        for at, position in positions.items():
+            if len(found) == _PARTITIONS_AT_ONCE:
+                break
+            leader = None if at in self._damaged else self._client.leaders.get(at)
+            place = None if leader is None else self._find_in_file(self.id, at, leader, position.offset)
+            if place is None:
+                others.append(at)
+            else:
+                found.append(place)
+        return found, others
+
+    def note_damage(self, partition: int) -> None:
+        """Its leader must read the file from now on, because it can tell damage from gaps, and repairs it."""
+        self._damaged.add(partition)
+
+    async def check(self, positions: Positions) -> None:
+        """Asks new leaders for the records up to the positions. Raises `LostRecords`, `ClientError`, `ApiError`."""
+        by_leader: defaultdict[int, list[int]] = defaultdict(list)
+        for partition in positions:
+            by_leader[self._client.leaders.get(partition, _NO_LEADER).node].append(partition)
+        by_leader.pop(-1, None)
+        for broker, partitions in by_leader.items():
+            epochs = {each: self._client.leaders[each].epoch for each in partitions}
+            changed = [each for each in partitions if self._checked.get(each) != epochs[each]]
+            known = [each for each in changed if positions[each].epoch >= 0]
+            if known:
+                asked = [
+                    OffsetForLeaderPartition(
+                        partition=each, current_leader_epoch=epochs[each], leader_epoch=positions[each].epoch
+                    )
+                    for each in known
+                ]
+                request = OffsetForLeaderEpochRequest(topics=[OffsetForLeaderTopic(topic=self.topic, partitions=asked)])
+                answer = await self._cluster.ask(request, OffsetForLeaderEpochResponse, broker, version=4)
+                for one in answer.topics[0].partitions:
+                    if one.error_code in LED_ELSEWHERE:
+                        changed.remove(one.partition)
+                        continue
+                    check(one.error_code, f"{self.topic}-{one.partition}")
+                    end = one.end_offset
+                    if end < 0:  # the leader knows no epoch so old: an empty log has none, wherever it begins
+                        end = (await self._offsets(EARLIEST, [one.partition]))[one.partition]
+                    if end < positions[one.partition].offset:
+                        raise LostRecords(
+                            f"{self.topic}-{one.partition} lost its records from offset {end} on in an "
+                            f"unclean election; they were read up to {positions[one.partition].offset}",
+                            LogSplit(one.partition, one.leader_epoch, end),
+                        )
+            self._checked.update({each: epochs[each] for each in changed})
+
+    async def commit(self, group: str, positions: Positions) -> None:
+        """Shows the positions as those of a consumer group. Raises `ClientError`, `ApiError`."""
+        commits = [
+            OffsetCommitRequestPartition(
+                partition_index=partition, committed_offset=each.offset, committed_leader_epoch=each.epoch
+            )
+            for partition, each in positions.items()
+        ]
+        request = OffsetCommitRequest(
+            group_id=group,
+            topics=[OffsetCommitRequestTopic(name=self.topic, topic_id=self.id or NO_ID, partitions=commits)],
+        )
+        answer = await self._cluster.ask(
+            request, OffsetCommitResponse, await self._cluster.coordinator(group), version=_COMMIT_VERSION
+        )
+        for one in answer.topics[0].partitions:
+            check(one.error_code, f"group {group}, {self.topic}-{one.partition_index}")
+
+    async def _after_gap(self, partition: int, positions: Positions) -> Fetched:
+        """Continues at the log start if the next records were deleted. Raises `LostRecords`."""
+        at = positions[partition].offset
+        start = (await self._offsets(EARLIEST, [partition]))[partition]
+        if start <= at:
+            end = (await self._offsets(LATEST, [partition]))[partition]
+            raise LostRecords(
+                f"{self.topic}-{partition} ends at offset {end}, but its records were read up to {at}",
+                LogSplit(partition, -1, 0),  # the records before `end` may be others, too
+            )
+        return Fetched(partition, start, [], b"")
+
+    async def _offsets(self, which: int, partitions: Iterable[int] | None = None) -> dict[int, int]:
+        return await self._client.offsets(which, partitions, committed=True)

@@ -1,0 +1,184 @@
+"""Turns the values of records into columns, by the table's mode."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import pyarrow as pa
+
+from sprawl.schemas.errors import SchemaError, UnknownSchema
+from sprawl.schemas.exact_json import exact_number
+from sprawl.tables.arrays import from_rows
+from sprawl.tables.conversion import TableMode
+from sprawl.tables.fitting import NOTHING, as_text, content_of, fitter, has_content, paths_of
+from sprawl.tables.json_values import JsonColumns
+from sprawl.tables.record_columns import RecordColumns
+from sprawl.tables.schema import NO_TYPES, extended, value_type
+from sprawl.tables.schema_values import SchemaValues, framed_value
+from sprawl.tables.table_columns import REST, TableSchema, has_renewed
+
+FEW_VALUES: Final = 50
+"""So many are read faster one by one: Arrow takes 0.7 ms to begin."""
+_SEARCHED: Final = 500
+"""Fewer values are read one by one if one of them is unusual."""
+
+
+@dataclass(frozen=True, slots=True)
+class ConvertedValues:
+    schema: TableSchema
+    rows: pa.StructArray
+    """A row for each value, also for invalid ones."""
+    plain: Mapping[int, bytes] = field(default_factory=dict)
+    """Values without columns, by index."""
+    invalid: Mapping[int, str] = field(default_factory=dict)
+    """Reasons by index."""
+    unusual: int = 0
+    """Number of values that cannot be read together with others."""
+    rest: Mapping[str, int] = field(default_factory=dict)
+    """Number of values that have no place in their columns, by field."""
+
+    def followed_by(self, other: ConvertedValues) -> ConvertedValues:
+        """Returns both. They must have the same schema."""
+        before = len(self.rows)
+        return ConvertedValues(
+            self.schema,
+            pa.concat_arrays([self.rows, other.rows]),
+            {**self.plain, **{before + at: each for at, each in other.plain.items()}},
+            {**self.invalid, **{before + at: each for at, each in other.invalid.items()}},
+            self.unusual + other.unusual,
+            Counter(self.rest) + Counter(other.rest),
+        )
+
+
+class ValueColumns:
+    def __init__(self, mode: TableMode, types: Mapping[str, pa.DataType] = NO_TYPES, *, has_registry: bool) -> None:
+        """`types` are chosen for some fields of JSON, by their paths."""
+        self.has_registry = has_registry and mode not in (TableMode.JSON, TableMode.KEY_VALUE)
+        """False if values have no schemas."""
+        self.schema: int | None = None
+        """Id of the schema that all values have; None if each names its own."""
+        self.schemas = SchemaValues()
+        self._mode = mode
+        self._json = JsonColumns(types)
+        self._few_are_unusual = False
+        """True if the last records had few unusual values, so that it pays to look for them."""
+
+    def learn(self, objects: Sequence[dict[str, Any]], schema: TableSchema) -> TableSchema:
+        """Returns the schema with columns for all fields of JSON objects."""
+        return self._json.learn(objects, objects, schema)
+
+    def convert(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
+        found = self._together(records, schema)
+        if found is None and self._few_are_unusual:
+            found = self._in_halves(records, schema)
+        if found is None:
+            found = self._one_by_one(records, schema)
+        self._few_are_unusual = found.unusual * _SEARCHED <= len(records)
+        return found
+
+    def _in_halves(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
+        """Reads unusual values one by one, and the others together. Returns None if the schema needs a new column,
+        because its type depends on all values."""
+        if len(records) < _SEARCHED:
+            found = self._one_by_one(records, schema)
+            return found if found.schema is schema else None
+        halves = []
+        for half in records.split(len(records) // 2):
+            converted = self._together(half, schema) or self._in_halves(half, schema)
+            if converted is None:
+                return None
+            halves.append(converted)
+        return halves[0].followed_by(halves[1])
+
+    def _together(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
+        """Returns None if a value is unusual."""
+        values = records.values
+        if self._mode in (TableMode.AUTO, TableMode.JSON) and len(values) > FEW_VALUES:
+            tombstones = values.count(None)
+            given = [b"null" if each is None else each for each in values] if tombstones else values
+            found = self._json.read(given, schema)  # type: ignore[arg-type]
+            if found is not None and (found.null_count == tombstones or self._mode is TableMode.JSON):
+                return ConvertedValues(schema, found)
+        return None
+
+    def _one_by_one(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
+        rows: list[dict[str, Any]] = [{} for _ in records.values]
+        objects: dict[int, dict[str, Any]] = {}
+        typed: dict[int, tuple[dict[str, Any], pa.StructType]] = {}
+        plain: dict[int, bytes] = {}
+        invalid: dict[int, str] = {}
+        for at, value in enumerate(records.values):
+            if value is None:
+                continue
+            framed = framed_value(records, at, self.schema) if self.has_registry else None
+            if framed is not None:
+                try:
+                    typed[at] = self.schemas.read(framed)
+                    schema = self.schemas.extend(schema, typed[at][1])
+                except SchemaError as problem:
+                    if isinstance(problem, UnknownSchema) and self._mode is TableMode.AUTO:
+                        plain[at] = value
+                        continue
+                    invalid[at] = f"schema {framed.schema}: {problem}"
+                continue
+            document, reason = self._document(value)
+            if reason:
+                invalid[at] = reason
+            elif isinstance(document, dict):
+                objects[at] = document
+            elif self._mode is TableMode.JSON:
+                rows[at][REST] = None if document is None else as_text(document)
+            else:
+                plain[at] = value
+        lefts: dict[int, Any] = {}
+        schema = self._add_objects(objects, rows, lefts, schema)
+        for at, (fields, shape) in typed.items():
+            rows[at], lefts[at] = self.schemas.fit(fields, shape, schema)
+        counts: Counter[str] = Counter()
+        for at, left in lefts.items():
+            if left is not NOTHING and has_content(left):
+                content = content_of(left)
+                counts.update(paths_of(content))
+                rows[at][REST] = as_text(content)
+        rests = sum(REST in row for row in rows)
+        if rests:
+            schema = extended(schema, pa.struct([(REST, pa.string())]), siblings=False)
+        unusual = rests + len(typed) + len(plain) + len(invalid)
+        return ConvertedValues(schema, from_rows(rows, value_type(schema)), plain, invalid, unusual, counts)
+
+    def _document(self, value: bytes) -> tuple[Any, str]:
+        """Returns the JSON of a value without a schema, or the reason why it is invalid."""
+        if self._mode is TableMode.VALUE_SCHEMA_ID_PREFIX:
+            return None, "it names no schema"
+        if self._mode is TableMode.KEY_VALUE:
+            return None, ""
+        try:
+            return json.loads(value, parse_float=exact_number), ""
+        except (ValueError, RecursionError) as problem:
+            return None, f"no JSON: {problem}" if self._mode is TableMode.JSON else ""
+
+    def _add_objects(
+        self,
+        objects: Mapping[int, dict[str, Any]],
+        rows: list[dict[str, Any]],
+        lefts: dict[int, Any],
+        schema: TableSchema,
+    ) -> TableSchema:
+        """Fits objects into rows, and notes what is left of them. Those with new fields are fitted again, once there
+        are columns for them."""
+        fit = fitter(schema)
+        fitted = {at: fit(each) for at, each in objects.items()}
+        unusual = [at for at, (_, left) in fitted.items() if left is not NOTHING]
+        if unusual:
+            grown = self._json.learn([fitted[at][1] for at in unusual], objects.values(), schema)
+            if grown is not schema:
+                again = objects if has_renewed(schema, grown) else unusual
+                schema, fit = grown, fitter(grown)
+                fitted.update({at: fit(objects[at]) for at in again})
+        for at, (row, left) in fitted.items():
+            rows[at], lefts[at] = row, left
+        return schema

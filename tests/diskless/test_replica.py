@@ -1,0 +1,35 @@
+"""The replica of a diskless partition."""
+
+from __future__ import annotations
+
+from sprawl.diskless.replica import DisklessReplica
+from sprawl.diskless.writer import JournalWriter
+from sprawl.partitions.replica import Replica, ReplicaEvents
+from sprawl.storage.log import Log
+from tests.diskless.test_writer import tell
+from tests.partitions.test_partition import image
+
+
+def test_an_only_replica_shares_no_records_while_another_node_may_lead() -> None:
+    async def story(log: Log, writer: JournalWriter, *_: object) -> None:
+        async def nothing(_: int) -> None:
+            return None
+
+        is_sure = False
+        waiting: list[Replica] = []
+        replica = DisklessReplica(
+            log,
+            node_id=1,
+            clock=log._clock,
+            writer=writer,
+            note_start=nothing,
+            surely_leading=lambda: is_sure,
+            events=ReplicaEvents(unconfirmed=waiting.append),
+        )
+        replica.lead(image(3, (1,), (1,)))
+        assert not replica.may_share_records()
+        assert waiting == [replica]
+        is_sure = True
+        assert replica.may_share_records()
+
+    tell(story)
