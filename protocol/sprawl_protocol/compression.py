@@ -22,6 +22,8 @@ from enum import IntEnum
 from functools import cache
 from typing import Any, Final
 
+import cramjam
+
 from sprawl_protocol.decompressed_size import decompressed_size
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.primitives import Buffer
@@ -66,8 +68,6 @@ class Codec(IntEnum):
 
 @cache
 def _codecs() -> Any:
-    import cramjam  # with the first compressed batch, because it takes 2 MB
-
     return cramjam
 
 

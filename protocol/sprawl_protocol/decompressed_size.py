@@ -6,9 +6,14 @@ be too large within 20 ms.
 
 from __future__ import annotations
 
+import gzip
 import io
+import zlib
 from collections.abc import Callable
 from typing import Any, Final, Protocol
+
+import lz4.frame
+import zstandard
 
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.primitives import Buffer
@@ -21,21 +26,14 @@ class _Reader(Protocol):
 
 
 def _read_gzip(data: Buffer) -> tuple[_Reader, tuple[type[Exception], ...]]:
-    import gzip
-    import zlib
-
     return gzip.GzipFile(fileobj=io.BytesIO(data)), (OSError, EOFError, zlib.error)
 
 
 def _read_lz4(data: Buffer) -> tuple[_Reader, tuple[type[Exception], ...]]:
-    import lz4.frame
-
     return lz4.frame.LZ4FrameFile(io.BytesIO(data)), (RuntimeError, EOFError)
 
 
 def _read_zstd(data: Buffer) -> tuple[_Reader, tuple[type[Exception], ...]]:
-    import zstandard
-
     reader = zstandard.ZstdDecompressor().stream_reader(data, read_across_frames=True)
     return reader, (zstandard.ZstdError,)
 

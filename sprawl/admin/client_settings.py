@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 import stat
+import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,11 +17,13 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.admin.target import bootstrap_address
 from sprawl.config.librdkafka_settings import java_settings
+from sprawl.config.named_files import read_file
+from sprawl.config.properties import PropertiesError, parse_properties
+from sprawl.config.text_files import EncodingError, decode_text
+from sprawl.wire.sasl import Credentials, credentials_in
 
 if TYPE_CHECKING:
     import ssl
-
-    from sprawl.wire.sasl import Credentials
 
 
 PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
@@ -47,10 +50,6 @@ def read_settings(path: Path) -> dict[str, str]:
 
 def read_properties(path: Path) -> dict[str, str]:
     """Reads a file of Java properties as it is. Raises `BadSettings`."""
-    from sprawl.config.named_files import read_file
-    from sprawl.config.properties import PropertiesError, parse_properties
-    from sprawl.config.text_files import EncodingError, decode_text
-
     try:
         text = decode_text(read_file(str(path)), properties=True)
         return {entry.key: entry.value for entry in parse_properties(text)}
@@ -78,7 +77,6 @@ def client_settings(given: Mapping[str, str]) -> ClientSettings:
     tls = _tls(given) if protocol.endswith("SSL") else None
     if not protocol.startswith("SASL"):
         return ClientSettings(bootstrap, tls)
-    from sprawl.wire.sasl import credentials_in
 
     try:
         return ClientSettings(bootstrap, tls, credentials_in(given))
@@ -128,9 +126,6 @@ def load(path: Path) -> Profiles:
     try:
         if not _exists(path):
             return Profiles()
-        import tomllib
-
-        from sprawl.config.text_files import decode_text
 
         given = tomllib.loads(decode_text(path.read_bytes()))
         others = stat.S_IMODE(path.stat().st_mode) & 0o077

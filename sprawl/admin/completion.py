@@ -12,9 +12,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
+from sprawl.admin.blocking_session import asked
 from sprawl.admin.options import target
 from sprawl.admin.target import Target, run
 from sprawl.admin.which_cluster import typed_address
+from sprawl.operations.configs import list_subscriptions
+from sprawl.operations.groups import list_share_groups
+from sprawl.operations.listings import list_brokers, list_groups, list_topics
+from sprawl.operations.transactions import list_transactions
+from sprawl.operations.users import list_users
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -26,14 +32,10 @@ _REQUEST_TIMEOUT: Final = 1.0
 
 
 def topics(incomplete: str) -> list[str]:
-    from sprawl.operations.listings import list_topics
-
     return _listed(lambda session: list_topics(session, internal=True), incomplete)
 
 
 def groups(incomplete: str) -> list[str]:
-    from sprawl.operations.listings import list_groups
-
     return _listed(list_groups, incomplete)
 
 
@@ -41,14 +43,11 @@ def groups_of_kind(context: typer.Context, incomplete: str) -> list[str]:
     """Completes names of consumer groups, or of share groups after `share`."""
     if context.parent is None or context.parent.info_name != "share":
         return groups(incomplete)
-    from sprawl.operations.groups import list_share_groups
 
     return _names(list_share_groups, incomplete)
 
 
 def brokers(incomplete: str) -> list[str]:
-    from sprawl.operations.listings import list_brokers
-
     return _listed(lambda session: list_brokers(session, placed=()), incomplete)  # without their partitions
 
 
@@ -60,20 +59,14 @@ def named(context: typer.Context, incomplete: str) -> list[str]:
 
 
 def users(incomplete: str) -> list[str]:
-    from sprawl.operations.users import list_users
-
     return _names(list_users, incomplete)
 
 
 def client_metrics(incomplete: str) -> list[str]:
-    from sprawl.operations.configs import list_subscriptions
-
     return _names(list_subscriptions, incomplete)
 
 
 def transactions(incomplete: str) -> list[str]:
-    from sprawl.operations.transactions import list_transactions
-
     return _names(list_transactions, incomplete)
 
 
@@ -81,8 +74,6 @@ def _listed(work: Callable[[BrokerQueries], Coroutine[Any, Any, Rows]], incomple
     """Asks without asyncio first, which takes half the time."""
     where = _target()
     if where is not None and where.tls is None and where.credentials is None:
-        from sprawl.admin.blocking_session import asked
-
         rows = asked(where.bootstrap[0], work)
         if rows is not None:
             return _beginning_with(incomplete, rows)

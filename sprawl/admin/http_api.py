@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sprawl.admin.errors import fail_by
 from sprawl.admin.target import Target, run
 from sprawl.config.listeners import is_loopback
+from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, USAGE, ClusterRefusedError
 
 if TYPE_CHECKING:
@@ -95,8 +96,6 @@ def connection_to(where: Target, address: str, timeout: float) -> http.client.HT
 
 async def address_at(session: Session, broker: int) -> str | None:
     """Returns the HTTP address of a broker; None if it has none. Raises `ClusterRefusedError`."""
-    from sprawl.operations.configs import setting_of
-
     address = await setting_of(session, "broker", broker, _LISTENER)
     return _reachable(address, (await session.address(broker))[0]) if address else None
 

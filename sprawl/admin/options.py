@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from asyncio import sleep
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -12,6 +13,8 @@ from os import environ
 from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar, get_type_hints
 
 import typer
+from rich.console import Console
+from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
 
 from sprawl.admin.client_settings import ClientSettings
 from sprawl.admin.errors import fail
@@ -198,9 +201,6 @@ def _shown(
 @contextmanager
 def byte_progress(what: str, total: int | None = None, *, shown: bool = True) -> Iterator[Callable[..., None]]:
     """Shows progress in bytes on standard error, if that is a terminal. Yields rich's `Progress.update` for it."""
-    from rich.console import Console
-    from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
-
     columns = (TextColumn("{task.description}"), BarColumn(), DownloadColumn(), TransferSpeedColumn())
     console = Console(stderr=True)
     with Progress(*columns, TimeRemainingColumn(), console=console, disable=not (shown and console.is_terminal)) as bar:
@@ -208,6 +208,4 @@ def byte_progress(what: str, total: int | None = None, *, shown: bool = True) ->
 
 
 async def pause(seconds: float) -> None:
-    from asyncio import sleep
-
     await sleep(seconds)

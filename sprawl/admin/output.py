@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
+import csv
 import enum
 import io
+import json
+import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from os import devnull, environ
+from shutil import get_terminal_size
 from typing import Any, Final
+
+from rich.console import Console
+from rich.table import Table
+from rich.text import Text
 
 
 class Output(enum.StrEnum):
@@ -106,8 +114,6 @@ def say(value: object) -> None:
 
 
 def print_json(value: object) -> None:
-    import json
-
     say(json.dumps(value, indent=2, ensure_ascii=False).translate(_IN_JSON))
 
 
@@ -120,10 +126,6 @@ def print_csv(rows: Sequence[Row]) -> None:
     """The first row's keys head the columns; lists are joined by spaces.
 
     Names from clients may be formulas. An apostrophe before them keeps spreadsheets from calculating them."""
-    import csv
-    import io
-    import re
-
     if not rows:
         return
     formula = re.compile(r"\s*(=|[+@-].*[(|!])", re.DOTALL)  # names such as @acme/billing are none
@@ -144,8 +146,6 @@ def print_names(rows: Sequence[Row]) -> None:
 
 def _yaml(value: object) -> Iterator[str]:
     """Blocks, with every scalar as in JSON, which YAML reads alike."""
-    import json
-
     if isinstance(value, Mapping) and value:
         for key, inner in value.items():
             if isinstance(inner, (Mapping, list)) and inner:
@@ -163,8 +163,6 @@ def _yaml(value: object) -> Iterator[str]:
 
 def _print_plainly(rows: Sequence[Row]) -> bool:
     """Prints a table that needs no rich: ASCII that fits the terminal. Returns False for all others."""
-    from shutil import get_terminal_size
-
     cells = [[name.upper() for name in rows[0]]]
     cells += [[visible(value) for value in row.values()] for row in rows]
     if not all(cell.isascii() and cell.isprintable() for line in cells for cell in line):
@@ -186,9 +184,6 @@ def print_table(rows: Sequence[Row], *, wide: bool = False) -> None:
         return
     if _print_plainly(rows):
         return
-    from rich.console import Console
-    from rich.table import Table
-    from rich.text import Text
 
     console = Console()
     table = Table(box=None, pad_edge=False, header_style="bold")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Sequence
 from typing import Any, Final
@@ -12,6 +13,9 @@ from sprawl.admin.options import target
 from sprawl.admin.schema_settings import registry_for
 from sprawl.admin.target import run
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, ClusterRefusedError
+from sprawl.runtime.real import RealRuntime
+from sprawl.schemas.errors import RegistryError
+from sprawl.schemas.registry import RegistryUrl, ask_first
 from sprawl.schemas.settings import RegistrySettings
 
 _EXITS: Final = {401: DENIED, 403: DENIED, 404: NOT_FOUND, 409: CONFLICT}
@@ -66,12 +70,6 @@ class RegistryClient:
 
 
 def _answer_of(settings: RegistrySettings, method: str, path: str, body: Any, seconds: float) -> Any:
-    import asyncio
-
-    from sprawl.runtime.real import RealRuntime
-    from sprawl.schemas.errors import RegistryError
-    from sprawl.schemas.registry import RegistryUrl, ask_first
-
     sent = b"" if body is None else json.dumps(body).encode()
     addresses = [RegistryUrl(url, settings, RealRuntime()) for url in settings.urls]
     try:

@@ -15,11 +15,13 @@ from dataclasses import replace
 from typing import Any, Final, TypeVar
 
 from sprawl.admin.errors import fail, fail_by
+from sprawl.admin.http_api import address_at, request
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
 from sprawl.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
 from sprawl.operations.retries import patiently, refusal_of
 from sprawl.runtime import Runtime
+from sprawl.runtime.real import RealRuntime
 from sprawl.wire.client import (
     ClientError,
     KafkaClient,
@@ -183,8 +185,6 @@ class Session:
         self, method: str, path: str, body: Any = None, *, broker: int | None = None, timeout: float | None = None
     ) -> Any:
         """Asks the HTTP API of this broker; of any, if this one serves none. Raises `ClusterRefusedError`."""
-        from sprawl.admin.http_api import request
-
         address = await self._http_address(broker)
         if address is None:
             raise ClusterRefusedError(
@@ -197,8 +197,6 @@ class Session:
 
     async def _http_address(self, wanted: int | None) -> str | None:
         """Returns None if no broker serves HTTP. Raises `ClusterRefusedError`."""
-        from sprawl.admin.http_api import address_at
-
         if self._target.http:
             return self._target.http
         for broker in sorted(await self.brokers(), key=lambda broker: broker != wanted):
@@ -291,8 +289,6 @@ def run(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool =
 
 async def connected(target: Target) -> Session:
     """Connects to the first address that answers. Raises `ClusterRefusedError`."""
-    from sprawl.runtime.real import RealRuntime
-
     runtime = RealRuntime()
     try:
         return Session(await _first(runtime, target), target, runtime)

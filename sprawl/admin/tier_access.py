@@ -16,10 +16,12 @@ from sprawl.objects.errors import (
     StoreUnavailable,
     WrongCredentials,
 )
+from sprawl.objects.opening import open_store_here
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BadUrl
 from sprawl.operations.errors import DENIED, NOT_FOUND, REFUSED, UNHEALTHY, UNREACHABLE, USAGE, ClusterRefusedError
 from sprawl.runtime import Runtime
+from sprawl.runtime.real import RealRuntime
 from sprawl.tiers.backup import BadBackup, FutureBackup, NoCluster
 from sprawl_protocol.errors import ApiError
 
@@ -37,9 +39,6 @@ def in_store(url: str, work: Callable[[ObjectStore, Runtime], Awaitable[T]]) -> 
     """Exits with a message where that fails."""
 
     async def whole() -> T:
-        from sprawl.objects.opening import open_store_here
-        from sprawl.runtime.real import RealRuntime
-
         runtime = RealRuntime()
         store = await open_store_here(url, runtime)
         try:

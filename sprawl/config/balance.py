@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import Enum
+from shlex import split
 
 from sprawl.config.definitions import BOOLEAN, INT, LONG, STRING, Allowed, at_least, parses, setting
 
@@ -17,8 +18,6 @@ class BalancerMode(Enum):
 
 
 def _can_be_split(command: str) -> bool:
-    from shlex import split  # few nodes have a command
-
     return parses(split, command)
 
 

@@ -16,6 +16,8 @@ from dataclasses import dataclass
 from enum import Enum, IntEnum
 from typing import Any, Final
 
+import re2
+
 Value = bool | int | float | str | tuple[str, ...] | None
 
 
@@ -253,8 +255,6 @@ def compile_pattern(pattern: str) -> Any:
 
     RE2 takes linear time whatever the expression is, so a client cannot stop the broker with one.
     """
-    import re2  # here, because few brokers ever need it
-
     options = re2.Options()
     options.log_errors = False
     try:

@@ -6,13 +6,16 @@ the value, the allowed values and the source.
 
 from __future__ import annotations
 
+import difflib
 import re
+import tomllib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.config.definitions import PASSWORD, STRING, ConfigError, split_list
+from sprawl.config.ignored_settings import explain, inert_definitions
 from sprawl.config.listeners import HTTP, address, is_for_one_of, name_of, plain_key
 from sprawl.config.properties import PropertiesError, entries_and_errors, parse_properties, parse_value
 from sprawl.config.tls import OUTDATED_TLS
@@ -130,8 +133,6 @@ def is_toml(path: str) -> bool:
 def parse_file(path: str, text: str, wrong: list[ConfigError] | None = None) -> Iterator[Setting]:
     """Raises `ConfigError`, or adds it to `wrong` and continues if possible."""
     if is_toml(path):
-        import tomllib  # most starts have no such file
-
         try:
             document = tomllib.loads(text)
         except tomllib.TOMLDecodeError as problem:
@@ -199,8 +200,6 @@ def _check_spelling(setting: Setting) -> None:
 
 def notices_of(chosen: Mapping[str, Setting]) -> Iterator[Notice]:
     """Keys without effect: unknown, without meaning here, or overruled by another key with the same meaning."""
-    from sprawl.config.ignored_settings import inert_definitions  # only where something is set that needs it
-
     overruled, listeners = _overruled(chosen), _listener_names(chosen)
     for key, setting in chosen.items():
         plain = plain_key(key) or key
@@ -248,10 +247,6 @@ def _overruled(keys: Iterable[str]) -> dict[str, str]:
 
 
 def _unknown(key: str) -> str:
-    import difflib
-
-    from sprawl.config.ignored_settings import explain, inert_definitions
-
     if key in TOPIC_DEFINITIONS:
         synonyms = TOPIC_DEFINITIONS[key].synonyms
         if synonyms:

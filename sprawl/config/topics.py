@@ -7,6 +7,7 @@ answers of DescribeConfigs and the documentation. Keys that do not act (yet) are
 
 from __future__ import annotations
 
+import difflib
 import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -502,8 +503,6 @@ TOPIC_DEFINITIONS: Final[Mapping[str, Definition]] = {
 def _parse(name: str, text: str) -> Any:
     definition = TOPIC_DEFINITIONS.get(name)
     if definition is None:
-        import difflib  # only for invalid input
-
         near = difflib.get_close_matches(name, TOPIC_DEFINITIONS, n=1)
         hint = f" Did you mean {near[0]}?" if near else ""
         if name.startswith(OTHER_TABLES):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 from uuid import UUID
 
 from sprawl.handlers.api import Access, ApiHandlers, api
@@ -20,6 +20,7 @@ from sprawl.runtime import Clock
 from sprawl.security.access import Authorizer, Operation, check_access, group, topic
 from sprawl.share.led_share_partition import LedSharePartition
 from sprawl.share.partition_state import SharePartitionKey
+from sprawl.share.queue_reading import QueueReader
 from sprawl.share.reading import Delivered, DeliveryLimits, deliver, readable_bytes
 from sprawl.share.record_states import read_acknowledgements
 from sprawl.share.share_partitions import SharePartitions
@@ -44,9 +45,6 @@ from sprawl_protocol.messages.share_groups import (
     ShareFetchableTopicResponse,
     ShareFetchResponsePartitionData,
 )
-
-if TYPE_CHECKING:
-    from sprawl.share.queue_reading import QueueReader
 
 _LONGEST_MEMBER_ID: Final = 36
 _EXACT: Final = 1
@@ -289,8 +287,6 @@ class ShareFetchHandlers(ApiHandlers):
                 max_bytes -= delivered.size
 
     def _queue_reader(self, share: LedSharePartition) -> QueueReader:
-        from sprawl.share.queue_reading import QueueReader
-
         if share.reader is None:
             share.reader = QueueReader(share, self._read_scheduler.reader_may, self._in_thread)
         return share.reader

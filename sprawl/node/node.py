@@ -27,12 +27,14 @@ from sprawl.gossip.members import GossipMember
 from sprawl.handlers.api_versions import ApiVersionsHandlers
 from sprawl.handlers.login import ClientLogins, LoginHandlers, ScramCredentials
 from sprawl.handlers.node_logins import NodeLogins
+from sprawl.node.initial_users import initial_users
 from sprawl.node.listeners import Listeners
 from sprawl.node.load import LoadMeter, ProcessCounts
 from sprawl.node.membership import Membership
 from sprawl.node.peer_addresses import know_peers, meet_seeds
 from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
 from sprawl.quorum.addresses import AddressBook, speaks_tls
+from sprawl.quorum.bootstrap import Bootstrap
 from sprawl.quorum.controller_link import ServeHere
 from sprawl.quorum.elections import HANDOVER_SECONDS
 from sprawl.quorum.image import METADATA_TOPIC, METADATA_TOPIC_ID, MetadataImage
@@ -399,8 +401,6 @@ class BrokerNode:
         joining = False
         self._is_new = metadata_log.end_offset == 0 and not state_in(state).begun
         if addresses.seeds and self._is_new:
-            from sprawl.quorum.bootstrap import Bootstrap
-
             bootstrap = Bootstrap(me, addresses.seeds, links)
             self._routes.update(bootstrap_routes(bootstrap))
             self.start_step = (
@@ -409,8 +409,6 @@ class BrokerNode:
             joining = not await bootstrap.founds()
         founding: list[MetadataRecord] = []
         if self._is_new and not joining and config.sprawl_initial_users_file:
-            from sprawl.node.initial_users import initial_users  # with the first start of a cluster
-
             founding = await initial_users(config.sprawl_initial_users_file, runtime)
         quorum = MetadataQuorum(
             identity,

@@ -11,6 +11,7 @@ from typing import Any, Final
 from sprawl.config.broker import BrokerConfig, Routing
 from sprawl.config.cluster import ReplicaSelector
 from sprawl.coordinators.topic import CoordinatorNode
+from sprawl.handlers.any_node_fetch import AnyNodeFetch
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.fetch import FetchHandlers
 from sprawl.handlers.forwarder import Forwarder
@@ -213,8 +214,6 @@ class RecordsFeature(NodeFeature):
         )
 
     def any_node_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
-        from sprawl.handlers.any_node_fetch import AnyNodeFetch
-
         fetch, has = self._fetch, self._fetch.has if self._by_rack else None
         return {key: AnyNodeFetch(own, fetch.session_of, forwarder, has).handle for key, own in fetch.routes().items()}
 

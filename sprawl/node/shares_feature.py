@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from sprawl.handlers.any_node_shares import AnyNodeShares
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.share_fetch import ShareFetchHandlers
@@ -62,8 +63,6 @@ class SharesFeature(NodeFeature):
         return (self._fetch, states)
 
     def any_node_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
-        from sprawl.handlers.any_node_shares import AnyNodeShares
-
         return AnyNodeShares(self._fetch, forwarder).routes()
 
     async def start(self) -> None:

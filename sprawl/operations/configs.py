@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from sprawl.config.broker import BROKER_DEFINITIONS
+from sprawl.config.definitions import text_of
+from sprawl.config.topics import TOPIC_DEFINITIONS
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl_protocol.messages import (
@@ -97,10 +100,6 @@ def _default(kind: str, one: DescribeConfigsResourceResult) -> str | None:
     `log.retention.hours`."""
     known_as = next((each for each in one.synonyms if each.source == DEFAULT), None)
     if known_as is None:
-        from sprawl.config.broker import BROKER_DEFINITIONS  # few commands need them
-        from sprawl.config.definitions import text_of
-        from sprawl.config.topics import TOPIC_DEFINITIONS
-
         known = (TOPIC_DEFINITIONS if kind == "topic" else BROKER_DEFINITIONS).get(one.name)
         return None if known is None else text_of(known.default)
     unit = _UNITS.get(known_as.name.rpartition(".")[2])

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from sprawl.config.topics import TopicConfig
+from sprawl.partitions.delayed_records import check_delays
 from sprawl.partitions.partition import Partition
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL
 from sprawl_protocol.compression import Codec
@@ -113,8 +114,6 @@ def _check_delayed(
     view: memoryview, header: BatchHeader, config: TopicConfig, now_ms: int, content: memoryview | None = None
 ) -> tuple[memoryview, BatchHeader]:
     """Does the same as `check_records` for a delay topic. Raises `ApiError`."""
-    from sprawl.partitions.delayed_records import check_delays  # few topics are delay topics
-
     stored = check_records(view, header, config, now_ms, content)
     if content is None:
         try:

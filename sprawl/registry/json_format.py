@@ -14,6 +14,8 @@ from decimal import Decimal
 from operator import gt, lt
 from typing import Any, Final
 
+import re2
+
 from sprawl.registry.formats import ParsedSchema
 from sprawl.registry.json_shape import ANY, NONE, JsonShape, json_documents
 from sprawl.schemas.errors import SchemaError
@@ -349,8 +351,6 @@ def _items(shape: JsonShape) -> tuple[Sequence[Any], Any]:
 
 
 def _matches(pattern: str, name: str) -> bool:
-    import re2
-
     try:
         return re2.search(pattern, name) is not None
     except re2.error:

@@ -12,6 +12,7 @@ import json
 import logging
 from collections import deque
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from typing import Any, Final
 from urllib.parse import SplitResult, unquote, urlsplit
 from zlib import crc32
@@ -131,8 +132,6 @@ def _labels(alert: Alert, node: str) -> dict[str, str]:
 
 
 def _time(ms: int) -> str:
-    from datetime import UTC, datetime
-
     return datetime.fromtimestamp(ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 from urllib.parse import SplitResult, unquote, urlsplit
 
+from sprawl.config.librdkafka_settings import java_settings
 from sprawl.schemas.errors import SchemaError
 
 if TYPE_CHECKING:
@@ -96,7 +97,6 @@ def _tls(own: Mapping[str, str]) -> ssl.SSLContext | None:
     given = {name: value for name, value in own.items() if name.startswith("ssl.") and value}
     if not given:
         return None
-    from sprawl.config.librdkafka_settings import java_settings
     from sprawl.security.key_stores import client_context
 
     try:

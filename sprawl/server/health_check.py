@@ -8,8 +8,13 @@ takes in all, so it is asked over a socket.
 from __future__ import annotations
 
 import socket
+import ssl
 import sys
 from typing import Final
+
+from sprawl.config.definitions import ConfigError
+from sprawl.config.listeners import http_address
+from sprawl.server.options import USAGE
 
 UNREACHABLE: Final = 5
 NOT_READY: Final = 7
@@ -21,10 +26,6 @@ def status(address: str, timeout: float) -> int:
     host, _, port = address.rpartition(":")
     encrypted = False
     if not host or set(host) & set("/[]:") or not port.isdecimal() or int(port) > 65535:
-        from sprawl.config.definitions import ConfigError
-        from sprawl.config.listeners import http_address
-        from sprawl.server.options import USAGE
-
         try:
             where = http_address(address, insecure=True)
         except ConfigError as problem:
@@ -76,7 +77,6 @@ def _connected(host: str, port: int, timeout: float, *, encrypted: bool) -> sock
     connection = socket.create_connection((host, port), timeout)
     if not encrypted:
         return connection
-    import ssl
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False

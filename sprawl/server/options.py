@@ -9,10 +9,12 @@ import os
 import socket
 from collections.abc import Iterable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from sprawl.config.loading import Loaded, Placeholders
+from sprawl.config.definitions import ConfigError
+from sprawl.config.loading import Loaded, Placeholders, Setting, is_toml, load, parse_pair
+from sprawl.config.named_files import read_file
+from sprawl.config.text_files import EncodingError, decode_text
 
 USAGE: Final = 2
 """Exit code for wrong usage and wrong settings."""
@@ -48,8 +50,6 @@ SEVERAL: Final = ("listeners", "seeds")
 
 def load_start(file: str | None, pairs: Iterable[str], options: Mapping[str, str | None]) -> Loaded:
     """Loads settings from file, environment, options and `--set` pairs. Raises `ConfigError`."""
-    from sprawl.config.loading import Setting, load, parse_pair
-
     given = [
         Setting(KEYS[name], value, "--" + name.replace("_", "-"))
         for name, value in options.items()
@@ -78,8 +78,6 @@ def status_address() -> str:
 
 def placeholders() -> Placeholders:
     """Returns the values of this process's environment and of files, for settings that refer to them."""
-    from sprawl.config.loading import Placeholders
-
     return Placeholders(os.environ, read)
 
 
@@ -91,11 +89,6 @@ def _host_name() -> str:
 
 def read(file: str) -> str:
     """Returns the text of a settings file. Raises `ConfigError`."""
-    from sprawl.config.definitions import ConfigError
-    from sprawl.config.loading import is_toml
-    from sprawl.config.named_files import read_file
-    from sprawl.config.text_files import EncodingError, decode_text
-
     try:
         return decode_text(read_file(file), properties=not is_toml(file))
     except (OSError, EncodingError) as problem:

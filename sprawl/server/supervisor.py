@@ -17,6 +17,7 @@ import logging
 import os
 import re
 import signal
+import socket
 import sys
 from asyncio.subprocess import PIPE, STDOUT, Process
 from collections.abc import Callable, Sequence
@@ -32,6 +33,7 @@ from sprawl.config.members import directory_of, handover, members_of
 from sprawl.reporting import logs
 from sprawl.runtime.pauses import Backoff, set_within
 from sprawl.runtime.tasks import cancel_all
+from sprawl.server.data_directory import prepare_all
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
 
@@ -219,8 +221,6 @@ def _prepared(config: BrokerConfig, members: Sequence[BrokerConfig]) -> bool:
 
 
 def _prepare(config: BrokerConfig, members: Sequence[BrokerConfig]) -> bool:
-    from sprawl.server.data_directory import prepare_all
-
     try:
         first, *_ = prepare_all(config, members)
     except (ConfigError, OSError) as problem:
@@ -241,8 +241,6 @@ def ports_in_use(members: Sequence[BrokerConfig]) -> str:
 
     One node without its port would keep the others of a new cluster waiting for it.
     """
-    import socket
-
     taken: list[str] = []
     for member in members:
         http = [(one.host, one.port) for one in member.http_listeners]

@@ -18,16 +18,16 @@ from sprawl.runtime import Clock
 from sprawl.share.dead_letter_queue import SendLetters
 from sprawl.share.open_delivery import AcquiredRange, FetchedRecords
 from sprawl.share.partition_state import UNKNOWN_OFFSET, SharePartitionKey, StateUpdate
+from sprawl.share.queued_share_partition import QueuedSharePartition
 from sprawl.share.record_states import Acknowledgement, DeadLetters, DeliverySettings, StateWrite
 from sprawl.share.settings import OffsetReset, ResetPoint, ShareSettings
 from sprawl.share.share_partition import DeliverySummary, SharePartition
 from sprawl.share.state_client import ShareStateClient
+from sprawl.share.waiting_records import StuckKey, WaitingRecord, waiting_records
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.share.queue_reading import QueueReader
-    from sprawl.share.queued_share_partition import QueuedSharePartition
-    from sprawl.share.waiting_records import StuckKey, WaitingRecord
 
 log: Final = logging.getLogger(__name__)
 
@@ -204,7 +204,6 @@ class LedSharePartition:
         """Returns the oldest records that wait for their keys, or pause. Raises `ApiError`."""
         if self._records is None or self._refusal is not None or not self.records.has_queue:
             return []
-        from sprawl.share.waiting_records import waiting_records
 
         records = self.queued()
         return [] if records is None else await waiting_records(self.partition, records, most, self._now_ms())
@@ -229,7 +228,6 @@ class LedSharePartition:
         settings, records = self._settings().delivery.queue, self.records
         if settings is None:
             return None
-        from sprawl.share.queued_share_partition import QueuedSharePartition
 
         if not isinstance(records, QueuedSharePartition) or records.queue.settings != settings:
             records = self._records = QueuedSharePartition(records, settings, self._delivery_settings, self._now_ms)

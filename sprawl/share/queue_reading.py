@@ -14,7 +14,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sprawl.partitions.partition import READ_COMMITTED
 from sprawl.share.key_order import hashes_of
@@ -23,6 +23,7 @@ from sprawl.share.open_delivery import describe_fetched
 from sprawl.share.queued_share_partition import KeyedRun, QueuedSharePartition, runs_of
 from sprawl.share.reading import Delivered, DeliveryLimits
 from sprawl.share.record_states import KeyOrderMode
+from sprawl.share.waiting_records import StuckKey
 from sprawl.storage.large_batches import InThread, look_inside
 from sprawl.storage.reading import LogRead
 from sprawl_protocol.batches import HEADER_SIZE, BatchHeader, with_records
@@ -30,9 +31,6 @@ from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.keyed_records import keyed_records
 from sprawl_protocol.primitives import INT64_MAX, Buffer
 from sprawl_protocol.records import headers
-
-if TYPE_CHECKING:
-    from sprawl.share.waiting_records import StuckKey
 
 log: Final = logging.getLogger(__name__)
 
@@ -179,7 +177,6 @@ class QueueReader:
             self._suspect = chain[0], now_ms
         if now_ms - self._suspect[1] < _STUCK_MS:
             return None
-        from sprawl.share.waiting_records import StuckKey
 
         return StuckKey(chain[0], len(chain) - 1)
 

@@ -15,6 +15,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from sprawl_protocol.messages import (
+    SaslAuthenticateRequest,
+    SaslAuthenticateResponse,
+    SaslHandshakeRequest,
+    SaslHandshakeResponse,
+)
+
 if TYPE_CHECKING:
     from sprawl.wire.client import KafkaClient
 
@@ -114,8 +121,6 @@ class Scram:
 
 async def prove(client: KafkaClient, credentials: Credentials, random_bytes: bytes) -> None:
     """Raises `SaslError`, `ClientError`."""
-    from sprawl_protocol.messages import SaslHandshakeRequest, SaslHandshakeResponse
-
     asked = SaslHandshakeRequest(mechanism=credentials.mechanism)
     hello = await client.request(asked, _VERSION, expect=SaslHandshakeResponse)
     if hello.error_code:
@@ -134,8 +139,6 @@ async def prove(client: KafkaClient, credentials: Credentials, random_bytes: byt
 
 
 async def _say(client: KafkaClient, what: bytes) -> bytes:
-    from sprawl_protocol.messages import SaslAuthenticateRequest, SaslAuthenticateResponse
-
     answer = await client.request(SaslAuthenticateRequest(auth_bytes=what), _VERSION, expect=SaslAuthenticateResponse)
     if answer.error_code:
         raise SaslError(f"login failed: {answer.error_message or f'error {answer.error_code}'}")

@@ -10,11 +10,24 @@ from sprawl.admin import completion
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.options import Output, OutputOption, Watch, Yes, chosen, listed, show_rows
 from sprawl.admin.target import Target, run
+from sprawl.operations.acl_reasons import explain, questions
+from sprawl.operations.acls import (
+    EVERYTHING,
+    THE_CLUSTER,
+    Grant,
+    Rule,
+    What,
+    create_acls,
+    delete_acls,
+    list_acls,
+    operation_named,
+)
 from sprawl.operations.errors import DENIED, USAGE, ClusterRefusedError
+from sprawl.security.access import Operation, ResourceType
+from sprawl.security.acl import Pattern, Permission
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
-    from sprawl.operations.acls import Rule, What
 
 app = typer.Typer()
 
@@ -67,9 +80,6 @@ def acl_list(
 
     Example: `sprawl-admin acl list --topic orders --matching`
     """
-    from sprawl.operations.acls import EVERYTHING, Rule, list_acls
-    from sprawl.security.acl import Pattern
-
     pattern = Pattern.MATCH if matching else Pattern.ANY
     wanted = _resources(topics, groups, transactions, cluster, pattern) or [EVERYTHING]
     rules = [Rule(each, principal) for each in wanted]
@@ -96,7 +106,6 @@ def acl_create(
 
     Example: `sprawl-admin acl create User:alice read,describe --topic orders --group billing`
     """
-    from sprawl.operations.acls import create_acls
 
     async def work(session: Session) -> list[dict[str, Any]]:
         wanted = _resources(topics, groups, transactions, cluster, _pattern(prefixed))
@@ -120,8 +129,6 @@ def acl_grant(
 
     Example: `sprawl-admin acl grant User:billing --read orders --group billing`
     """
-    from sprawl.operations.acls import create_acls
-
     rules = granted(principal, reads, group, writes, transaction, prefixed)
     show_rows(run(where, lambda session: create_acls(session, rules)), output)
 
@@ -135,8 +142,6 @@ def granted(
     prefixed: bool = False,
 ) -> list[Rule]:
     """Returns the ACLs for these options. Ends the command if they make no sense."""
-    from sprawl.operations.acls import Grant
-
     try:
         return Grant(tuple(reads or ()), group, tuple(writes or ()), transaction, _pattern(prefixed)).rules(principal)
     except ClusterRefusedError as problem:
@@ -165,8 +170,6 @@ def acl_delete(
 
     Example: `sprawl-admin acl delete --principal User:alice --topic orders --yes`
     """
-    from sprawl.operations.acls import EVERYTHING, delete_acls
-
     wanted = _resources(topics, groups, transactions, cluster, _pattern(prefixed))
     if not wanted and principal is None:
         fail("Select ACLs with --principal, --topic, --group, --txn or --cluster.", USAGE)
@@ -199,7 +202,6 @@ def acl_explain(
 
     Example: `sprawl-admin acl explain User:alice read --topic orders --group billing`
     """
-    from sprawl.operations.acl_reasons import explain, questions
 
     async def work(session: Session) -> list[dict[str, Any]]:
         wanted = _resources(topics, groups, transactions, cluster, _pattern(False))
@@ -216,17 +218,12 @@ def acl_explain(
 
 
 def _pattern(prefixed: bool) -> Any:
-    from sprawl.security.acl import Pattern
-
     return Pattern.PREFIXED if prefixed else Pattern.LITERAL
 
 
 def _resources(
     topics: list[str] | None, groups: list[str] | None, transactions: list[str] | None, cluster: bool, pattern: Any
 ) -> list[What]:
-    from sprawl.operations.acls import THE_CLUSTER, What
-    from sprawl.security.access import ResourceType
-
     found = [
         What(kind, name, pattern)
         for kind, names in (
@@ -243,10 +240,6 @@ def _rules(
     wanted: list[What], principal: str | None, operations: str | None, deny: bool | None, host: str | None
 ) -> list[Rule]:
     """Raises `ClusterRefusedError`. Ends the command if no resource is named."""
-    from sprawl.operations.acls import Rule, operation_named
-    from sprawl.security.access import Operation
-    from sprawl.security.acl import Permission
-
     if not wanted:
         fail("Select a resource with --topic, --group, --txn or --cluster.", USAGE)
     if principal is not None and not all(principal.partition(":")):

@@ -9,6 +9,8 @@ import typer
 from sprawl.admin.options import NodeTarget, OutputOption, Watch, for_people, listed, show_rows
 from sprawl.admin.target import Target, run
 from sprawl.admin.times import lasted, utc
+from sprawl.operations import alerts
+from sprawl.operations.alerts import list_alerts, silence_alert, unknown_alerts
 
 app = typer.Typer()
 
@@ -19,7 +21,6 @@ def alert_list(where: NodeTarget, output: OutputOption = None, watch: Watch = No
 
     Example: `sprawl-admin alert list`
     """
-    from sprawl.operations.alerts import list_alerts, unknown_alerts
 
     async def work(session: Any) -> list[dict[str, Any]]:
         found = await list_alerts(session)
@@ -54,8 +55,6 @@ def alert_silence(
 
     Example: `sprawl-admin alert silence SprawlLagGrowing --subject billing/orders --minutes 120`
     """
-    from sprawl.operations.alerts import silence_alert
-
     until = run(where, lambda session: silence_alert(session, name, subject, minutes))
     typer.echo(f"{name} is no longer silenced" if until is None else f"{name} is silenced until {utc(until)}")
 
@@ -70,6 +69,4 @@ def alert_history(
 
     Example: `sprawl-admin alert history --limit 20`
     """
-    from sprawl.operations import alerts
-
     show_rows(run(where, lambda session: alerts.alert_history(session, limit)), output)

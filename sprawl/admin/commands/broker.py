@@ -5,10 +5,14 @@ from __future__ import annotations
 from typing import Annotated
 
 import typer
+from rich.console import Console
+from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from sprawl.admin import completion
 from sprawl.admin.options import OutputOption, Watch, Yes, listed, show, show_rows
 from sprawl.admin.target import Target, run
+from sprawl.operations.brokers import describe_broker, drain, resume, unregister
+from sprawl.operations.listings import list_broker_versions
 
 app = typer.Typer()
 Id = Annotated[int, typer.Argument(help="The broker's id.", min=0, autocompletion=completion.brokers)]
@@ -20,8 +24,6 @@ def broker_list(where: Target, output: OutputOption = None, watch: Watch = None)
 
     Example: `sprawl-admin broker list`
     """
-    from sprawl.operations.listings import list_broker_versions
-
     listed(where, list_broker_versions, output, watch)
 
 
@@ -31,8 +33,6 @@ def broker_describe(where: Target, broker: Id, output: OutputOption = None) -> N
 
     Example: `sprawl-admin broker describe 1`
     """
-    from sprawl.operations.brokers import describe_broker
-
     show(run(where, lambda session: describe_broker(session, broker)), output, "directories")
 
 
@@ -48,8 +48,6 @@ def broker_drain(
 
     Example: `sprawl-admin broker drain 3`
     """
-    from sprawl.operations.brokers import drain
-
     if no_wait:
         run(where, lambda session: drain(session, broker, None))
         typer.echo(f"broker {broker}: drain started")
@@ -68,8 +66,6 @@ def broker_resume(where: Target, broker: Id) -> None:
 
     Example: `sprawl-admin broker resume 3`
     """
-    from sprawl.operations.brokers import resume
-
     run(where, lambda session: resume(session, broker))
     typer.echo(f"broker {broker}: drain cancelled, partitions return in steps")
 
@@ -80,19 +76,12 @@ def broker_unregister(where: Target, broker: Id, yes: Yes = False, output: Outpu
 
     Example: `sprawl-admin broker unregister 3 --yes`
     """
-    from sprawl.operations.brokers import unregister
-
     rows = run(where, lambda session: unregister(session, broker, execute=yes))
     show_rows(rows, output)
     typer.echo(f"broker {broker} is unregistered" if yes else "nothing was changed; --yes does it", err=True)
 
 
 def _watched(where: Target, broker: int) -> None:
-    from rich.console import Console
-    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
-
-    from sprawl.operations.brokers import drain
-
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
     console = Console(stderr=True)
     with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as progress:

@@ -10,6 +10,7 @@ from sprawl.admin import completion
 from sprawl.admin.errors import fail
 from sprawl.admin.options import DryRun, OutputOption, Watch, Yes, listed, show_rows
 from sprawl.admin.target import Target, run
+from sprawl.operations.configs import CLIENT_METRICS, alter_settings, delete_subscription, list_subscriptions
 from sprawl.operations.errors import USAGE
 
 app = typer.Typer()
@@ -23,8 +24,6 @@ def client_metrics_list(where: Target, output: OutputOption = None, watch: Watch
 
     Example: `sprawl-admin client-metrics list`
     """
-    from sprawl.operations.configs import list_subscriptions
-
     listed(where, list_subscriptions, output, watch)
 
 
@@ -48,8 +47,6 @@ def client_metrics_alter(
 
     Example: `sprawl-admin client-metrics alter lag --metrics org.apache.kafka.consumer. --interval 60000`
     """
-    from sprawl.operations.configs import CLIENT_METRICS, alter_settings
-
     given = {"metrics": metrics, "interval.ms": None if interval is None else str(interval), "match": match}
     changes = {key: value or None for key, value in given.items() if value is not None}
     if not changes:
@@ -64,8 +61,6 @@ def client_metrics_delete(where: Target, name: Name, yes: Yes = False, output: O
 
     Example: `sprawl-admin client-metrics delete lag --yes`
     """
-    from sprawl.operations.configs import delete_subscription
-
     rows = run(where, lambda session: delete_subscription(session, name, execute=yes))
     show_rows(rows, output)
     typer.echo("deleted" if yes else "nothing was deleted; --yes does it", err=True)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Sequence
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
@@ -12,11 +13,10 @@ from sprawl.admin.errors import fail
 from sprawl.admin.options import Output, OutputOption, Yes, chosen, for_people, numbers_in, show, show_rows
 from sprawl.admin.output import visible
 from sprawl.admin.target import Target, run
+from sprawl.operations.doctor import CHECKS, RESTART_CHECKS, Finding, Level, is_well
+from sprawl.operations.doctor_facts import examine
 from sprawl.operations.errors import UNHEALTHY, USAGE
-
-if TYPE_CHECKING:
-    from sprawl.operations.doctor import Finding
-
+from sprawl.operations.listings import describe_cluster
 
 app = typer.Typer()
 
@@ -27,8 +27,6 @@ def cluster_describe(where: Target, output: OutputOption = None) -> None:
 
     Example: `sprawl-admin cluster describe -o json`
     """
-    from sprawl.operations.listings import describe_cluster
-
     show(run(where, describe_cluster), output, "brokers")
 
 
@@ -60,9 +58,6 @@ def cluster_doctor(
 
     Example: `sprawl-admin cluster doctor --max-lag 1000`
     """
-    from sprawl.operations.doctor import CHECKS, RESTART_CHECKS, Level, is_well
-    from sprawl.operations.doctor_facts import examine
-
     bad = {Level.CRITICAL, *([Level.WARNING] if strict else []), *([Level.UNKNOWN] if wait else [])}
     checks = RESTART_CHECKS if wait else CHECKS
     seconds = wait_seconds if wait else 0.0
@@ -77,8 +72,6 @@ def cluster_doctor(
 
 def _show(findings: Sequence[Finding]) -> None:
     """Prints a paragraph for each finding, because commands and pages must stay whole on any terminal."""
-    from sprawl.operations.doctor import Level
-
     colours = {Level.CRITICAL: "red", Level.WARNING: "yellow", Level.OK: "green"}
     for each in findings:
         if each.level is Level.OK:
@@ -124,8 +117,6 @@ def cluster_restore(
 
     Example: `sprawl-admin cluster restore --from s3://bucket/prefix --data-dir /var/lib/sprawl --yes`
     """
-    import posixpath
-
     from sprawl.admin.cluster_restore import RestoreRequest, restore
     from sprawl.admin.tier_access import in_store
 

@@ -11,6 +11,7 @@ from sprawl.admin import completion
 from sprawl.admin.errors import fail
 from sprawl.admin.options import DryRun, OutputOption, settings_in, show_rows
 from sprawl.admin.target import Target, run
+from sprawl.operations.configs import alter_settings, describe_settings
 from sprawl.operations.errors import USAGE
 
 app = typer.Typer()
@@ -42,8 +43,6 @@ def config_describe(
 
     Example: `sprawl-admin config describe topic orders`
     """
-    from sprawl.operations.configs import describe_settings
-
     rows = run(where, lambda session: describe_settings(session, kind, name, everything=everything))
     show_rows(rows, output)
     if not rows:
@@ -68,8 +67,6 @@ def config_alter(
 
     Example: `sprawl-admin config alter topic orders --set retention.ms=86400000 --unset cleanup.policy`
     """
-    from sprawl.operations.configs import alter_settings
-
     changes: dict[str, str | None] = dict.fromkeys(unset or ())
     changes.update(settings_in(settings or ()))
     if not changes:

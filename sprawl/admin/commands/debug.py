@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, NoReturn
 
 import typer
 
+from sprawl.admin.debug_bundle import ERRORS, BundleContents, DebugBundle
 from sprawl.admin.errors import fail
 from sprawl.admin.target import Target, run
 from sprawl.operations.errors import CONFLICT, REFUSED
@@ -40,8 +41,6 @@ def debug_bundle(
 
     Example: `sprawl-admin debug bundle`
     """
-    from sprawl.admin.debug_bundle import ERRORS, BundleContents, DebugBundle
-
     if file is not None and file.exists():
         _refuse(file)
 

@@ -11,6 +11,7 @@ import typer
 from sprawl.admin.options import OutputOption, for_people, show_rows
 from sprawl.admin.output import visible
 from sprawl.admin.target import Target, run
+from sprawl.operations.events import events
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -30,7 +31,6 @@ def event_list(
 
     Example: `sprawl-admin event list --limit 20`
     """
-    from sprawl.operations.events import events
 
     async def work(session: Session) -> list[dict[str, Any]]:
         return [row async for row in events(session, last=limit, follow=False, kinds=tuple(kinds or ()))]
@@ -50,8 +50,6 @@ def event_watch(
 
     Example: `sprawl-admin event watch --tail 5`
     """
-    from sprawl.operations.events import events
-
     plain = for_people(output)
 
     async def work(session: Session) -> None:

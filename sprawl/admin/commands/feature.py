@@ -8,6 +8,7 @@ import typer
 
 from sprawl.admin.options import OutputOption, Yes, levels_in, listed, show_rows
 from sprawl.admin.target import Target, run
+from sprawl.operations.features import list_features, set_levels
 
 app = typer.Typer()
 
@@ -18,8 +19,6 @@ def feature_list(where: Target, output: OutputOption = None) -> None:
 
     Example: `sprawl-admin feature list`
     """
-    from sprawl.operations.features import list_features
-
     listed(where, list_features, output)
 
 
@@ -37,8 +36,6 @@ def feature_alter(
 
     Example: `sprawl-admin feature alter --yes`
     """
-    from sprawl.operations.features import set_levels
-
     wanted = levels_in(levels or ())
     rows = run(where, lambda session: set_levels(session, wanted, execute=yes))
     show_rows(rows, output)

@@ -15,10 +15,15 @@ import typer
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
+from sprawl.admin.http_api import ask
 from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, described, for_people, listed, show_rows
 from sprawl.admin.target import Target, run
 from sprawl.admin.times import age_text, change, counts_text, lasted, typed_ms, utc, waiting_row
 from sprawl.operations.errors import USAGE
+from sprawl.operations.groups import delete_groups, describe_group, list_members, list_share_groups
+from sprawl.operations.listings import list_groups
+from sprawl.operations.offsets import EARLIEST, LATEST
+from sprawl.operations.seeking import Aim, forget_topics, plan_seek, seek
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -51,9 +56,6 @@ class Commands:
 
         Example: `sprawl-admin {noun} list`
         """
-        from sprawl.operations.groups import list_share_groups
-        from sprawl.operations.listings import list_groups
-
         listed(where, list_share_groups if self._share else list_groups, output, watch)
 
     def describe(
@@ -68,8 +70,6 @@ class Commands:
 
         Example: `sprawl-admin {noun} describe {example}`
         """
-        from sprawl.operations.groups import describe_group, list_members
-
         share = self._share
         if members:
             listed(where, lambda session: list_members(session, group, share=share), output, watch)
@@ -96,8 +96,6 @@ class Commands:
         if not yes:
             typer.echo(f"would delete {what}; --yes does it", err=True)
             return
-        from sprawl.operations.groups import delete_groups
-        from sprawl.operations.seeking import forget_topics
 
         if topics:
             run(where, lambda session: forget_topics(session, groups, topics, share=self._share))
@@ -138,9 +136,6 @@ class Commands:
 
         Example: `sprawl-admin {noun} seek {example} --topic orders --to-datetime 2026-01-31T12:00:00 --yes`
         """
-        from sprawl.operations.offsets import EARLIEST, LATEST
-        from sprawl.operations.seeking import Aim, plan_seek, seek
-
         if sum((earliest, latest, offset is not None, moment is not None, by is not None)) != 1:
             fail("Choose one of --to-earliest, --to-latest, --to-offset, --to-datetime and --by.", USAGE)
         timestamp = EARLIEST if earliest else LATEST if latest else None
@@ -176,8 +171,6 @@ def group_rebalances(
 
     Example: `sprawl-admin group rebalances billing`
     """
-    from sprawl.admin.http_api import ask
-
     rows = ask(where, "GET", f"/v1/groups/{quote(group, safe='')}/rebalances")
     if for_people(output):
         rows = [
@@ -212,8 +205,6 @@ def share_deliveries(
 
     Example: `sprawl-admin share deliveries invoices --waiting`
     """
-    from sprawl.admin.http_api import ask
-
     if waiting:
         rows = ask(where, "GET", f"/v1/groups/{quote(group, safe='')}/waiting?limit={limit}")
         show_rows([waiting_row(each) for each in rows] if for_people(output) else rows, output)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from sprawl.admin.errors import fail, fail_by
+from sprawl.admin.kafka_logs import look_into
 from sprawl.admin.options import (
     LOCAL,
     Bootstrap,
@@ -21,6 +22,7 @@ from sprawl.admin.options import (
     target,
 )
 from sprawl.admin.target import run
+from sprawl.admin.topic_import import LEFT_OUT, ImportRequest, commit_offsets, examined, imported, offsets_in
 from sprawl.operations.errors import USAGE, ClusterRefusedError
 
 if TYPE_CHECKING:
@@ -82,9 +84,6 @@ def topic_import(
 
     Example: `sprawl-admin topic import --kafka-log-dir /var/lib/kafka/orders-0 --set retention.ms=-1 --yes`
     """
-    from sprawl.admin.kafka_logs import look_into
-    from sprawl.admin.topic_import import LEFT_OUT, ImportRequest, commit_offsets, examined, imported, offsets_in
-
     if yes and dry_run:
         fail("--dry-run or --yes, not both.", USAGE)
     request = ImportRequest(to, count, replicas, settings_in(settings or ()), accept_loss, skip_existing)

@@ -13,6 +13,8 @@ from sprawl.admin.http_api import ask
 from sprawl.admin.options import NodeTarget, OutputOption, Yes, for_people, report, settings_in, show, show_rows
 from sprawl.admin.output import say, visible
 from sprawl.admin.times import utc
+from sprawl.config.named_files import read_file
+from sprawl.links.client_file import link_settings_of
 from sprawl.operations.errors import PARTIAL, USAGE
 from sprawl.operations.links import some_names
 
@@ -79,8 +81,6 @@ def _source(given: str) -> dict[str, str]:
     path = Path(given)
     if not path.is_file():
         return {"bootstrap.servers": given}
-    from sprawl.config.named_files import read_file
-    from sprawl.links.client_file import link_settings_of
 
     try:
         return link_settings_of(read_file(str(path)), read_file)

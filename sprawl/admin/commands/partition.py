@@ -27,6 +27,7 @@ from sprawl.admin.options import (
 from sprawl.admin.target import Target, run
 from sprawl.admin.times import utc
 from sprawl.operations.errors import USAGE
+from sprawl.operations.partitions import describe_partition, elect, list_partitions, move, moves, plan_move
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -58,8 +59,6 @@ def partition_list(
 
     Example: `sprawl-admin partition list --under-replicated`
     """
-    from sprawl.operations.partitions import list_partitions
-
     work = partial(
         list_partitions, topics=topics or (), under_replicated=under_replicated, offline=offline, broker=broker
     )
@@ -72,8 +71,6 @@ def partition_describe(where: Target, topic: Topic, partition: Partition, output
 
     Example: `sprawl-admin partition describe orders 0`
     """
-    from sprawl.operations.partitions import describe_partition
-
     found = run(where, lambda session: describe_partition(session, topic, partition))
     show(found, output, "replicas")
 
@@ -142,8 +139,6 @@ def partition_move(
 
     Example: `sprawl-admin partition move orders 0 --to 3,4 --yes`
     """
-    from sprawl.operations.partitions import move, plan_move
-
     if (not to) != cancel:
         fail("Name the new brokers (--to 3,4), or use --cancel.", USAGE)
     if not to:
@@ -172,8 +167,6 @@ def partition_moves(where: Target, output: OutputOption = None, watch: Watch = N
 
     Example: `sprawl-admin partition moves`
     """
-    from sprawl.operations.partitions import moves
-
     listed(where, moves, output, watch)
 
 
@@ -198,8 +191,6 @@ def partition_elect(
 
     Example: `sprawl-admin partition elect orders 0`
     """
-    from sprawl.operations.partitions import elect
-
     if (topic is None) != (partition is None):
         fail("Name a topic and a partition, or neither.", USAGE)
     if unclean and not yes:

@@ -8,6 +8,7 @@ import typer
 
 from sprawl.admin.options import OutputOption, show
 from sprawl.admin.target import Target, run
+from sprawl.operations.quorum import add_voter, describe_quorum, remove_voter
 
 app = typer.Typer()
 Node = Annotated[int, typer.Argument(min=0, help="The node's number.", metavar="NODE")]
@@ -19,8 +20,6 @@ def quorum_describe(where: Target, output: OutputOption = None) -> None:
 
     Example: `sprawl-admin quorum describe`
     """
-    from sprawl.operations.quorum import describe_quorum
-
     show(run(where, describe_quorum), output, "replicas")
 
 
@@ -30,8 +29,6 @@ def quorum_add_voter(where: Target, node: Node) -> None:
 
     Example: `sprawl-admin quorum add-voter 4`
     """
-    from sprawl.operations.quorum import add_voter
-
     run(where, lambda session: add_voter(session, node))
     typer.echo(f"node {node} is a voter")
 
@@ -42,7 +39,5 @@ def quorum_remove_voter(where: Target, node: Node) -> None:
 
     Example: `sprawl-admin quorum remove-voter 2`
     """
-    from sprawl.operations.quorum import remove_voter
-
     run(where, lambda session: remove_voter(session, node))
     typer.echo(f"node {node} is no longer a voter")

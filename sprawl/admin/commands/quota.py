@@ -11,6 +11,7 @@ from sprawl.admin.errors import fail
 from sprawl.admin.options import DryRun, OutputOption, Watch, Yes, listed, settings_in, show_rows
 from sprawl.admin.target import Target, run
 from sprawl.operations.errors import USAGE
+from sprawl.operations.users import alter_quota, delete_quota, list_quotas
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -40,8 +41,6 @@ def quota_list(
 
     Example: `sprawl-admin quota list --user alice`
     """
-    from sprawl.operations.users import list_quotas
-
     whom = _whom(user, client, ip)
     listed(where, lambda session: list_quotas(session, whom), output, watch)
 
@@ -71,8 +70,6 @@ def quota_alter(
 
     Example: `sprawl-admin quota alter --user alice --set producer_byte_rate=1000000`
     """
-    from sprawl.operations.users import alter_quota, list_quotas
-
     whom = _whom(user, client, ip)
     changes: dict[str, float | None] = dict.fromkeys(unset or ())
     for key, text in settings_in(limits or ()).items():
@@ -110,8 +107,6 @@ def quota_delete(
 
     Example: `sprawl-admin quota delete --user alice --yes`
     """
-    from sprawl.operations.users import delete_quota
-
     whom = _whom(user, client, ip)
     if not whom:
         fail("Select a user, client or address: --user, --client, --ip.", USAGE)

@@ -14,10 +14,12 @@ from sprawl.admin.command_line import bytes_of, is_utf8
 from sprawl.admin.errors import fail
 from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_rows, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
+from sprawl.admin.standard_input import input_lines
 from sprawl.admin.target import run
 from sprawl.admin.times import typed_ms
 from sprawl.config.text_files import EncodingError
 from sprawl.operations.errors import USAGE
+from sprawl.operations.json_records import JsonRecords
 from sprawl.operations.record_lines import (
     Content,
     InputFormat,
@@ -31,13 +33,19 @@ from sprawl.operations.record_lines import (
     records_in,
     write_line,
 )
+from sprawl.operations.record_reading import Reader, StartPosition, begins
+from sprawl.operations.record_schemas import RecordSchemas, encoded, schema_of
+from sprawl.operations.record_writing import NoPartitionError, Writer, Written
+from sprawl.operations.table_records import TableRecords
+from sprawl.operations.topic_registry import schemas_of
+from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.framing import Header, RecordPart
+from sprawl.schemas.record_filter import FilterError, RecordFilter
+from sprawl.schemas.record_matching import FieldsOfRecord
+from sprawl_protocol.compression import Codec
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
-    from sprawl.operations.record_reading import StartPosition
-    from sprawl.operations.record_schemas import RecordSchemas
-    from sprawl.operations.record_writing import Writer, Written
     from sprawl.schemas.settings import RegistrySettings
     from sprawl_protocol.records import Record
 
@@ -116,9 +124,6 @@ def topic_produce(
 
     Example: `echo hello | sprawl-admin topic produce orders --key 17 --header source=shell`
     """
-    from sprawl.admin.standard_input import input_lines
-    from sprawl_protocol.compression import Codec
-
     if compression.upper() not in Codec.__members__:
         fail(f"{compression}: a codec is none, gzip, snappy, lz4 or zstd.", USAGE)
     if tombstone and (key is None or value is not None):
@@ -150,13 +155,9 @@ def topic_produce(
                 yield [complete(line) for line in some]
 
     async def work(session: Session) -> list[dict[str, Any]]:
-        from sprawl.operations.record_writing import Writer
-
         nonlocal left
         found = lines()
         if schemas is not None or shape in (InputFormat.JSON, InputFormat.CSV) or value_schema or key_schema:
-            from sprawl.operations.record_schemas import encoded, schema_of
-
             named = {RecordPart.KEY: key_schema, RecordPart.VALUE: value_schema}
             chosen = {part: schema_of(text, topic, part) for part, text in named.items() if text}
             found = encoded(topic, found, await _made(schemas, session, timeout), chosen)
@@ -227,8 +228,6 @@ def topic_consume(
     settings = None if raw else registry_for(registry, bootstrap)
 
     async def work(session: Session) -> None:
-        from sprawl.operations.record_reading import Reader, begins
-
         reader = Reader(session, await begins(session, topic, partition, place), committed=not uncommitted)
         schemas = None if raw else await _made(settings, session, timeout)
         told: set[str] = set()
@@ -253,8 +252,6 @@ def topic_consume(
 
 async def _written(writer: Writer, lines: list[RecordLine]) -> list[Written]:
     """Says what to do about partitions that only the original topic has."""
-    from sprawl.operations.record_writing import NoPartitionError
-
     try:
         return await writer.write(lines)
     except NoPartitionError as problem:
@@ -263,12 +260,8 @@ async def _written(writer: Writer, lines: list[RecordLine]) -> list[Written]:
 
 def _source(shape: InputFormat, separator: str) -> RecordSource:
     if shape is InputFormat.JSON:
-        from sprawl.operations.json_records import JsonRecords
-
         return JsonRecords()
     if shape is InputFormat.CSV:
-        from sprawl.operations.table_records import TableRecords
-
         return TableRecords()
     return RecordPerLine(
         read_value if shape is InputFormat.VALUE else lambda line: read_keyed(line, bytes_of(separator))
@@ -279,8 +272,6 @@ def _fitting(condition: str | None) -> Callable[[Record, int, Mapping[RecordPart
     """Returns a function that tells whether a record, its partition, and what a schema says of it fit."""
     if condition is None:
         return lambda *_: True
-    from sprawl.schemas.record_filter import FilterError, RecordFilter
-    from sprawl.schemas.record_matching import FieldsOfRecord
 
     try:
         wanted = RecordFilter.parse(condition)
@@ -296,13 +287,8 @@ def _fitting(condition: str | None) -> Callable[[Record, int, Mapping[RecordPart
 
 async def _made(settings: RegistrySettings | None, session: Session, timeout: float) -> RecordSchemas | None:
     """Uses the cluster's own schemas if no registry is named. Returns None if there are none."""
-    from sprawl.runtime.real import RealRuntime
-
     if settings is None:
-        from sprawl.operations.topic_registry import schemas_of
-
         return await schemas_of(session, RealRuntime(), timeout)
-    from sprawl.operations.record_schemas import RecordSchemas
 
     return RecordSchemas(settings, RealRuntime(), timeout, named=True)
 
@@ -317,8 +303,6 @@ def _tell(told: set[str], record: str, part: RecordPart, problem: str) -> None:
 
 
 def _begin(text: str, tail: int | None) -> StartPosition:
-    from sprawl.operations.record_reading import StartPosition
-
     if tail is not None:
         return StartPosition(tail=tail)
     if text in ("earliest", "latest"):

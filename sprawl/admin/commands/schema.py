@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import re
+from difflib import unified_diff
 from typing import Annotated, Any, Final
 from urllib.parse import quote
 
@@ -12,6 +14,8 @@ from sprawl.admin.errors import fail
 from sprawl.admin.options import LOCAL, Bootstrap, Http, Output, OutputOption, Timeout, for_people, show_one, show_rows
 from sprawl.admin.registry_client import RegistryClient
 from sprawl.admin.schema_settings import RegistryOption
+from sprawl.config.named_files import read_file
+from sprawl.config.text_files import EncodingError, decode_text
 from sprawl.operations.errors import NOT_FOUND, UNHEALTHY, USAGE, ClusterRefusedError
 
 app = typer.Typer()
@@ -139,8 +143,6 @@ def schema_compare(
 
     Example: `sprawl-admin schema compare orders-value 1 3`
     """
-    from difflib import unified_diff
-
     client = RegistryClient(registry, bootstrap, http, timeout)
     before, after = client.version(subject, old), client.version(subject, new)
     first, second = (f"{subject} version {each['version']}" for each in (before, after))
@@ -159,8 +161,6 @@ def _row(schema: dict[str, Any]) -> dict[str, Any]:
 
 def _indented(schema: dict[str, Any]) -> str:
     """Returns the schema with a line for each part. Registries keep JSON on one line."""
-    import json
-
     text: str = schema["schema"]
     try:
         return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
@@ -170,9 +170,6 @@ def _indented(schema: dict[str, Any]) -> str:
 
 def _body(client: RegistryClient, file: str, kind: str | None, references: list[str] | tuple[()]) -> dict[str, Any]:
     """Ends the command if the file cannot be used."""
-    from sprawl.config.named_files import read_file
-    from sprawl.config.text_files import EncodingError, decode_text
-
     ending = file[file.rfind(".") :].lower() if "." in file else ""
     chosen = (kind or _KINDS.get(ending, "")).upper()
     if chosen not in _KINDS.values():

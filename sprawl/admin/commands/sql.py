@@ -8,6 +8,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from sprawl.admin.http_api import ask
 from sprawl.admin.options import NodeTarget, Output, OutputOption, chosen, for_people, show_rows
 from sprawl.admin.output import visible
 
@@ -36,8 +37,6 @@ def sql(
 
     Example: `sprawl-admin sql "SELECT customer.name, sum(amount) FROM orders GROUP BY 1"`
     """
-    from sprawl.admin.http_api import ask  # the help needs no TLS
-
     found = ask(where, "POST", "/v1/sql", {"query": query, "rows": rows, "records": records}, _SECONDS)
     names = _distinct([each["name"] for each in found["columns"]])
     keeps_lists = chosen(output) in (Output.JSON, Output.YAML)

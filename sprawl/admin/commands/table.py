@@ -13,6 +13,7 @@ from sprawl.admin.errors import fail
 from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_one, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.target import run
+from sprawl.config.tables import TABLES_EXTRA, can_write_tables, column_problem
 from sprawl.operations.errors import USAGE
 
 app = typer.Typer()
@@ -74,8 +75,6 @@ def table_run(
 
     Example: `sprawl-admin table run orders --to /srv/lake --once`
     """
-    from sprawl.config.tables import TABLES_EXTRA, can_write_tables, column_problem
-
     if not can_write_tables():
         fail(f"Tables need an extra: pip install '{TABLES_EXTRA}'.", USAGE)
     from sprawl.admin.table_writing import write_table

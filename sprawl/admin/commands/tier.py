@@ -9,7 +9,9 @@ import typer
 
 from sprawl.admin.options import OutputOption, Watch, byte_progress, listed, show
 from sprawl.admin.target import Target, run
+from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import NOT_FOUND, UNHEALTHY, ClusterRefusedError
+from sprawl.operations.tiered import list_tiered
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -26,8 +28,6 @@ def tier_list(where: Target, output: OutputOption = None, watch: Watch = None) -
 
     Example: `sprawl-admin tier list`
     """
-    from sprawl.operations.tiered import list_tiered
-
     listed(where, list_tiered, output, watch)
 
 
@@ -80,8 +80,6 @@ def tier_verify(
 
 async def _url(session: Session) -> str:
     """Returns the URL of the cluster's tier. Raises `ClusterRefusedError`."""
-    from sprawl.operations.configs import setting_of
-
     broker = next(iter(await session.brokers()), -1)
     url = await setting_of(session, "broker", broker, _SETTING)
     if not url:

@@ -9,6 +9,7 @@ import typer
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
+from sprawl.admin.http_api import ask
 from sprawl.admin.options import (
     DryRun,
     NodeTarget,
@@ -25,7 +26,13 @@ from sprawl.admin.options import (
 )
 from sprawl.admin.target import Target, run
 from sprawl.admin.times import age_text, utc
+from sprawl.operations.dead_letters import letters_at, plan_redrive, read_letters, redrive
 from sprawl.operations.errors import PARTIAL, USAGE
+from sprawl.operations.listings import list_topics
+from sprawl.operations.partitions import set_replicas
+from sprawl.operations.record_reading import StartPosition
+from sprawl.operations.tiered import describe_with_places
+from sprawl.operations.topics import NewTopic, add_partitions, create_topic, delete_topics, plan_delete, trim
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -48,8 +55,6 @@ def topic_list(
 
     Example: `sprawl-admin topic list`
     """
-    from sprawl.operations.listings import list_topics
-
     listed(where, lambda session: list_topics(session, internal=internal), output, watch)
 
 
@@ -72,8 +77,6 @@ def topic_create(
 
     Example: `sprawl-admin topic create orders --partitions 6 --set retention.ms=86400000`
     """
-    from sprawl.operations.topics import NewTopic, create_topic
-
     topic = NewTopic(name, partitions, replicas, settings_in(settings or ()))
     made = run(where, lambda session: create_topic(session, topic))
     show_one(made, output)
@@ -85,8 +88,6 @@ def topic_describe(where: Target, name: Topic, output: OutputOption = None) -> N
 
     Example: `sprawl-admin topic describe orders`
     """
-    from sprawl.operations.tiered import describe_with_places
-
     show(run(where, lambda session: describe_with_places(session, name)), output, "partitions")
 
 
@@ -101,8 +102,6 @@ def topic_delete(
 
     Example: `sprawl-admin topic delete orders --yes`
     """
-    from sprawl.operations.topics import delete_topics, plan_delete
-
     if not yes:
         show_rows(run(where, lambda session: plan_delete(session, names)), output)
         typer.echo("nothing was deleted; --yes does it", err=True)
@@ -127,9 +126,6 @@ def topic_alter(
 
     Example: `sprawl-admin topic alter orders --partitions 12`
     """
-    from sprawl.operations.partitions import set_replicas
-    from sprawl.operations.topics import add_partitions
-
     if (partitions is None) is (replicas is None):
         fail("Choose one of --partitions and --replicas.", USAGE)
 
@@ -163,8 +159,6 @@ def topic_trim(
 
     Example: `sprawl-admin topic trim orders --partition 0 --before 5000 --yes`
     """
-    from sprawl.operations.topics import trim
-
     rows = run(where, lambda session: trim(session, name, partition, before, execute=yes))
     show_rows(rows, output)
     typer.echo("trimmed" if yes else "nothing was changed; --yes does it", err=True)
@@ -185,8 +179,6 @@ def topic_due(
 
     Example: `sprawl-admin topic due orders.later`
     """
-    from sprawl.admin.http_api import ask
-
     path = f"/v1/topics/{quote(name, safe='')}/due"
     found = ask(where, "POST", path) if now and yes else ask(where, "GET", f"{path}?limit={limit}")
     rows = found["hours"]
@@ -227,8 +219,6 @@ def topic_letters(
 
     Example: `sprawl-admin topic letters dlq.orders`
     """
-    from sprawl.operations.dead_letters import read_letters
-    from sprawl.operations.record_reading import StartPosition
 
     async def work(session: Session) -> list[dict[str, Any]]:
         return [
@@ -271,9 +261,6 @@ def topic_redrive(
 
     Example: `sprawl-admin topic redrive dlq.orders 0@17 0@19 --yes`
     """
-    from sprawl.operations.dead_letters import letters_at, plan_redrive, read_letters, redrive
-    from sprawl.operations.record_reading import StartPosition
-
     wanted = [_place(each) for each in places or ()]
 
     async def work(session: Session) -> tuple[list[dict[str, Any]], int]:

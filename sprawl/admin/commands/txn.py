@@ -11,6 +11,14 @@ from sprawl.admin.errors import fail
 from sprawl.admin.options import OutputOption, Watch, Yes, described, listed, show_one
 from sprawl.admin.target import Target, run
 from sprawl.operations.errors import USAGE
+from sprawl.operations.transactions import (
+    abort,
+    abort_at,
+    describe_transaction,
+    hanging,
+    list_producers,
+    list_transactions,
+)
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -33,8 +41,6 @@ def txn_list(
 
     Example: `sprawl-admin txn list --state Ongoing`
     """
-    from sprawl.operations.transactions import list_transactions
-
     listed(where, lambda session: list_transactions(session, *states or ()), output, watch)
 
 
@@ -44,8 +50,6 @@ def txn_describe(where: Target, name: Id, output: OutputOption = None, watch: Wa
 
     Example: `sprawl-admin txn describe payments-1`
     """
-    from sprawl.operations.transactions import describe_transaction
-
     described(where, lambda session: describe_transaction(session, name), output, "partitions", watch)
 
 
@@ -61,8 +65,6 @@ def txn_producers(
 
     Example: `sprawl-admin txn producers orders 0`
     """
-    from sprawl.operations.transactions import list_producers
-
     wide = ("last_sequence", "coordinator_epoch")
     listed(where, lambda session: list_producers(session, topic, partition), output, watch, wide=wide)
 
@@ -84,8 +86,6 @@ def txn_hanging(
 
     Example: `sprawl-admin txn hanging`
     """
-    from sprawl.operations.transactions import hanging
-
     listed(where, lambda session: hanging(session, topics or (), idle * 60_000), output, watch)
 
 
@@ -110,8 +110,6 @@ def txn_abort(
 
     Example: `sprawl-admin txn abort payments-1 --yes`
     """
-    from sprawl.operations.transactions import abort, abort_at
-
     if (name is None) == (hanging is None):
         fail("Name a transactional id, or --hanging TOPIC:PARTITION:OFFSET.", USAGE)
     place = (hanging or "").rsplit(":", 2)

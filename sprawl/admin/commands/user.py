@@ -15,7 +15,9 @@ from sprawl.admin.options import OutputOption, Watch, Yes, listed, show_one
 from sprawl.admin.standard_input import first_line
 from sprawl.admin.target import Target, run
 from sprawl.config.text_files import EncodingError
+from sprawl.operations.acls import create_acls
 from sprawl.operations.errors import NOT_FOUND, USAGE
+from sprawl.operations.users import delete_users, list_users, set_password
 
 app = typer.Typer()
 
@@ -38,8 +40,6 @@ def user_list(where: Target, output: OutputOption = None, watch: Watch = None) -
 
     Example: `sprawl-admin user list`
     """
-    from sprawl.operations.users import list_users
-
     listed(where, list_users, output, watch)
 
 
@@ -49,8 +49,6 @@ def user_describe(where: Target, name: User, output: OutputOption = None) -> Non
 
     Example: `sprawl-admin user describe alice`
     """
-    from sprawl.operations.users import list_users
-
     rows = run(where, lambda session: list_users(session, name))
     if not rows:
         fail(f"there is no user {name}", NOT_FOUND)
@@ -74,8 +72,6 @@ def user_create(
 
     Example: `sprawl-admin user create billing --read orders --group billing < password.txt`
     """
-    from sprawl.operations.acls import create_acls
-
     wants = any((reads, group, writes, transaction))
     rules = granted(f"User:{name}", reads, group, writes, transaction) if wants else []
     _set_password(where, name, mechanism, iterations, new=True)
@@ -115,8 +111,6 @@ def user_delete(
 
     Example: `sprawl-admin user delete alice --yes`
     """
-    from sprawl.operations.users import delete_users
-
     if not yes:
         typer.echo(f"would delete {', '.join(names)}; --yes does it", err=True)
         return
@@ -125,8 +119,6 @@ def user_delete(
 
 
 def _set_password(where: Target, name: str, mechanism: Mechanism, iterations: int, *, new: bool) -> None:
-    from sprawl.operations.users import set_password
-
     if sys.stdin.isatty():
         password = typer.prompt("Password", hide_input=True, confirmation_prompt=True)
     else:

@@ -9,6 +9,7 @@ import fcntl
 import os
 import resource
 from collections.abc import Callable
+from shutil import rmtree
 
 from sprawl.runtime.interface import Buffer, is_out_of_files
 from sprawl.runtime.real.files import RealFile, sync_file
@@ -43,8 +44,6 @@ class RealFileSystem:
         os.remove(path)  # noqa: PTH107
 
     def remove_tree(self, path: str) -> None:
-        from shutil import rmtree  # brings all compressors
-
         rmtree(path)
 
     def sync_dir(self, path: str) -> None:

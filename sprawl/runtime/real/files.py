@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import tempfile
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -283,8 +284,6 @@ def readable_path(content: bytes) -> Iterator[str]:
         descriptor = os.memfd_create("sprawl", os.MFD_CLOEXEC)
         path = f"/proc/self/fd/{descriptor}"
     else:
-        import tempfile
-
         descriptor, path = tempfile.mkstemp(prefix="sprawl-")
     try:
         with open(descriptor, "wb", closefd=False) as file:
