@@ -89,7 +89,7 @@ class Story:
         other = next(each for each in self.cluster.up if each is not self.controller)
         assert other.node is not None
         assert other.node.services is not None
-        link = other.node.services.metadata.link
+        link = other.node.services.metadata.controller_client
         return await other.machine.run(ask_controller(link, ANONYMOUS, "", "balancer", order=order, **given))
 
 

@@ -151,7 +151,9 @@ class ClusterClient:
 
     async def controller(self, caller: Caller, method: str, **given: Any) -> Any:
         """Calls an internal method of the active controller. Raises `ApiError`, `ClientError`."""
-        return await ask_controller(self.services.metadata.link, caller.principal, caller.client_host, method, **given)
+        return await ask_controller(
+            self.services.metadata.controller_client, caller.principal, caller.client_host, method, **given
+        )
 
     async def coordinator(self, caller: Caller, group: str, method: str) -> Any:
         """Calls an internal method of the group's coordinator. Raises `ApiError`, `ClientError`."""
@@ -199,7 +201,7 @@ class ClusterClient:
 
     async def _answers(self, node: int) -> bool:
         try:
-            await self.services.links.request(
+            await self.services.peers.request(
                 node, ApiVersionsRequest(), expect=ApiVersionsResponse, timeout=_EVERY_TIMEOUT, lane="silence"
             )
         except ClientError:
@@ -238,7 +240,7 @@ class ClusterClient:
             context.peer = PeerIdentity(me.node_id, me.directory_id, me.cluster_id)
             here = self._routes[ApiKey.ENVELOPE](context, request)
             return result_of(await answer_of(here))  # type: ignore[arg-type]
-        return result_of(await self.services.links.request(node, request, expect=EnvelopeResponse, timeout=timeout))
+        return result_of(await self.services.peers.request(node, request, expect=EnvelopeResponse, timeout=timeout))
 
     def _context(self, caller: Caller, key: ApiKey) -> RequestContext:
         version = _BY_NAME.get(key, REQUESTS[key].MAX_VERSION)

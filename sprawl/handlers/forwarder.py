@@ -1,7 +1,7 @@
 """Finds the node that must answer a request, and passes the request on to it in an envelope (API 58, KIP-590).
 
-In: the metadata image, links to the other nodes. Out: who leads a partition, who coordinates a group, who is alive, and
-the answers of these nodes. A request that was passed on already is answered where it is or refused: it does not wander.
+In: the metadata image, connections to the other nodes. Out: leaders of partitions, coordinators of groups, live nodes,
+and the answers of these nodes. A request that was passed on already is answered where it is, or refused.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from uuid import UUID
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.handlers.api import ApiHandlers, Callers, api, refused
 from sprawl.handlers.coordinators import Coordinators
-from sprawl.quorum.controller_link import LANE, ControllerLink
+from sprawl.quorum.controller_client import LANE, ControllerClient
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.runtime import Clock
 from sprawl.security.access import Principal, Requester
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext, answer_of
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
@@ -58,8 +58,8 @@ class Forwarder:
         node_id: int,
         metadata: MetadataQuorum,
         coordinators: Coordinators,
-        links: PeerLinks,
-        controller: ControllerLink,
+        peers: PeerConnections,
+        controller: ControllerClient,
         clock: Clock,
         *,
         any_node: bool,
@@ -70,7 +70,7 @@ class Forwarder:
         self.any_node = any_node
         self._metadata = metadata
         self._coordinators = coordinators
-        self._links = links
+        self._peers = peers
         self._controller = controller
 
     @property
@@ -99,7 +99,7 @@ class Forwarder:
         """Returns the response of `node`; None if none is expected. Raises `ClientError`, `ApiError`."""
         if node == self.node_id:
             return await answer_of(handler(context, request))
-        answer = await self._links.request(
+        answer = await self._peers.request(
             node, sealed(context, request), expect=EnvelopeResponse, timeout=timeout, lane=self._lane(context)
         )
         if answer.response_data is None and not answer.error_code:
@@ -130,7 +130,7 @@ class Forwarder:
         connection = context.connection
         if connection is not None and not connection.passes_on:
             connection.passes_on = True
-            context.when_closed(lambda: self._links.drop_lane(lane))
+            context.when_closed(lambda: self._peers.drop_lane(lane))
         return lane
 
 
@@ -225,12 +225,12 @@ def _principal(packed: bytes) -> Principal:
 
 
 async def ask_controller(
-    link: ControllerLink, principal: Principal, host: str, name: str, *, lane: str = LANE, **given: Any
+    controller: ControllerClient, principal: Principal, host: str, name: str, *, lane: str = LANE, **given: Any
 ) -> Any:
     """A request that takes long needs its own `lane`, or it holds up all others. Raises `ApiError`, `ClientError`."""
     request = envelope_of(principal, host, name, given)
     return result_of(
-        await link.ask(
+        await controller.ask(
             request, expect=EnvelopeResponse, timeout=_RPC_TIMEOUT, lane=lane, search_timeout=_RPC_SEARCH_TIMEOUT
         )
     )

@@ -19,7 +19,7 @@ from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.encoded_metadata import EncodedMetadata, EncodedTopics
 from sprawl.handlers.topics import Settled
 from sprawl.links.changes import is_expected
-from sprawl.quorum.controller_link import AnyController
+from sprawl.quorum.controller_client import AnyController
 from sprawl.quorum.features import LINKS
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl.quorum.quorum import MetadataQuorum

@@ -19,7 +19,7 @@ from sprawl.quorum.elections import HANDOVER_SECONDS, Election, ElectionType, Re
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl.security.access import Authorizer, Operation, Principal, Requester
 from sprawl.wire.dispatch import RequestContext
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -130,10 +130,12 @@ def _said(outcome: ApiError | None) -> tuple[int, str | None]:
 class LeaderHandover:
     """Sends the controller's request to hand over partitions to the node that leads them (`quorum/elections.py`)."""
 
-    def __init__(self, me: int, links: PeerLinks, here: Callable[[list[TopicIdPartition]], Awaitable[None]]) -> None:
+    def __init__(
+        self, me: int, peers: PeerConnections, here: Callable[[list[TopicIdPartition]], Awaitable[None]]
+    ) -> None:
         """`here` hands over partitions that this node leads."""
         self._me = me
-        self._links = links
+        self._peers = peers
         self._here = here
 
     async def ask(self, broker: int, partitions: list[TopicIdPartition]) -> None:
@@ -144,7 +146,7 @@ class LeaderHandover:
         given = {"partitions": [(str(topic_id), index) for topic_id, index in partitions]}
         request = envelope_of(Principal("Node", str(self._me)), "", HANDOVER, given)
         result_of(
-            await self._links.request(broker, request, expect=EnvelopeResponse, timeout=HANDOVER_SECONDS, lane=HANDOVER)
+            await self._peers.request(broker, request, expect=EnvelopeResponse, timeout=HANDOVER_SECONDS, lane=HANDOVER)
         )
 
     async def serve(self, _: Requester, given: Mapping[str, Any]) -> None:

@@ -33,7 +33,7 @@ from sprawl.groups.streams.topology import (
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.groups import described_groups
 from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups
-from sprawl.quorum.controller_link import AnyController
+from sprawl.quorum.controller_client import AnyController
 from sprawl.quorum.features import check_streams_groups
 from sprawl.quorum.image import INTERNAL_TOPICS, MetadataImage
 from sprawl.quorum.topic_changes import DEFAULT, WantedTopic, is_topic_name

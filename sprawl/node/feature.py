@@ -19,14 +19,14 @@ if TYPE_CHECKING:
     from sprawl.handlers.forwarder import Forwarder
     from sprawl.node.listeners import Listeners
     from sprawl.objects.opening import OpenStore
-    from sprawl.quorum.controller_link import ServeHere
+    from sprawl.quorum.controller_client import ServeHere
     from sprawl.quorum.image import MetadataImage
     from sprawl.quorum.quorum import MetadataQuorum
     from sprawl.quorum.settings import ClusterSettings
     from sprawl.runtime import Runtime
     from sprawl.storage.manager import LogManager
     from sprawl.wire.dispatch import Handler
-    from sprawl.wire.peers import PeerLinks
+    from sprawl.wire.peers import PeerConnections
     from sprawl_protocol.api import ApiKey
     from sprawl_protocol.message import Request
 
@@ -46,7 +46,7 @@ class NodeParts:
     runtime: Runtime
     logs: LogManager
     quorum: MetadataQuorum
-    links: PeerLinks
+    peers: PeerConnections
     listeners: Listeners
     serve_here: ServeHere
     """Answers this node's requests to itself."""
@@ -83,13 +83,13 @@ class NodeParts:
         """Calls an internal method of another node, as this node or for a user. Raises `ApiError`, `ClientError`."""
         principal = Principal(NODE, str(self.identity.node_id)) if user is None else user.principal
         request = envelope_of(principal, "" if user is None else user.client_host, name, given)
-        return result_of(await self.links.request(node, request, expect=EnvelopeResponse, timeout=seconds, lane=lane))
+        return result_of(await self.peers.request(node, request, expect=EnvelopeResponse, timeout=seconds, lane=lane))
 
     async def ask_coordinator(self, node: int, request: Request, lane: str) -> Any:
         """Sends a request to any node, including this one. Raises `ApiError`, `ClientError`."""
         if node == self.identity.node_id:
             return await self.serve_here(request)
-        return await self.links.request(
+        return await self.peers.request(
             node, request, expect=type(request).RESPONSE, timeout=_COORDINATOR_SECONDS, lane=lane
         )
 

@@ -225,7 +225,7 @@ class LinksFeature(NodeFeature):
     async def _ask(self, order: str, **given: Any) -> Any:
         """Asks the controller as this node. Raises `ApiError`, `ClientError`."""
         me = Principal(NODE, str(self._node.identity.node_id))
-        return await ask_controller(self._metadata.link, me, "", ORDERS, order=order, **given)
+        return await ask_controller(self._metadata.controller_client, me, "", ORDERS, order=order, **given)
 
     async def _raise_epochs(self, least: Mapping[TopicIdPartition, int]) -> None:
         """Raises `ApiError`, `ClientError`."""

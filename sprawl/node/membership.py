@@ -35,7 +35,7 @@ from sprawl.runtime import Runtime
 from sprawl.runtime.own_past import AGREEMENT_MS
 from sprawl.runtime.pauses import set_within
 from sprawl.wire.client import ClientError, NotListeningError
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
 
 if TYPE_CHECKING:
@@ -80,7 +80,7 @@ class Membership:
         seeds: Sequence[Address],
         quorum: MetadataQuorum,
         controller: Controller,
-        links: PeerLinks,
+        peers: PeerConnections,
         load: Callable[[], Awaitable[Digest]],
         remember_clock: Callable[[], None] = lambda: None,
     ) -> None:
@@ -95,7 +95,7 @@ class Membership:
         self._seeds = list(seeds)
         self._quorum = quorum
         self._controller = controller
-        self._links = links
+        self._peers = peers
         self._load = load
         self._remember_clock = remember_clock
         self._was_in_doubt = False
@@ -189,7 +189,7 @@ class Membership:
             self._secret,
             *self._bind,
             SETTINGS,
-            self._links.tls_to,
+            self._peers.tls_to,
             self._happened,
         )
         gossip.set_seeds(self._addresses(self._quorum.image))
@@ -301,7 +301,7 @@ class Membership:
 
     async def _ask(self, gossip: Gossip, node_id: int) -> None:
         try:
-            await self._links.request(
+            await self._peers.request(
                 node_id, ApiVersionsRequest(), expect=ApiVersionsResponse, timeout=_ASK_TIMEOUT, lane=_LANE
             )
         except ClientError as problem:

@@ -20,7 +20,7 @@ from sprawl.handlers.topics import TopicHandlers
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.quorum.addresses import host_label
 from sprawl.quorum.controller import Controller
-from sprawl.quorum.controller_link import AnyController, ControllerLink
+from sprawl.quorum.controller_client import AnyController, ControllerClient
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.quotas.client_quotas import ClientQuotas, MutationQuota
 from sprawl.routing.common_topic import TopicDependencies
@@ -42,10 +42,10 @@ class MetadataFeature(NodeFeature):
         placement = RingPlacement(
             lambda: quorum.proposed, host_label, lambda broker: weight_of(quorum.proposed, broker, weight)
         )
-        handover = LeaderHandover(node.identity.node_id, node.links, hand_over)
+        handover = LeaderHandover(node.identity.node_id, node.peers, hand_over)
         self.controller = Controller(quorum, node.settings, runtime, placement, step_down=handover.ask)
-        self.link = ControllerLink(quorum, node.links, node.serve_here, runtime.clock)
-        self.any_controller = AnyController(quorum, self.controller, self.link)
+        self.controller_client = ControllerClient(quorum, node.peers, node.serve_here, runtime.clock)
+        self.any_controller = AnyController(quorum, self.controller, self.controller_client)
         self.internal_rpc = InternalRpc(lambda: quorum.leading)
         self.internal_rpc.add(HANDOVER, handover.serve, any_node=True)
         self.endpoints = Endpoints(
@@ -53,7 +53,7 @@ class MetadataFeature(NodeFeature):
         )
         self.leader_hints = LeaderHints(node.image, self.endpoints)
         self.topic_dependencies = TopicDependencies(
-            quorum, self.any_controller, node.links, node.serve_here, runtime.clock
+            quorum, self.any_controller, node.peers, node.serve_here, runtime.clock
         )
         self.events = EventLog(
             runtime, quorum, EventTopic(self.topic_dependencies), weight, audits=config.has_authorizer

@@ -35,7 +35,7 @@ from sprawl.node.peer_addresses import know_peers, meet_seeds
 from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
 from sprawl.quorum.addresses import AddressBook, speaks_tls
 from sprawl.quorum.bootstrap import Bootstrap
-from sprawl.quorum.controller_link import ServeHere
+from sprawl.quorum.controller_client import ServeHere
 from sprawl.quorum.elections import HANDOVER_SECONDS
 from sprawl.quorum.image import METADATA_TOPIC, METADATA_TOPIC_ID, MetadataImage
 from sprawl.quorum.metadata_log import MetadataLog, metadata_topic_config
@@ -55,7 +55,7 @@ from sprawl.security.scram import TokenPasswords
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl.wire.dispatch import Dispatcher, Handler, Interceptor, RequestContext, answer_of
 from sprawl.wire.node_encryption import NodeEncryption
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.framing import ReusedMemory
 from sprawl_protocol.message import Request, Response
@@ -208,8 +208,8 @@ class BrokerNode:
         await self._listeners.open()
         seeds = [Address(seed.host, seed.port) for seed in config.seeds]
         addresses = AddressBook(identity.node_id, [seed for seed in seeds if seed != self._listeners.address])
-        links = PeerLinks(runtime, me, secret, addresses.of, encryption)
-        self._undo.push_async_callback(links.close)
+        peers = PeerConnections(runtime, me, secret, addresses.of, encryption)
+        self._undo.push_async_callback(peers.close)
 
         runtime.clock.await_comparison(state.get(_CLOCK))
         self._undo.callback(_remember_clock, state, runtime)
@@ -232,7 +232,7 @@ class BrokerNode:
         self._undo.push_async_callback(logs.close)
         self._run(_completed(logs.failed), "the watch of the logs")
 
-        quorum = await self._start_quorum(identity, me, state, logs, links, addresses)
+        quorum = await self._start_quorum(identity, me, state, logs, peers, addresses)
         services = self._services = Services(
             identity,
             config,
@@ -240,7 +240,7 @@ class BrokerNode:
             runtime,
             logs,
             quorum,
-            links,
+            peers,
             self._listeners,
             self._serve_here(me),
             lambda: {} if self.membership is None else self.membership.digests(),
@@ -255,7 +255,7 @@ class BrokerNode:
             callback(services, self._routes, self._listeners)
         # Other nodes need the controller while this one opens its logs.
         self._run(services.metadata.controller.periodic_tasks.run(), "controller")
-        looking = asyncio.create_task(meet_seeds(links, addresses), name="seeds")
+        looking = asyncio.create_task(meet_seeds(peers, addresses), name="seeds")
         waiting = _NO_CONTROLLER if stored is None else _NO_STORE
         self.start_step = waiting
         try:
@@ -386,7 +386,7 @@ class BrokerNode:
         me: PeerIdentity,
         state: SmallState,
         logs: LogManager,
-        links: PeerLinks,
+        peers: PeerConnections,
         addresses: AddressBook,
     ) -> MetadataQuorum:
         config, runtime = self._config, self._runtime
@@ -401,7 +401,7 @@ class BrokerNode:
         joining = False
         self._is_new = metadata_log.end_offset == 0 and not state_in(state).begun
         if addresses.seeds and self._is_new:
-            bootstrap = Bootstrap(me, addresses.seeds, links)
+            bootstrap = Bootstrap(me, addresses.seeds, peers)
             self._routes.update(bootstrap_routes(bootstrap))
             self.start_step = (
                 f"looking for a cluster at {', '.join(config.sprawl_seeds)}: start these nodes, or correct sprawl.seeds"
@@ -419,7 +419,7 @@ class BrokerNode:
                 max_bytes=config.metadata_log_max_record_bytes_between_snapshots,
                 max_age_ms=config.metadata_log_max_snapshot_interval_ms,
             ),
-            QuorumDependencies(links, addresses, lambda: self._listeners.address, runtime.rng, joining),
+            QuorumDependencies(peers, addresses, lambda: self._listeners.address, runtime.rng, joining),
             founding=founding,
         )
         know_peers(addresses, quorum, state)
@@ -475,7 +475,7 @@ class BrokerNode:
             [(seed.host, seed.port) for seed in config.seeds],
             services.quorum,
             services.metadata.controller,
-            services.links,
+            services.peers,
             load,
             lambda: _remember_clock(state, runtime),
         )

@@ -12,7 +12,7 @@ from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.quorum.voters import Address
 from sprawl.runtime import SmallState
 from sprawl.wire.client import ClientError
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 
 _PEERS: Final = "peers"
 _SEED_SECONDS: Final = 1.0
@@ -47,10 +47,10 @@ def know_peers(addresses: AddressBook, quorum: MetadataQuorum, state: SmallState
     quorum.subscribe(save)
 
 
-async def meet_seeds(links: PeerLinks, addresses: AddressBook) -> None:
+async def meet_seeds(peers: PeerConnections, addresses: AddressBook) -> None:
     """Asks the seeds for their node ids until it is cancelled, because saved addresses may be outdated."""
     while True:
         await asyncio.sleep(_SEED_SECONDS)
         for seed in addresses.seeds:
             with contextlib.suppress(ClientError):
-                addresses.met((await links.identity_at(seed.host, seed.port)).node_id, seed)
+                addresses.met((await peers.identity_at(seed.host, seed.port)).node_id, seed)

@@ -71,17 +71,17 @@ class RecordsFeature(NodeFeature):
         )
         self.lifecycle = BrokerLifecycle(
             self._registration(),
-            metadata.link,
+            metadata.controller_client,
             node.quorum,
             clock,
             HeartbeatTimes(config.broker_heartbeat_interval_ms / 1000, config.broker_session_timeout_ms / 1000),
             partitions,
-            VoterProbe(node.quorum, node.links),
+            VoterProbe(node.quorum, node.peers),
         )
         self._isr_keeper = IsrKeeper(
             node_id,
             lambda: (each.replica for each in partitions),
-            metadata.link.alter_partition,
+            metadata.controller_client.alter_partition,
             self._broker_epoch,
             config.replica_lag_time_max_ms / 1000,
         )
@@ -104,7 +104,7 @@ class RecordsFeature(NodeFeature):
 
         def new_fetcher(leader: int) -> ReplicaFetcher:
             pace = _pace(config)
-            return ReplicaFetcher(node_id, leader, node.links, clock, lambda: self.lifecycle.epoch, throttle, pace)
+            return ReplicaFetcher(node_id, leader, node.peers, clock, lambda: self.lifecycle.epoch, throttle, pace)
 
         return PartitionManager(
             node_id,
@@ -145,13 +145,13 @@ class RecordsFeature(NodeFeature):
             uuid_of(node.identity.directory_id),
             lambda: partitions,
             partitions.counted_on_in_vain,
-            self._metadata.link.assign_directories,
+            self._metadata.controller_client.assign_directories,
             lambda: self.lifecycle.epoch,
         )
         self._repair = Repair(
             lambda: partitions,
             reports.send,
-            SegmentRepair(ReplicaReader(node.identity.node_id, node.links, node.image)),
+            SegmentRepair(ReplicaReader(node.identity.node_id, node.peers, node.image)),
         )
         logs.retention.limit(
             RetentionLimits(

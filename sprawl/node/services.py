@@ -122,8 +122,8 @@ class Services(NodeParts):
             self.identity.node_id,
             self.quorum,
             self.groups.coordinators,
-            self.links,
-            self.metadata.link,
+            self.peers,
+            self.metadata.controller_client,
             self.runtime.clock,
             any_node=any_node,
         )

@@ -1,4 +1,4 @@
-"""Follows one leader node: fetches every partition that this node replicates from it, over one link.
+"""Follows one leader node: fetches every partition that this node replicates from it, on one connection.
 
 In: the partitions to follow. Out: their logs grown, or cut where the leader's goes on differently (KIP-595's way: the
 answer to a fetch names the epoch that diverged). A partition is fetched from an offset only when everything below is
@@ -25,7 +25,7 @@ from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import FetchResponse, PartitionData
@@ -58,7 +58,7 @@ class ReplicaFetcher:
         self,
         node_id: int,
         leader: int,
-        peers: PeerLinks,
+        peers: PeerConnections,
         clock: Clock,
         broker_epoch: Callable[[], int],
         throttle: ReplicationThrottle,

@@ -15,7 +15,7 @@ from sprawl.quorum.image import MetadataImage
 from sprawl.runtime import Buffer
 from sprawl.storage.reading import LogRead
 from sprawl.wire.client import ClientError
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
@@ -30,7 +30,7 @@ _TIMEOUT_MARGIN: Final = 5.0
 
 
 class ReplicaReader:
-    def __init__(self, node_id: int, peers: PeerLinks, image: Callable[[], MetadataImage]) -> None:
+    def __init__(self, node_id: int, peers: PeerConnections, image: Callable[[], MetadataImage]) -> None:
         self._node_id = node_id
         self._peers = peers
         self._image = image

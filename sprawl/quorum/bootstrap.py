@@ -21,7 +21,7 @@ from sprawl.quorum.decisions import AskForVote, VoteAnswer
 from sprawl.quorum.voters import NOBODY, Address, ReplicaKey
 from sprawl.security.peers import PeerIdentity
 from sprawl.wire.client import ClientError
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import uuid_of
 from sprawl_protocol.message import Response
@@ -51,10 +51,10 @@ _NO_EPOCH: Final = 0
 class Bootstrap:
     """Answers the other nodes as the quorum will later; has no log and no epoch."""
 
-    def __init__(self, me: PeerIdentity, seeds: Sequence[Address], links: PeerLinks) -> None:
+    def __init__(self, me: PeerIdentity, seeds: Sequence[Address], peers: PeerConnections) -> None:
         self._me = me
         self._seeds = seeds
-        self._links = links
+        self._peers = peers
         self._key = ReplicaKey(me.node_id, uuid_of(me.directory_id))
         self._choice: ReplicaKey | None = None
         """The node that should found the cluster, once all seeds have answered."""
@@ -66,7 +66,7 @@ class Bootstrap:
             met: dict[Address, PeerIdentity] = {}
             for seed in self._seeds:
                 try:
-                    identity = await self._links.identity_at(seed.host, seed.port)
+                    identity = await self._peers.identity_at(seed.host, seed.port)
                     if await self._has_cluster(seed):
                         return False
                     met[seed] = identity
@@ -89,7 +89,7 @@ class Bootstrap:
             max_wait_ms=0,
             max_bytes=1,
         )
-        answer = await self._links.request_at(
+        answer = await self._peers.request_at(
             seed.host, seed.port, probe, expect=FetchResponse, timeout=_REQUEST_TIMEOUT, lane=_LANE
         )
         return requests.fetched(answer).current_leader.leader_epoch > _NO_EPOCH
@@ -100,7 +100,7 @@ class Bootstrap:
             request = requests.vote_request(self._me.cluster_id, self._key, asked)
             try:
                 answer = requests.vote_answer(
-                    await self._links.request_at(
+                    await self._peers.request_at(
                         seed.host, seed.port, request, expect=VoteResponse, timeout=_REQUEST_TIMEOUT, lane=_LANE
                     )
                 )

@@ -22,7 +22,7 @@ from sprawl.quorum.voters import NOBODY, Address, Voters
 from sprawl.runtime.interface import is_full
 from sprawl.runtime.pauses import set_within
 from sprawl.wire.client import ClientError
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import FetchRequest, FetchResponse, FetchSnapshotResponse, PartitionData
@@ -46,7 +46,7 @@ class Follower:
     def __init__(
         self,
         replica: QuorumReplica,
-        peers: PeerLinks,
+        peers: PeerConnections,
         addresses: AddressBook,
         others: Callable[[], list[int]],
         installed: Callable[[Snapshot], None],

@@ -22,14 +22,14 @@ from typing import Final, Protocol
 
 from sprawl.quorum.brokers import BrokerRegistration
 from sprawl.quorum.cluster_control import HeartbeatTimes
-from sprawl.quorum.controller_link import ControllerLink
+from sprawl.quorum.controller_client import ControllerClient
 from sprawl.quorum.image import BrokerImage, MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError, NotListeningError
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     ApiVersionsRequest,
@@ -80,7 +80,7 @@ class BrokerLifecycle:
     def __init__(
         self,
         registration: BrokerRegistration,
-        link: ControllerLink,
+        controller: ControllerClient,
         quorum: MetadataQuorum,
         clock: Clock,
         times: HeartbeatTimes,
@@ -88,7 +88,7 @@ class BrokerLifecycle:
         probe: VoterProbe,
     ) -> None:
         self._registration = registration
-        self._link = link
+        self._controller = controller
         self._quorum = quorum
         self._clock = clock
         self._times = times
@@ -167,7 +167,7 @@ class BrokerLifecycle:
 
     async def _register_once(self) -> tuple[ErrorCode, str]:
         try:
-            answer = await self._link.ask(
+            answer = await self._controller.ask(
                 _registration_request(self._registration), expect=BrokerRegistrationResponse, timeout=5.0, lane=_LANE
             )
         except ApiError as refusal:
@@ -225,7 +225,7 @@ class BrokerLifecycle:
         sent = self._clock.monotonic()
         timeout = min(max(_ANSWER_SECONDS, 2 * self._times.interval), self._times.session / 2)
         try:
-            answer = await self._link.ask(request, expect=BrokerHeartbeatResponse, timeout=timeout, lane=_LANE)
+            answer = await self._controller.ask(request, expect=BrokerHeartbeatResponse, timeout=timeout, lane=_LANE)
         except (ApiError, ClientError) as problem:
             log.debug("the controller did not answer a heartbeat, retrying: %s", problem)
             return True
@@ -301,7 +301,7 @@ class VoterProbe:
     A voter that refuses connections has no process. A silent one may be paused or cut off, so it counts as alive.
     """
 
-    def __init__(self, quorum: MetadataQuorum, peers: PeerLinks) -> None:
+    def __init__(self, quorum: MetadataQuorum, peers: PeerConnections) -> None:
         self._quorum = quorum
         self._peers = peers
 

@@ -25,7 +25,7 @@ from sprawl.quorum.replica import QuorumReplica
 from sprawl.quorum.voters import KRAFT_VERSION, Address, ReplicaKey
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     BeginQuorumEpochResponse,
@@ -269,7 +269,9 @@ class VoteRequests:
     Answers become events of the state machine, which also decides when to ask a silent voter again.
     """
 
-    def __init__(self, replica: QuorumReplica, peers: PeerLinks, my_address: Callable[[], Address | None]) -> None:
+    def __init__(
+        self, replica: QuorumReplica, peers: PeerConnections, my_address: Callable[[], Address | None]
+    ) -> None:
         self._replica = replica
         self._peers = peers
         self._my_address = my_address

@@ -36,7 +36,7 @@ from sprawl.quorum.snapshots import Snapshot
 from sprawl.quorum.voters import NOBODY, Address, ReplicaKey, Voters
 from sprawl.runtime import Clock, SmallState
 from sprawl.runtime.tasks import cancel_all
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import uuid_of
 
@@ -46,7 +46,7 @@ Subscriber = Callable[[MetadataImage, MetadataImage], None]
 
 @dataclass(frozen=True, slots=True)
 class QuorumDependencies:
-    peers: PeerLinks
+    peers: PeerConnections
     addresses: AddressBook
     my_address: Callable[[], Address | None]
     rng: random.Random

@@ -12,13 +12,13 @@ from dataclasses import dataclass
 from typing import Final, TypeVar
 from uuid import UUID
 
-from sprawl.quorum.controller_link import AnyController
+from sprawl.quorum.controller_client import AnyController
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.routing.own_topics import OWN_REPLICAS
 from sprawl.routing.topic_client import Leader, TopicClient, check
 from sprawl.runtime import Clock
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request, Response
@@ -37,7 +37,7 @@ class TopicDependencies:
 
     quorum: MetadataQuorum
     any_controller: AnyController
-    peers: PeerLinks
+    peers: PeerConnections
     serve_here: Callable[[Request], Awaitable[Response]]
     """Answers a request on this node."""
     clock: Clock
@@ -58,7 +58,7 @@ class TopicDependencies:
 
 
 class NodeLane:
-    """Implements `ClusterRequests` with the links between the nodes. Requests of one lane wait for each other."""
+    """Implements `ClusterRequests` with the connections between the nodes. Requests of one lane wait for each other."""
 
     def __init__(self, dependencies: TopicDependencies, lane: str, seconds: float) -> None:
         """`seconds`: until a request fails that need not wait for records."""

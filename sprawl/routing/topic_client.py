@@ -1,6 +1,6 @@
 """A client of one topic: finds the leaders of its partitions and offsets in their logs, reads and writes whole batches.
 
-It asks through `ClusterRequests`: the connections of a command, a link to another cluster, or the links between nodes.
+It asks through `ClusterRequests`: the connections of a command, of a link to another cluster, or between nodes.
 Batches stay as they are; `sprawl_protocol.records` reads and builds them.
 """
 

@@ -1,4 +1,4 @@
-"""The cluster as tables need it on a node: requests go by the links between nodes."""
+"""The cluster as tables need it on a node: requests go by the connections between nodes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _BYTES_IN_FILE: Final = 32 * 1024 * 1024
 
 
 class NodeRequests(NodeLane):
-    """The cluster as a table writer needs it, by the links between nodes."""
+    """The cluster as a table writer needs it, by the connections between nodes."""
 
     def __init__(
         self, dependencies: TopicDependencies, groups: CoordinatorTopic[Any], partitions: PartitionManager

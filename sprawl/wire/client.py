@@ -139,7 +139,7 @@ class KafkaClient:
         self._turn = asyncio.Lock()  # requests leave in the order they were made, also when writing has to wait
         self._queued = 0
         """Number of requests that wait to be sent."""
-        self._link: _Link | None = None
+        self._protocol: _ClientProtocol | None = None
         self._peer = ""
         self._next_id = 0
         self._chosen: dict[type[Request], int] = {}
@@ -153,7 +153,7 @@ class KafkaClient:
 
     @property
     def connected(self) -> bool:
-        return self._link is not None and self._link.open
+        return self._protocol is not None and self._protocol.open
 
     async def connect(
         self, host: str, port: int, authenticate: Callable[[], Awaitable[None]] | None = None
@@ -162,7 +162,7 @@ class KafkaClient:
         self._peer = f"{host}:{port}"
         try:
             async with asyncio.timeout(self._timeout):
-                _, self._link = await self._runtime.network.connect(_Link, host, port, tls=self._tls)
+                _, self._protocol = await self._runtime.network.connect(_ClientProtocol, host, port, tls=self._tls)
         except TimeoutError:
             raise NotConnectedError(f"{self._peer}: no connection within {self._timeout:g} s") from None
         except OSError as problem:
@@ -183,31 +183,31 @@ class KafkaClient:
     @property
     def answered(self) -> bool:
         """Returns True if the broker has answered any request."""
-        return self._link is not None and self._link.answered
+        return self._protocol is not None and self._protocol.answered
 
     @property
     def certificate(self) -> bytes | None:
         """The certificate that the broker has shown, in DER; None without TLS."""
-        return None if self._link is None else self._link.certificate
+        return None if self._protocol is None else self._protocol.certificate
 
     async def start_tls(self, context: ssl.SSLContext) -> None:
         """Encrypts the connection from now on. No request may be on its way. Raises `ClientError`."""
-        assert self._link is not None, "connect() comes first"
+        assert self._protocol is not None, "connect() comes first"
         try:
-            await self._link.start_tls(context)
+            await self._protocol.start_tls(context)
         except OSError as problem:
             raise ConnectionLostError(f"{self._peer}: TLS failed: {problem}") from None
 
     async def close(self) -> None:
         """Requests still on their way fail with `ConnectionLostError`."""
-        if self._link is not None:
-            self._link.close()
-            await self._link.closed.wait()
+        if self._protocol is not None:
+            self._protocol.close()
+            await self._protocol.closed.wait()
 
     def abort(self) -> None:
         """Closes at once, without sending the rest."""
-        if self._link is not None:
-            self._link.abort()
+        if self._protocol is not None:
+            self._protocol.abort()
 
     def version_for(self, request: type[Request]) -> int:
         """The newest version that both sides know. Raises `UnsupportedError`."""
@@ -250,8 +250,8 @@ class KafkaClient:
         """Send what has no answer: Produce with acks=0. Raises `ClientError`."""
         chosen = self.version_for(type(message)) if version is None else version
         async with self._turn:
-            link = await self._writable()
-            link.write(frame_request(self._correlation_id(), self._client_id, message, chosen))
+            protocol = await self._writable()
+            protocol.write(frame_request(self._correlation_id(), self._client_id, message, chosen))
 
     def prepare(self, message: Request) -> None:
         """Encodes a message ahead of its `request`. Raises `UnsupportedError`."""
@@ -262,11 +262,11 @@ class KafkaClient:
     async def request_bytes(self, message: Request, version: int, timeout: float | None) -> memoryview:
         """Sends, and returns the answer as it came. Raises `ClientError`."""
         loop, seconds = asyncio.get_running_loop(), self._timeout if timeout is None else timeout
-        due, link = loop.time() + seconds, self._link
-        if link is None or not link.writable or self._queued or not self._in_flight.free:
+        due, protocol = loop.time() + seconds, self._protocol
+        if protocol is None or not protocol.writable or self._queued or not self._in_flight.free:
             try:
                 async with asyncio.timeout_at(due):
-                    link = await self._may_ask()
+                    protocol = await self._may_ask()
             except TimeoutError:
                 name = type(message).__name__
                 raise NotConnectedError(f"{self._peer}: {name} could not be sent within {seconds:g} s") from None
@@ -274,7 +274,7 @@ class KafkaClient:
             self._in_flight.free -= 1
         try:
             pending = _PendingRequest(self._correlation_id(), type(message).RESPONSE, version)
-            link.ask(pending, self._framed(pending.correlation_id, message, version))
+            protocol.ask(pending, self._framed(pending.correlation_id, message, version))
             late = loop.call_at(due, pending.give_up)
             try:
                 return await pending.answer
@@ -283,7 +283,7 @@ class KafkaClient:
                 name = type(message).__name__
                 raise TimedOutError(f"{self._peer}: no answer to {name} within {seconds:g} s") from None
             except asyncio.CancelledError:
-                link.expect(pending, due)
+                protocol.expect(pending, due)
                 raise
             finally:
                 late.cancel()
@@ -302,7 +302,7 @@ class KafkaClient:
         frame = self._latest_frame
         return [frame[:8] + correlation_id.to_bytes(4, "big") + frame[12:]]
 
-    async def _may_ask(self) -> _Link:
+    async def _may_ask(self) -> _ClientProtocol:
         """Returns once a request may be sent, which then counts as one on its way. Raises `NotConnectedError`."""
         self._queued += 1
         try:
@@ -316,14 +316,14 @@ class KafkaClient:
         finally:
             self._queued -= 1
 
-    async def _writable(self) -> _Link:
-        link = self._link
-        if link is None or not link.open:
+    async def _writable(self) -> _ClientProtocol:
+        protocol = self._protocol
+        if protocol is None or not protocol.open:
             raise NotConnectedError(f"not connected to {self._peer or 'anything'}")
-        await link.room_to_write()
-        if not link.open:
+        await protocol.room_to_write()
+        if not protocol.open:
             raise NotConnectedError(f"{self._peer}: the connection was closed")
-        return link
+        return protocol
 
     async def _ask_versions(self) -> Mapping[int, VersionRange]:
         request = ApiVersionsRequest(client_software_name="sprawl", client_software_version=__version__)
@@ -345,7 +345,7 @@ class KafkaClient:
         return self._next_id
 
 
-class _Link(asyncio.BufferedProtocol):
+class _ClientProtocol(asyncio.BufferedProtocol):
     """The transport's side: bytes to frames, frames to the requests they answer."""
 
     def __init__(self) -> None:

@@ -64,7 +64,7 @@ class RequestContext:
     to_controller: bool = False
     """True if the listener serves only the APIs of controllers."""
     passes_on: bool = False
-    """Connections only: True if requests were passed on to other nodes, over links of their own."""
+    """Connections only: True if requests were passed on to other nodes, over their own connections."""
     at_close: list[Callable[[], None]] | None = None
     """Connections only: callbacks for the end of the connection."""
     producer: object = None

@@ -1,4 +1,4 @@
-"""Links to the other nodes of the cluster: one connection for each node and lane, made when it is needed.
+"""Connections to the other nodes of the cluster: one for each node and lane, made when it is needed.
 
 In: requests, for a node by number or for an address. Out: answers, or a `ClientError` that says whether the other node
 may have acted. Answers on one connection come in the order of the requests, so what may wait long goes in a lane of its
@@ -54,13 +54,13 @@ class PeerRefusedError(NotConnectedError):
 
 
 @dataclass(frozen=True, slots=True)
-class _PeerLink:
+class _PeerConnection:
     client: KafkaClient
     address: Address
     peer: PeerIdentity
 
 
-class PeerLinks:
+class PeerConnections:
     def __init__(
         self,
         runtime: Runtime,
@@ -123,7 +123,7 @@ class PeerLinks:
             self._lanes.pop(key).cut()
 
     async def close(self) -> None:
-        """Closes all links. Requests under way fail."""
+        """Closes all connections. Requests under way fail."""
         self._closed = True
         await asyncio.gather(*(lane.close() for lane in self._lanes.values()))
         self._lanes.clear()
@@ -141,18 +141,18 @@ class PeerLinks:
     async def _ask(self, lane: _Lane, address: Address, message: Request, expect: type[R], timeout: float) -> R:
         clock = self._runtime.clock
         until = clock.monotonic() + timeout
-        link = lane.ready(address)
-        if link is None:
+        connection = lane.ready(address)
+        if connection is None:
             try:
                 async with asyncio.timeout(timeout):
-                    link = await lane.connected(address)
+                    connection = await lane.connected(address)
             except TimeoutError:
                 raise NotConnectedError(f"{_name(address)}: no connection within {timeout:g} s") from None
-        return await link.client.request(message, timeout=max(until - clock.monotonic(), 0), expect=expect)
+        return await connection.client.request(message, timeout=max(until - clock.monotonic(), 0), expect=expect)
 
     # -- one connection -------------------------------------------------------------------------------------------
 
-    async def _connect(self, address: Address, node_id: int | None) -> _PeerLink:
+    async def _connect(self, address: Address, node_id: int | None) -> _PeerConnection:
         """Raises `ClientError`."""
         tls = await self.tls_to(*address)
         client = KafkaClient(self._runtime, client_id=f"node-{self._me.node_id}", timeout=CONNECT_SECONDS, tls=tls)
@@ -178,7 +178,7 @@ class PeerLinks:
             if self._encryption is not None and not client.answered:
                 self._encryption.note_misunderstood(*address, with_tls=tls is not None)
             raise
-        return _PeerLink(client, address, found[0])
+        return _PeerConnection(client, address, found[0])
 
     async def _authenticate(self, client: KafkaClient, host: str, node_id: int | None) -> PeerIdentity:
         """Raises `ClientError`, `PeerRefused`."""
@@ -218,28 +218,28 @@ class PeerLinks:
 class _Lane:
     """Holds one connection to one address at a time. A connection attempt continues if its callers stop waiting."""
 
-    def __init__(self, clock: Clock, connect: Callable[[Address], Awaitable[_PeerLink]]) -> None:
+    def __init__(self, clock: Clock, connect: Callable[[Address], Awaitable[_PeerConnection]]) -> None:
         self._clock = clock
         self._connect = connect
         self._turn = asyncio.Lock()
         self._waiting = 0
         """Number of callers that wait for the connection."""
         self._address: Address | None = None
-        self._link: _PeerLink | None = None
+        self._connection: _PeerConnection | None = None
         self._attempt: asyncio.Task[None] | None = None
         self._failure: ClientError | None = None
         self._failed_at = 0.0
         self._closed = False
 
-    def ready(self, address: Address) -> _PeerLink | None:
+    def ready(self, address: Address) -> _PeerConnection | None:
         """Returns the connection if it exists and no caller waits for it, because requests must stay in order."""
         return None if self._waiting else self._open(address)
 
     def prepare(self, message: Request) -> None:
-        if self._link is not None:
-            self._link.client.prepare(message)
+        if self._connection is not None:
+            self._connection.client.prepare(message)
 
-    async def connected(self, address: Address) -> _PeerLink:
+    async def connected(self, address: Address) -> _PeerConnection:
         """Raises `ClientError`."""
         self._waiting += 1
         try:
@@ -247,7 +247,7 @@ class _Lane:
         finally:
             self._waiting -= 1
 
-    async def _in_turn(self, address: Address) -> _PeerLink:
+    async def _in_turn(self, address: Address) -> _PeerConnection:
         async with self._turn:
             if self._address != address:
                 self.cut()
@@ -269,22 +269,23 @@ class _Lane:
     def cut(self) -> None:
         if self._attempt is not None:
             self._attempt.cancel()
-        if self._link is not None:
-            self._link.client.abort()
-        self._attempt = self._link = self._failure = None
+        if self._connection is not None:
+            self._connection.client.abort()
+        self._attempt = self._connection = self._failure = None
 
     async def close(self) -> None:
         self._closed = True
-        attempt, link = self._attempt, self._link
+        attempt, connection = self._attempt, self._connection
         self.cut()
         if attempt is not None:
             await asyncio.wait((attempt,))
-        if link is not None:
-            await link.client.close()
+        if connection is not None:
+            await connection.client.close()
 
-    def _open(self, address: Address) -> _PeerLink | None:
-        link = self._link
-        return link if link is not None and link.client.connected and link.address == address else None
+    def _open(self, address: Address) -> _PeerConnection | None:
+        connection = self._connection
+        is_open = connection is not None and connection.client.connected and connection.address == address
+        return connection if is_open else None
 
     def _check_may_try(self) -> None:
         if self._closed:
@@ -306,13 +307,13 @@ class _Lane:
     async def _try(self, address: Address) -> None:
         me = asyncio.current_task()
         try:
-            link = await self._connect(address)
+            connection = await self._connect(address)
         except ClientError as failure:
             if self._attempt is me:
                 self._failure, self._failed_at = failure, self._clock.monotonic()
         else:
             assert self._attempt is me, "an attempt that is given up is cancelled"
-            self._link, self._failure = link, None
+            self._connection, self._failure = connection, None
         finally:
             if self._attempt is me:
                 self._attempt = None

@@ -81,7 +81,7 @@ async def test_answers_name_the_broker_whose_part_they_lack(tmp_path: Path, monk
         async def hangs(node: int, *_: object, **__: object) -> None:
             raise ClientError(f"node {node}: no answer")
 
-        monkeypatch.setattr(api.world.built[0].links, "request", hangs)
+        monkeypatch.setattr(api.world.built[0].peers, "request", hangs)
         monkeypatch.setattr(asking, "_SILENCE_KEPT", 0.0)
         assert [each["state"] for each in await api.get("/v1/brokers")] == ["active", "silent"]
         for path in ("/v1/topic-activity", "/v1/groups", "/v1/lags", "/v1/alerts", "/v1/quotas/use"):

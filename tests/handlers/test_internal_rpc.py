@@ -8,7 +8,7 @@ from typing import Any, cast
 import pytest
 
 from sprawl.handlers.forwarder import EnvelopeHandlers, InternalRpc, ask_controller
-from sprawl.quorum.controller_link import ControllerLink
+from sprawl.quorum.controller_client import ControllerClient
 from sprawl.security.access import Principal, Requester
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -37,7 +37,7 @@ class Link:
 
 
 async def ask(who: Principal, method: str = "greet", *, leading: bool = True) -> Any:
-    return await ask_controller(cast(ControllerLink, Link(leading=leading)), who, "", method, word="hello")
+    return await ask_controller(cast(ControllerClient, Link(leading=leading)), who, "", method, word="hello")
 
 
 async def test_internal_rpc_handler_receives_principal() -> None:

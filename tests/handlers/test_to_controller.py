@@ -12,7 +12,7 @@ import pytest
 
 from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.served_by import ActiveController
-from sprawl.quorum.controller_link import ControllerLink
+from sprawl.quorum.controller_client import ControllerClient
 from sprawl.runtime.real.runtime import RealClock
 from sprawl.security.access import ANONYMOUS
 from sprawl.wire.client import ClientError
@@ -57,7 +57,7 @@ def answer(request: Request, version: int, problem: Exception | None = None) -> 
     def here(context: RequestContext, request: Any) -> Any:
         raise AssertionError("this node is not the controller")
 
-    link = cast("ControllerLink", Nobody(problem or ApiError(ErrorCode.REQUEST_TIMED_OUT, WHY)))
+    link = cast("ControllerClient", Nobody(problem or ApiError(ErrorCode.REQUEST_TIMED_OUT, WHY)))
     context = RequestContext(version, "client", "127.0.0.1", ANONYMOUS, "PLAINTEXT", 1)
     follower: Any = SimpleNamespace(leading=False)
     nothing: Any = None
@@ -189,7 +189,7 @@ def test_a_controller_that_is_still_starting_is_asked_again() -> None:
     node = Starting(ApiError(busy, "still starting"), EnvelopeResponse(error_code=int(busy)), EnvelopeResponse())
 
     async def run() -> EnvelopeResponse:
-        link = ControllerLink(cast("Any", node), cast("Any", node), cast("Any", None), RealClock())
+        link = ControllerClient(cast("Any", node), cast("Any", node), cast("Any", None), RealClock())
         return await link.ask(EnvelopeRequest(), expect=EnvelopeResponse, timeout=5.0)
 
     assert asyncio.run(run()).error_code == 0

@@ -163,8 +163,8 @@ async def test_no_more_requests_are_on_their_way_than_allowed() -> None:
     async with connected(broker, max_in_flight=2) as client:
 
         async def slow(header: FrameHeader, writer: asyncio.StreamWriter) -> None:
-            assert client._link is not None
-            on_their_way.append(len(client._link._pending))
+            assert client._protocol is not None
+            on_their_way.append(len(client._protocol._pending))
             await broker.heartbeat(header, writer)
 
         broker.answer = slow

@@ -26,7 +26,7 @@ from sprawl.wire.dispatch import Dispatcher, Handler, RequestContext
 from sprawl.wire.listener import KafkaListener
 from sprawl.wire.memory import AnswerMemory, RequestMemory
 from sprawl.wire.node_encryption import NodeEncryption
-from sprawl.wire.peers import PeerLinks, PeerRefusedError
+from sprawl.wire.peers import PeerConnections, PeerRefusedError
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.messages import HeartbeatRequest, HeartbeatResponse
 from tools.certificates import Authority
@@ -78,15 +78,15 @@ class Cluster:
     async def ask(self, secret: bytes = SECRET, encryption: NodeEncryption | None = None) -> RequestContext:
         """Sends requests of node 1, and returns the connection as node 2 sees it."""
         address = ("127.0.0.1", self.listener.port)
-        links = PeerLinks(self.runtime, ONE, secret, lambda _: address, encryption or self.encryption)
+        peers = PeerConnections(self.runtime, ONE, secret, lambda _: address, encryption or self.encryption)
         try:
             for size in (1, 30_000):
                 request = HeartbeatRequest(group_id="g" * size)
-                answer = await links.request(2, request, expect=HeartbeatResponse, timeout=10.0)
+                answer = await peers.request(2, request, expect=HeartbeatResponse, timeout=10.0)
                 assert answer.throttle_time_ms == size
             return self.seen[-1]
         finally:
-            await links.close()
+            await peers.close()
 
 
 def listener_tls(directory: Path, runtime: RealRuntime):  # type: ignore[no-untyped-def]
@@ -167,10 +167,10 @@ async def test_a_node_that_died_during_a_connection_is_asked_in_the_same_way_aft
     dying = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
     host, port = dying.sockets[0].getsockname()
     for expected in (NotConnectedError, NotListeningError):
-        links = PeerLinks(runtime, ONE, SECRET, lambda _: None, encryption)
+        peers = PeerConnections(runtime, ONE, SECRET, lambda _: None, encryption)
         with pytest.raises(expected):
-            await links.identity_at(host, port)
-        await links.close()
+            await peers.identity_at(host, port)
+        await peers.close()
         dying.close()
     assert not encryption.speaks_tls(host, port)
     runtime.close()

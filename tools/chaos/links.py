@@ -59,7 +59,7 @@ class LinkRules:
 
 
 def between(one: Iterable[Member], other: Iterable[Member]) -> list[tuple[Member, Member]]:
-    """The links between two sides, both directions."""
+    """The connections between two sides, both directions."""
     pairs = [(a, b) for a in one for b in other if a != b]
     return pairs + [(b, a) for a, b in pairs]
 

@@ -82,7 +82,7 @@ async def order(cluster: SimulatedCluster, name: str, **given: Any) -> Any:
         services = None if member.node is None else member.node.services
         if services is not None:
             me = Principal(NODE, str(member.node_id))
-            asking = ask_controller(services.metadata.link, me, "", ORDERS, order=name, **given)
+            asking = ask_controller(services.metadata.controller_client, me, "", ORDERS, order=name, **given)
             return await member.machine.run(asking)
     raise NotConnectedError("no node is up")
 

@@ -74,7 +74,7 @@ class VoterFaults:
                 await asyncio.sleep(0.01)
 
     def _cut(self, leader: SimulatedMember, removed: SimulatedMember, *, blocked: bool) -> None:
-        """Cuts or restores the links between the leader and all voters except the removed one."""
+        """Cuts or restores the connections between the leader and all voters except the removed one."""
         for each in self._cluster.members.values():
             if each not in (leader, removed):
                 for pair in ((leader.name, each.name), (each.name, leader.name)):

@@ -1,4 +1,4 @@
-"""Links between nodes, over a simulated network and real listeners: who gets in, and what fails when a link does."""
+"""Connections between nodes, over a simulated network and real listeners: admission, and lost connections."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from sprawl.wire.client import ClientError, ConnectionLostError, KafkaClient, No
 from sprawl.wire.dispatch import Dispatcher, Handler, RequestContext
 from sprawl.wire.listener import KafkaListener
 from sprawl.wire.memory import AnswerMemory, RequestMemory
-from sprawl.wire.peers import CONNECT_SECONDS, COOL_DOWN, REFUSED_COOL_DOWN, PeerLinks, PeerRefusedError, _Lane
+from sprawl.wire.peers import CONNECT_SECONDS, COOL_DOWN, REFUSED_COOL_DOWN, PeerConnections, PeerRefusedError, _Lane
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
@@ -108,7 +108,7 @@ class Server:
 
 
 class World:
-    """Node `two` serves; node `one` has links to it."""
+    """Node `two` serves; node `one` connects to it."""
 
     def __init__(self, simulation: Simulation) -> None:
         self.simulation = simulation
@@ -127,12 +127,12 @@ class World:
         return await where.run(start())
 
     @asynccontextmanager
-    async def links(self, me: PeerIdentity | None = None, secret: bytes = SECRET) -> AsyncIterator[PeerLinks]:
-        links = PeerLinks(self.one.runtime, identity(1) if me is None else me, secret, self.addresses.get)
+    async def peers(self, me: PeerIdentity | None = None, secret: bytes = SECRET) -> AsyncIterator[PeerConnections]:
+        peers = PeerConnections(self.one.runtime, identity(1) if me is None else me, secret, self.addresses.get)
         try:
-            yield links
+            yield peers
         finally:
-            await links.close()
+            await peers.close()
 
 
 def play(story: Any) -> None:
@@ -141,9 +141,11 @@ def play(story: Any) -> None:
         simulation.run(story(world), on=world.one)
 
 
-async def beat(links: PeerLinks, number: int = 1, *, slow: bool = False, lane: str = "", timeout: float = 30.0) -> int:
+async def beat(
+    peers: PeerConnections, number: int = 1, *, slow: bool = False, lane: str = "", timeout: float = 30.0
+) -> int:
     request = HeartbeatRequest(group_id="slow" if slow else "", generation_id=number)
-    answer = await links.request(2, request, expect=HeartbeatResponse, timeout=timeout, lane=lane)
+    answer = await peers.request(2, request, expect=HeartbeatResponse, timeout=timeout, lane=lane)
     return answer.throttle_time_ms
 
 
@@ -159,11 +161,11 @@ def test_other_nodes_get_in_where_clients_are_too_many() -> None:
         client = await KafkaClient(world.one.runtime).connect("two", PORT)
         server.rules.per_address = 1
         assert isinstance(await failure(KafkaClient(world.one.runtime).connect("two", PORT)), ConnectionLostError)
-        async with world.links() as links:
-            assert await beat(links, 5) == 5
+        async with world.peers() as peers:
+            assert await beat(peers, 5) == 5
         server.rules.per_address = server.rules.total = 1
-        async with world.links() as links:
-            assert await beat(links, 5) == 5
+        async with world.peers() as peers:
+            assert await beat(peers, 5) == 5
         assert client.connected
         await client.close()
 
@@ -173,12 +175,12 @@ def test_other_nodes_get_in_where_clients_are_too_many() -> None:
 def test_nodes_know_each_other_and_may_ask_what_clients_may_not() -> None:
     async def story(world: World) -> None:
         server = await world.serve()
-        async with world.links() as links:
-            await links.request(2, VoteRequest(cluster_id=CLUSTER), expect=VoteResponse, timeout=1)
+        async with world.peers() as peers:
+            await peers.request(2, VoteRequest(cluster_id=CLUSTER), expect=VoteResponse, timeout=1)
             (context,) = server.seen
             assert context.peer == identity(1)
             assert context.principal == Principal("Node", "1")
-            assert await links.identity_at("two", PORT) == identity(2)
+            assert await peers.identity_at("two", PORT) == identity(2)
 
     play(story)
 
@@ -186,10 +188,10 @@ def test_nodes_know_each_other_and_may_ask_what_clients_may_not() -> None:
 def test_a_joining_node_learns_the_cluster_from_a_seed() -> None:
     async def story(world: World) -> None:
         await world.serve()
-        async with world.links(identity(1, cluster_id="")) as links:
-            assert (await links.identity_at("two", PORT)).cluster_id == CLUSTER
+        async with world.peers(identity(1, cluster_id="")) as peers:
+            assert (await peers.identity_at("two", PORT)).cluster_id == CLUSTER
             request = HeartbeatRequest(generation_id=4)
-            answer = await links.request_at("two", PORT, request, expect=HeartbeatResponse, timeout=1)
+            answer = await peers.request_at("two", PORT, request, expect=HeartbeatResponse, timeout=1)
             assert answer.throttle_time_ms == 4
 
     play(story)
@@ -210,8 +212,8 @@ def test_both_sides_say_why_a_node_is_refused(
 ) -> None:
     async def story(world: World) -> None:
         await world.serve()
-        async with world.links(me, secret) as links:
-            refused = await failure(beat(links))
+        async with world.peers(me, secret) as peers:
+            refused = await failure(beat(peers))
             assert isinstance(refused, PeerRefusedError)
             assert refused.not_done
             assert reason in str(refused)
@@ -226,11 +228,11 @@ def test_a_host_that_is_refused_again_and_again_does_not_fill_the_log(caplog: py
     async def story(world: World) -> None:
         await world.serve()
         for number in range(20):
-            async with world.links(identity(10 + number), bytes(32)) as links:
-                await failure(beat(links))
+            async with world.peers(identity(10 + number), bytes(32)) as peers:
+                await failure(beat(peers))
         await asyncio.sleep(60)
-        async with world.links(secret=bytes(32)) as links:
-            await failure(beat(links))
+        async with world.peers(secret=bytes(32)) as peers:
+            await failure(beat(peers))
 
     caplog.set_level(logging.WARNING)
     play(story)
@@ -241,8 +243,8 @@ def test_a_host_that_is_refused_again_and_again_does_not_fill_the_log(caplog: py
 def test_another_node_at_the_address_is_not_the_node_that_was_meant() -> None:
     async def story(world: World) -> None:
         server = await world.serve(me=identity(3))
-        async with world.links() as links:
-            refused = await failure(beat(links))
+        async with world.peers() as peers:
+            refused = await failure(beat(peers))
             assert isinstance(refused, PeerRefusedError)
             assert "belongs to node 3" in str(refused)
             assert server.asked == []
@@ -301,8 +303,8 @@ def test_failed_peer_login_leaves_connection_with_client_rights(caplog: pytest.L
 def test_a_node_that_starts_answers_nodes_and_lets_clients_wait() -> None:
     async def story(world: World) -> None:
         server = await world.serve(closed=True)
-        async with world.links() as links:
-            assert await beat(links, 1) == 1
+        async with world.peers() as peers:
+            assert await beat(peers, 1) == 1
             client = KafkaClient(world.one.runtime)
 
             async def ask() -> HeartbeatResponse:
@@ -322,12 +324,12 @@ def test_a_node_that_starts_answers_nodes_and_lets_clients_wait() -> None:
 def test_starting_node_answers_peer_requests_on_same_connection_later() -> None:
     async def story(world: World) -> None:
         server = await world.serve(closed=True)
-        async with world.links() as links:
+        async with world.peers() as peers:
             request = BrokerHeartbeatRequest()
-            early = await links.request(2, request, expect=BrokerHeartbeatResponse, timeout=1)
+            early = await peers.request(2, request, expect=BrokerHeartbeatResponse, timeout=1)
             assert early.error_code == ErrorCode.BROKER_NOT_AVAILABLE
             server.routes[ApiKey.BROKER_HEARTBEAT] = lambda context, request: BrokerHeartbeatResponse(is_fenced=False)
-            answer = await links.request(2, request, expect=BrokerHeartbeatResponse, timeout=1)
+            answer = await peers.request(2, request, expect=BrokerHeartbeatResponse, timeout=1)
             assert answer.error_code == ErrorCode.NONE
             assert server.listener.connections == 1
 
@@ -337,9 +339,9 @@ def test_starting_node_answers_peer_requests_on_same_connection_later() -> None:
 def test_requests_of_one_lane_share_a_connection_and_keep_their_order() -> None:
     async def story(world: World) -> None:
         server = await world.serve()
-        async with world.links() as links:
+        async with world.peers() as peers:
             numbers = list(range(50))
-            assert await asyncio.gather(*(beat(links, number) for number in numbers)) == numbers
+            assert await asyncio.gather(*(beat(peers, number) for number in numbers)) == numbers
             assert server.asked == numbers
             assert server.listener.connections == 1
 
@@ -369,11 +371,11 @@ def test_pending_peer_request_does_not_block_other_lanes() -> None:
     async def story(world: World) -> None:
         server = await world.serve()
         server.let_go.clear()
-        async with world.links() as links:
-            poll = asyncio.create_task(beat(links, 1, slow=True, lane="fetch"))
-            behind = asyncio.create_task(beat(links, 2, lane="fetch"))
+        async with world.peers() as peers:
+            poll = asyncio.create_task(beat(peers, 1, slow=True, lane="fetch"))
+            behind = asyncio.create_task(beat(peers, 2, lane="fetch"))
             await asyncio.sleep(1)
-            assert await beat(links, 3, timeout=5) == 3
+            assert await beat(peers, 3, timeout=5) == 3
             assert not poll.done()
             assert not behind.done()
             server.let_go.set()
@@ -386,32 +388,32 @@ def test_a_node_that_is_back_is_reached_again_and_what_was_lost_may_have_been_do
     async def story(world: World) -> None:
         server = await world.serve()
         server.let_go.clear()
-        async with world.links() as links:
-            lost = asyncio.create_task(beat(links, 1, slow=True))
+        async with world.peers() as peers:
+            lost = asyncio.create_task(beat(peers, 1, slow=True))
             await asyncio.sleep(1)
             world.two.kill()
             problem = await failure(await_(lost))
             assert isinstance(problem, ConnectionLostError)
             assert not problem.not_done
-            assert (await failure(beat(links, 2))).not_done
+            assert (await failure(beat(peers, 2))).not_done
             world.two.boot()
             await world.serve()
             await asyncio.sleep(COOL_DOWN)
-            assert await beat(links, 3) == 3
+            assert await beat(peers, 3) == 3
 
     play(story)
 
 
 def test_failed_peer_connection_is_retried_only_after_cool_down() -> None:
     async def story(world: World) -> None:
-        async with world.links() as links:
-            await failure(beat(links))
+        async with world.peers() as peers:
+            await failure(beat(peers))
             server = await world.serve()
-            problem = await failure(beat(links))
+            problem = await failure(beat(peers))
             assert isinstance(problem, NotConnectedError)
             assert server.asked == []
             await asyncio.sleep(COOL_DOWN)
-            assert await beat(links, 2) == 2
+            assert await beat(peers, 2) == 2
 
     play(story)
 
@@ -419,15 +421,15 @@ def test_failed_peer_connection_is_retried_only_after_cool_down() -> None:
 def test_a_refusal_holds_for_longer_than_a_failure() -> None:
     async def story(world: World) -> None:
         await world.serve(me=identity(3))
-        async with world.links() as links:
-            await failure(beat(links))
+        async with world.peers() as peers:
+            await failure(beat(peers))
             world.two.kill()
             world.two.boot()
             await world.serve()
             await asyncio.sleep(COOL_DOWN)
-            assert isinstance(await failure(beat(links)), PeerRefusedError)
+            assert isinstance(await failure(beat(peers)), PeerRefusedError)
             await asyncio.sleep(REFUSED_COOL_DOWN)
-            assert await beat(links, 2) == 2
+            assert await beat(peers, 2) == 2
 
     play(story)
 
@@ -437,10 +439,10 @@ def test_a_node_that_moved_is_reached_where_it_is_now() -> None:
         old = await world.serve()
         moved = world.simulation.node("elsewhere")
         new = await world.serve(moved)
-        async with world.links() as links:
-            await beat(links, 1)
+        async with world.peers() as peers:
+            await beat(peers, 1)
             world.addresses[2] = ("elsewhere", PORT)
-            assert await beat(links, 2) == 2
+            assert await beat(peers, 2) == 2
             assert old.asked == [1]
             assert new.asked == [2]
             await asyncio.sleep(1)
@@ -452,8 +454,8 @@ def test_a_node_that_moved_is_reached_where_it_is_now() -> None:
 def test_a_node_without_an_address_is_not_asked() -> None:
     async def story(world: World) -> None:
         del world.addresses[2]
-        async with world.links() as links:
-            assert (await failure(beat(links))).not_done
+        async with world.peers() as peers:
+            assert (await failure(beat(peers))).not_done
 
     play(story)
 
@@ -462,11 +464,11 @@ def test_peer_request_timeout_closes_connection_and_next_request_reconnects() ->
     async def story(world: World) -> None:
         server = await world.serve()
         server.let_go.clear()
-        async with world.links() as links:
-            problem = await failure(beat(links, 1, slow=True, timeout=3))
+        async with world.peers() as peers:
+            problem = await failure(beat(peers, 1, slow=True, timeout=3))
             assert isinstance(problem, TimedOutError)
             assert not problem.not_done
-            assert await beat(links, 2) == 2
+            assert await beat(peers, 2) == 2
 
     play(story)
 
@@ -474,10 +476,10 @@ def test_peer_request_timeout_closes_connection_and_next_request_reconnects() ->
 def test_peer_connection_attempt_outlives_its_first_request() -> None:
     async def story(world: World) -> None:
         server = await world.serve()
-        async with world.links() as links:
-            impatient = await failure(beat(links, 1, timeout=0.0001))
+        async with world.peers() as peers:
+            impatient = await failure(beat(peers, 1, timeout=0.0001))
             assert isinstance(impatient, NotConnectedError)
-            await links.request(2, VoteRequest(cluster_id=CLUSTER), expect=VoteResponse, timeout=1)
+            await peers.request(2, VoteRequest(cluster_id=CLUSTER), expect=VoteResponse, timeout=1)
             assert server.asked == []
             assert [context.connection_id for context in server.seen] == [1], "the first attempt's connection"
 
@@ -488,13 +490,13 @@ def test_a_node_that_cannot_be_reached_fails_within_the_time_for_connecting() ->
     async def story(world: World) -> None:
         await world.serve()
         world.simulation.links.block("one", "two")
-        async with world.links() as links:
+        async with world.peers() as peers:
             began = world.simulation.now
-            assert (await failure(beat(links))).not_done
+            assert (await failure(beat(peers))).not_done
             assert world.simulation.now - began == pytest.approx(CONNECT_SECONDS, rel=0.01)
             world.simulation.links.heal()
             await asyncio.sleep(COOL_DOWN)
-            assert await beat(links, 2) == 2
+            assert await beat(peers, 2) == 2
 
     play(story)
 
@@ -503,33 +505,33 @@ def test_dropping_peer_fails_pending_requests_and_next_request_reconnects() -> N
     async def story(world: World) -> None:
         server = await world.serve()
         server.let_go.clear()
-        async with world.links() as links:
-            lost = asyncio.create_task(beat(links, 1, slow=True))
+        async with world.peers() as peers:
+            lost = asyncio.create_task(beat(peers, 1, slow=True))
             await asyncio.sleep(1)
-            links.drop(2)
+            peers.drop(2)
             assert isinstance(await failure(await_(lost)), ConnectionLostError)
-            assert await beat(links, 2) == 2
+            assert await beat(peers, 2) == 2
 
     play(story)
 
 
-def test_closing_peer_links_fails_pending_requests() -> None:
+def test_closing_peer_connections_fails_pending_requests() -> None:
     async def story(world: World) -> None:
         server = await world.serve()
         server.let_go.clear()
         world.addresses[3] = ("unreachable", PORT)
         world.simulation.node("unreachable")
         world.simulation.links.block("one", "unreachable")
-        async with world.links() as links:
-            asked = asyncio.create_task(beat(links, 1, slow=True))
-            connecting = asyncio.create_task(links.request(3, HeartbeatRequest(), expect=HeartbeatResponse, timeout=30))
+        async with world.peers() as peers:
+            asked = asyncio.create_task(beat(peers, 1, slow=True))
+            connecting = asyncio.create_task(peers.request(3, HeartbeatRequest(), expect=HeartbeatResponse, timeout=30))
             await asyncio.sleep(1)
             began = world.simulation.now
-            await links.close()
+            await peers.close()
             assert world.simulation.now - began < 0.1
             assert isinstance(await failure(await_(asked)), ConnectionLostError)
             assert (await failure(await_(connecting))).not_done
-            assert (await failure(beat(links))).not_done
+            assert (await failure(beat(peers))).not_done
             await asyncio.sleep(1)
             assert server.listener.connections == 0
 

@@ -17,7 +17,7 @@ from sprawl.quorum.topic_changes import WantedTopic
 from sprawl.quorum.voters import NOBODY
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
-from sprawl.wire.peers import PeerLinks
+from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
@@ -46,8 +46,8 @@ ServeHere = Callable[[Request], Awaitable[Response]]
 _CHANGE_TIMEOUT: Final = 10.0
 
 
-class ControllerLink:
-    def __init__(self, quorum: MetadataQuorum, peers: PeerLinks, serve_here: ServeHere, clock: Clock) -> None:
+class ControllerClient:
+    def __init__(self, quorum: MetadataQuorum, peers: PeerConnections, serve_here: ServeHere, clock: Clock) -> None:
         """`serve_here`: how this node answers a request of its own while it is the controller itself."""
         self._quorum = quorum
         self._peers = peers
@@ -113,10 +113,10 @@ class AnyController:
     this node's own image when a call returns.
     """
 
-    def __init__(self, quorum: MetadataQuorum, controller: Controller, link: ControllerLink) -> None:
+    def __init__(self, quorum: MetadataQuorum, controller: Controller, client: ControllerClient) -> None:
         self._quorum = quorum
         self._controller = controller
-        self._link = link
+        self._client = client
 
     async def create_topics(self, topics: Sequence[WantedTopic]) -> list[TopicImage | ApiError]:
         """Creates topics whose replicas the controller places. Returns the results in the order of `topics`."""
@@ -126,7 +126,7 @@ class AnyController:
             topics=[_creatable(each) for each in topics], timeout_ms=int(_CHANGE_TIMEOUT * 1000)
         )
         try:
-            answer = await self._link.ask(request, expect=CreateTopicsResponse, timeout=_CHANGE_TIMEOUT)
+            answer = await self._client.ask(request, expect=CreateTopicsResponse, timeout=_CHANGE_TIMEOUT)
         except (ApiError, ClientError) as problem:
             failed = ApiError(ErrorCode.REQUEST_TIMED_OUT, f"The controller does not answer: {problem}")
             return [failed for _ in topics]
@@ -154,7 +154,7 @@ class AnyController:
             broker_id=self._quorum.node_id, broker_epoch=-1 if me is None else me.epoch
         )
         try:
-            answer = await self._link.ask(request, expect=AllocateProducerIdsResponse, timeout=_CHANGE_TIMEOUT)
+            answer = await self._client.ask(request, expect=AllocateProducerIdsResponse, timeout=_CHANGE_TIMEOUT)
         except ClientError as problem:
             raise ApiError(
                 ErrorCode.COORDINATOR_NOT_AVAILABLE, f"No producer ids available, retry: {problem}"
