@@ -92,7 +92,7 @@ unit: $(TOOLS) ## run unit and simulation tests
 	$(BIN)/python -m tools.run_tests tests -n $(WORKERS) --dist worksteal --timeout-method=thread $(PYTEST_ARGS)
 
 # Versions without a wheel for this Python are no choice: pip could not install them either, or would compile for minutes.
-COMPILED := cramjam crc32c cryptography google-re2 lightgbm lz4 numpy rocksdict uvloop zstandard
+COMPILED := cramjam crc32c cryptography google-re2 lightgbm lz4 msgspec numpy rocksdict uvloop zstandard
 $(OLDEST): pyproject.toml | $(TOOLS)
 	@rm -rf $@
 	@$(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) --resolution lowest-direct \

@@ -29,7 +29,8 @@ import struct
 from collections.abc import Iterable
 from typing import Final
 
-from sprawl_protocol.checksum import crc32c
+from crc32c import crc32c
+
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.primitives import Buffer

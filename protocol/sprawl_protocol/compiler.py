@@ -12,14 +12,14 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, cast
 from uuid import UUID, SafeUUID
 
 import construct
 
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.layout import Layout, UnsupportedField, construct_of
-from sprawl_protocol.message import Response, StoredRecord, Struct
+from sprawl_protocol.message import Field, Response, StoredRecord, Struct
 from sprawl_protocol.primitives import MAX_TEXT_BYTES, Blob, Boolean, Buffer, Fixed, Sequence, Text, Uuid
 
 PASS_THROUGH_BYTES: Final = 2048
@@ -31,6 +31,32 @@ ALLOCATION_FACTOR: Final = 10
 ask a broker for the log ends of 20,000 partitions, as dashboards do."""
 BROKERS_MORE: Final = 32
 """Answers and stored records come from brokers, and may tell of 100,000 partitions: so many times `FREE_ALLOCATION`."""
+
+
+def compile_init(name: str, fields: tuple[Field, ...]) -> Callable[..., None]:
+    """Returns an `__init__` with one assignment for each field."""
+    names: dict[str, Any] = {"_unset": object()}
+    parameters, lines = [], []
+    for number, field in enumerate(fields):
+        if field.factory is None:
+            names[f"_default{number}"] = field.default
+            parameters.append(f"{field.name}=_default{number}")
+            lines.append(f"    self.{field.name} = {field.name}")
+        else:
+            names[f"_make{number}"] = field.factory
+            parameters.append(f"{field.name}=_unset")
+            lines.append(f"    self.{field.name} = _make{number}() if {field.name} is _unset else {field.name}")
+    source = f"def __init__(self, {', '.join(parameters)}):\n" + ("\n".join(lines) or "    pass")
+    exec(compile(source, f"<{name}.__init__>", "exec"), names)  # noqa: S102 - our own text, no input in it
+    return cast("Callable[..., None]", names["__init__"])
+
+
+def compile_eq(name: str, fields: tuple[Field, ...]) -> Callable[[object, object], bool]:
+    terms = "".join(f" and self.{field.name} == other.{field.name}" for field in fields)
+    names: dict[str, Any] = {}
+    source = f"def __eq__(self, other):\n    return self.__class__ is other.__class__{terms}"
+    exec(compile(source, f"<{name}.__eq__>", "exec"), names)  # noqa: S102 - our own text, no input in it
+    return cast("Callable[[object, object], bool]", names["__eq__"])
 
 
 def compile_parser(cls: type[Struct], version: int) -> Callable[[Buffer, int, int], Any]:

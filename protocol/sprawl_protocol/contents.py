@@ -3,7 +3,7 @@
 Takes the decompressed content and the number of records in the header, and returns `Contents`. Raises
 `ProtocolError` unless the content is exactly that many well-formed records.
 
-A loop reads up to a few hundred records, 0.5 us each (`python -m tools.bench.records`). More are read as columns of
+A loop reads up to a few hundred records, 0.5 us each. More are read as columns of
 numbers (`contents_in_columns.py`), which takes a quarter of that time.
 """
 

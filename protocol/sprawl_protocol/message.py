@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache
 from struct import Struct as Packing
-from typing import Any, ClassVar, Final, Self, cast, dataclass_transform
+from typing import Any, ClassVar, Final, Self, dataclass_transform
 
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ProtocolError
@@ -150,41 +150,19 @@ class _Declared(type):
 
 
 def _first_init(self: Struct, *arguments: Any, **named: Any) -> None:
+    from sprawl_protocol.compiler import compile_init  # the compiler imports this module
+
     cls = type(self)
-    cls.__init__ = _init_of(cls.__name__, cls.FIELDS)  # type: ignore[method-assign]
+    cls.__init__ = compile_init(cls.__name__, cls.FIELDS)  # type: ignore[method-assign]
     cls.__init__(self, *arguments, **named)
 
 
 def _first_eq(self: Struct, other: object) -> bool:
+    from sprawl_protocol.compiler import compile_eq  # the compiler imports this module
+
     cls = type(self)
-    cls.__eq__ = _eq_of(cls.__name__, cls.FIELDS)  # type: ignore[method-assign]
+    cls.__eq__ = compile_eq(cls.__name__, cls.FIELDS)  # type: ignore[method-assign]
     return self == other
-
-
-def _init_of(name: str, fields: tuple[Field, ...]) -> Callable[..., None]:
-    """An `__init__` as a person would write it: one assignment a field, fresh lists for lists."""
-    names: dict[str, Any] = {"_unset": object()}
-    parameters, lines = [], []
-    for number, one in enumerate(fields):
-        if one.factory is None:
-            names[f"_default{number}"] = one.default
-            parameters.append(f"{one.name}=_default{number}")
-            lines.append(f"    self.{one.name} = {one.name}")
-        else:
-            names[f"_make{number}"] = one.factory
-            parameters.append(f"{one.name}=_unset")
-            lines.append(f"    self.{one.name} = _make{number}() if {one.name} is _unset else {one.name}")
-    source = f"def __init__(self, {', '.join(parameters)}):\n" + ("\n".join(lines) or "    pass")
-    exec(compile(source, f"<{name}.__init__>", "exec"), names)  # noqa: S102 - our own text, no input in it
-    return cast("Callable[..., None]", names["__init__"])
-
-
-def _eq_of(name: str, fields: tuple[Field, ...]) -> Callable[[object, object], bool]:
-    terms = "".join(f" and self.{one.name} == other.{one.name}" for one in fields)
-    names: dict[str, Any] = {}
-    source = f"def __eq__(self, other):\n    return self.__class__ is other.__class__{terms}"
-    exec(compile(source, f"<{name}.__eq__>", "exec"), names)  # noqa: S102 - our own text, no input in it
-    return cast("Callable[[object, object], bool]", names["__eq__"])
 
 
 class Struct(metaclass=_Declared):

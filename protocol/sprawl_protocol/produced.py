@@ -19,6 +19,8 @@ import struct
 from collections.abc import Mapping
 from typing import Final, NoReturn, Protocol
 
+from crc32c import crc32c
+
 from sprawl_protocol.batches import (
     CODEC_MASK,
     CONTROL,
@@ -36,7 +38,6 @@ from sprawl_protocol.batches import (
     read_header,
     stamp_max_timestamp,
 )
-from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, TooLargeError, compress
 from sprawl_protocol.contents import LEAST_RECORD, Contents, read_contents
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError

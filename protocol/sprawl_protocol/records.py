@@ -13,6 +13,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from crc32c import crc32c
+
 from sprawl_protocol.batches import (
     CONTROL,
     DELETE_HORIZON,
@@ -33,7 +35,6 @@ from sprawl_protocol.batches import (
     stamp_log_append_time,
     stamp_max_timestamp,
 )
-from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, compress, decompress
 from sprawl_protocol.contents import LEAST_RECORD, read_contents, read_varint
 from sprawl_protocol.errors import ProtocolError

@@ -13,6 +13,8 @@ from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from typing import Any, Final
 
+from crc32c import crc32c
+
 from sprawl.config.identity import LOCK_FILE, STATE_FILE
 from sprawl.groups.offsets import CommittedOffset
 from sprawl.groups.records import GroupRecord, OffsetRecord, decode, encode
@@ -32,7 +34,6 @@ from sprawl.tiers.restore_adoption import adopt, marker_etag
 from sprawl.tiers.restore_directory import Restored, build_directory
 from sprawl.tiers.segments import MANIFEST, object_name
 from sprawl.tiers.verify_bucket import list_segments
-from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.identifiers import new_uuid, text_of
 

@@ -2,8 +2,7 @@
 
 A command imports only what it needs:
 
-- `ModuleGroup` imports the module with a command when the command is looked for. At the top, such a module imports only
-  `sprawl.admin.options` and its like. Functions import asyncio, the protocol and rich, where they use them.
+- `ModuleGroup` imports the module with a command when the command is looked for.
 - `with_plain_values` converts values, because Typer would import pydantic for it.
 - `styled` formats help, because Typer would import rich and a parser of Markdown for it.
 

@@ -6,15 +6,15 @@ Quick and silent: a cluster that does not answer within a second completes to no
 from __future__ import annotations
 
 import io
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from contextlib import redirect_stderr
 from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
-from sprawl.admin.blocking_session import asked
 from sprawl.admin.options import target
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.admin.which_cluster import typed_address
 from sprawl.operations.configs import list_subscriptions
 from sprawl.operations.groups import list_share_groups
@@ -24,7 +24,6 @@ from sprawl.operations.users import list_users
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
-    from sprawl.operations.cluster_queries import BrokerQueries
 
 Rows = list[dict[str, Any]]
 
@@ -32,11 +31,11 @@ _REQUEST_TIMEOUT: Final = 1.0
 
 
 def topics(incomplete: str) -> list[str]:
-    return _listed(lambda session: list_topics(session, internal=True), incomplete)
+    return _names(lambda session: list_topics(session, internal=True), incomplete)
 
 
 def groups(incomplete: str) -> list[str]:
-    return _listed(list_groups, incomplete)
+    return _names(list_groups, incomplete)
 
 
 def groups_of_kind(context: typer.Context, incomplete: str) -> list[str]:
@@ -48,7 +47,7 @@ def groups_of_kind(context: typer.Context, incomplete: str) -> list[str]:
 
 
 def brokers(incomplete: str) -> list[str]:
-    return _listed(lambda session: list_brokers(session, placed=()), incomplete)  # without their partitions
+    return _names(lambda session: list_brokers(session, placed=()), incomplete)  # without their partitions
 
 
 def named(context: typer.Context, incomplete: str) -> list[str]:
@@ -68,16 +67,6 @@ def client_metrics(incomplete: str) -> list[str]:
 
 def transactions(incomplete: str) -> list[str]:
     return _names(list_transactions, incomplete)
-
-
-def _listed(work: Callable[[BrokerQueries], Coroutine[Any, Any, Rows]], incomplete: str) -> list[str]:
-    """Asks without asyncio first, which takes half the time."""
-    where = _target()
-    if where is not None and where.tls is None and where.credentials is None:
-        rows = asked(where.bootstrap[0], work)
-        if rows is not None:
-            return _beginning_with(incomplete, rows)
-    return _names(work, incomplete)
 
 
 def _names(work: Callable[[Session], Awaitable[Rows]], incomplete: str) -> list[str]:

@@ -15,8 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
-from sprawl.admin.errors import fail_by
-from sprawl.admin.target import Target, run
+from sprawl.admin.target import Target
 from sprawl.config.listeners import is_loopback
 from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, USAGE, ClusterRefusedError
@@ -29,19 +28,6 @@ _LISTENER: Final = "sprawl.http.listener"
 _LAST_PORT: Final = 65_535
 _EXITS: Final = {401: DENIED, 403: DENIED, 404: NOT_FOUND, 409: CONFLICT, 503: UNREACHABLE, 504: UNREACHABLE}
 _CHUNK: Final = 64 * 1024
-_LEAST_SECONDS: Final = 30.0
-"""Time for an answer, because a plan of the balancer takes a while."""
-
-
-def ask(where: Target, method: str, path: str, body: Any = None, least_seconds: float = _LEAST_SECONDS) -> Any:
-    """Ends the command if there is no answer, or an error."""
-    seconds = max(where.timeout, least_seconds)
-    if not where.http:
-        return run(where, lambda session: session.http(method, path, body, timeout=seconds), once=True)
-    try:
-        return request(where, where.http, method, path, body, timeout=seconds)
-    except ClusterRefusedError as problem:
-        fail_by(problem)
 
 
 def request(where: Target, address: str, method: str, path: str, body: Any = None, *, timeout: float) -> Any:

@@ -24,7 +24,8 @@ from sprawl.admin.output import for_people as for_people
 from sprawl.admin.output import show as show
 from sprawl.admin.output import show_one as show_one
 from sprawl.admin.output import show_rows as show_rows
-from sprawl.admin.target import HERE, HTTP_VARIABLE, Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import HERE, HTTP_VARIABLE, Target
 from sprawl.admin.which_cluster import settings_for, settings_typed
 from sprawl.operations.errors import USAGE
 

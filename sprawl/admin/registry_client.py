@@ -11,7 +11,7 @@ from urllib.parse import quote
 from sprawl.admin.errors import fail
 from sprawl.admin.options import target
 from sprawl.admin.schema_settings import registry_for
-from sprawl.admin.target import run
+from sprawl.admin.session import run
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, ClusterRefusedError
 from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.errors import RegistryError

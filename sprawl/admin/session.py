@@ -47,6 +47,8 @@ from sprawl_protocol.primitives import INT32_MAX
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")
 
+_LEAST_HTTP_SECONDS: Final = 30.0
+"""Time for an answer, because a plan of the balancer takes a while."""
 _SEVERAL_COORDINATORS: Final = 4
 """First version in which FindCoordinator takes a list."""
 _GROUP: Final = 0
@@ -97,7 +99,7 @@ class Session:
         version: int | None = None,
         timeout: float | None = None,
     ) -> R:
-        """Asks as `BrokerQueries.ask` does. `timeout` replaces the session's."""
+        """Asks as `ClusterQueries.ask` does. `timeout` replaces the session's."""
         try:
             client = await self._any() if broker is None else await self._at(broker)
             newest = client.version_for(type(message))
@@ -325,3 +327,14 @@ async def _connect(runtime: Runtime, target: Target, host: str, port: int) -> Ka
         return await client.connect(host, port, lambda: prove(client, credentials, runtime.token_bytes(32)))
     except SaslError as problem:
         raise ClusterRefusedError(f"{host}:{port}: {problem}", DENIED) from None
+
+
+def ask(where: Target, method: str, path: str, body: Any = None, least_seconds: float = _LEAST_HTTP_SECONDS) -> Any:
+    """Sends a request to the HTTP API. Ends the command if there is no answer, or an error."""
+    seconds = max(where.timeout, least_seconds)
+    if not where.http:
+        return run(where, lambda session: session.http(method, path, body, timeout=seconds), once=True)
+    try:
+        return request(where, where.http, method, path, body, timeout=seconds)
+    except ClusterRefusedError as problem:
+        fail_by(problem)

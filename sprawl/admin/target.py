@@ -1,24 +1,18 @@
-"""The cluster that a command asks, and the variables and files that name it.
-
-`run` imports asyncio and the protocol when it is called, and not before.
-"""
+"""The cluster that a command asks, and the variables and files that name it."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from os import environ, path
-from typing import TYPE_CHECKING, Final, TypeVar
+from os import environ
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     import ssl
 
-    from sprawl.admin.session import Session
     from sprawl.wire.sasl import Credentials
 
-
-T = TypeVar("T")
 
 VARIABLE: Final = "SPRAWL_BOOTSTRAP"
 """Names the brokers if no option does."""
@@ -46,13 +40,6 @@ def bootstrap_servers(typed: str | None, of_settings: str | None, *, settings_ty
     return typed or (settings_typed and of_settings) or environ.get(VARIABLE) or of_settings or HERE
 
 
-def run(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool = False) -> T:
-    """Connects, does the work and disconnects, as `sprawl.admin.session.run` does."""
-    from sprawl.admin import session
-
-    return session.run(target, work, once=once)
-
-
 def bootstrap_address(text: str) -> tuple[str, int]:
     """Takes HOST:PORT, also with the name of a listener before it, as Java clients do. Raises `ValueError`."""
     host, _, port = text.strip().rpartition("://")[2].rstrip("/").rpartition(":")
@@ -67,4 +54,4 @@ def profiles_path() -> str:
         directory = "~/Library/Application Support"
     else:
         directory = environ.get("XDG_CONFIG_HOME") or "~/.config"
-    return f"{path.expanduser(directory)}/sprawl/profiles.toml"  # noqa: PTH111
+    return str(Path(directory).expanduser() / "sprawl" / "profiles.toml")

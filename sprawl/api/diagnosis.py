@@ -23,7 +23,7 @@ from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.incidents import Incident, incidents_of
 from sprawl.operations.layout import Placed
 from sprawl.reporting.alerts import Severity
-from sprawl.runtime.turns import in_turns, interruptible
+from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation, topic
 
 FINDING = obj(
@@ -91,7 +91,7 @@ class DiagnosisRoutes(HttpRoutes):
 
         facts = await (self._quick if is_quick else self._facts).of(caller, collect)
         judge = partial(diagnose, facts, most_lag=call.query["max_lag"])  # takes 10 ms for 10,000 partitions
-        return await self._cluster.runtime.in_thread(partial(interruptible, judge))
+        return await self._cluster.runtime.in_thread(judge)
 
     async def _placed(self, caller: Caller) -> list[Placed]:
         """Returns what `layout` would ask for. The image has it already."""

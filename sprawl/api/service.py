@@ -29,7 +29,7 @@ from sprawl.api.shapes import Schema, validate
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.retries import patiently, refusal_of
 from sprawl.reporting.http import HttpPage, HttpRequest
-from sprawl.runtime.turns import TURN, InThread, give_way, in_turns, without_thread
+from sprawl.runtime.turns import TURN, InThread, in_turns, without_thread
 from sprawl.schemas.exact_json import exact_number
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.wire.client import ClientError
@@ -101,7 +101,6 @@ class ApiService:
                 if self._make_operations is None:
                     raise Problem(503, "this node is still starting", Retry_After="1")
                 self.set_operations(await self._make_operations())
-                await give_way()
         assert self._operations is not None, "they were just made"
         return self._operations
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 _V1_MOUNTS: Final = ("cpu", "cpu,cpuacct")
@@ -52,7 +53,6 @@ def _cores(quota: str, period: str) -> float:
 
 def _read(path: str) -> str | None:
     try:
-        with open(path, encoding="ascii") as file:  # noqa: PTH123 - importing pathlib takes its time
-            return file.read().strip()
+        return Path(path).read_text("ascii").strip()
     except OSError:
         return None

@@ -11,6 +11,7 @@ import os
 import time
 from collections import deque
 from functools import cache, partial
+from pathlib import Path
 from typing import Final
 
 from sprawl import __version__
@@ -30,7 +31,7 @@ class ProcessMetrics:
     def __init__(self, registry: Registry) -> None:
         registry.gauges("sprawl_build_info", "1, with the version as a label.", "version").of(__version__).value = 1
         registry.counter("process_cpu_seconds_total", "CPU time used, user and system.", cpu_seconds)
-        if os.path.exists("/proc/self/statm"):  # noqa: PTH110
+        if Path("/proc/self/statm").exists():
             registry.gauge("process_resident_memory_bytes", "Memory in use, as the system counts it.", _resident_bytes)
             registry.gauge("process_open_fds", "Open files and sockets.", _open_files)
         for what in ("read", "write"):
@@ -101,7 +102,7 @@ def _resident_bytes() -> float:
 
 
 def _open_files() -> float:
-    return len(os.listdir("/proc/self/fd")) - 1  # noqa: PTH208 - importing pathlib takes its time
+    return len(os.listdir("/proc/self/fd")) - 1  # noqa: PTH208 - a Path for each of 10,000 files holds up the loop
 
 
 def _net_bytes() -> tuple[float | None, float | None]:
@@ -129,5 +130,4 @@ def _disk_bytes(what: str) -> float | None:
 
 
 def _proc(name: str) -> str:
-    with open(f"/proc/self/{name}", encoding="ascii") as file:  # noqa: PTH123
-        return file.read()
+    return Path("/proc/self", name).read_text("ascii")

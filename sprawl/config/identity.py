@@ -14,10 +14,11 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+from crc32c import crc32c
+
 from sprawl.config.definitions import ConfigError
 from sprawl.config.text_files import decode_text
 from sprawl.runtime import SmallState
-from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.identifiers import new_uuid, text_of
 
 if TYPE_CHECKING:

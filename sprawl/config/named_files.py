@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
+from pathlib import Path
 from typing import Final
 
 _STANDARD_INPUT: Final = ("-", "/dev/stdin", "/dev/fd/0")
@@ -15,7 +16,7 @@ def read_file(path: str) -> bytes:
     """Returns the content of a file. `-` is standard input. A pipe, such as `<(...)`, is empty the second time: later
     calls return what the first one found. Raises `OSError`, also for a pipe that is empty at once."""
     from_input = path in _STANDARD_INPUT
-    with open(os.dup(0) if from_input else path, "rb") as file:  # noqa: PTH123 - importing pathlib takes its time
+    with os.fdopen(os.dup(0), "rb") if from_input else Path(path).open("rb") as file:
         about = os.fstat(file.fileno())
         if stat.S_ISREG(about.st_mode) and not from_input:
             return file.read()

@@ -34,9 +34,10 @@ from dataclasses import dataclass
 from typing import Final, Self
 from uuid import UUID
 
+from crc32c import crc32c
+
 from sprawl.objects.errors import MALFORMED_JSON
 from sprawl.runtime import Buffer
-from sprawl_protocol.checksum import crc32c
 
 ROOT: Final = "journal/"
 _PREFIX: Final = struct.Struct(">8sII")

@@ -17,6 +17,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Container, Itera
 from dataclasses import dataclass, field
 from typing import Final
 
+from crc32c import crc32c
+
 from sprawl.diskless.objects import (
     ROOT,
     BadJournalObject,
@@ -36,7 +38,6 @@ from sprawl.objects.streaming import list_all
 from sprawl.quorum.image import BrokerImage, TopicIdPartition
 from sprawl.runtime.tasks import cancel_all
 from sprawl_protocol.batches import headers
-from sprawl_protocol.checksum import crc32c
 
 log = logging.getLogger("sprawl.journal.tails")  # the released name
 

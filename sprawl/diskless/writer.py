@@ -23,6 +23,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, Self
 
+from crc32c import crc32c
+
 from sprawl.config.broker import BrokerConfig
 from sprawl.diskless.objects import JournalHeader, JournalPart, key_of, start_key
 from sprawl.diskless.sections import JournalSection
@@ -34,7 +36,6 @@ from sprawl.runtime.pauses import pause_after, set_within
 from sprawl.runtime.tasks import cancel_all, until_first_ends
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.log import Log
-from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.errors import ApiError
 
 log_ = logging.getLogger("sprawl.journal.writer")  # the released name

@@ -17,6 +17,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
+from crc32c import crc32c as checksum
+
 from sprawl.objects.contract import Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
 from sprawl.objects.errors import (
     AccessDenied,
@@ -30,7 +32,6 @@ from sprawl.objects.errors import (
 )
 from sprawl.runtime import Buffer, File, Runtime
 from sprawl.runtime.interface import is_directory, is_full
-from sprawl_protocol.checksum import crc32c as checksum
 
 R = TypeVar("R")
 

@@ -14,6 +14,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar
 
+from crc32c import crc32c as checksum
+
 from sprawl.objects.contract import (
     MIB,
     Backend,
@@ -32,7 +34,6 @@ from sprawl.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreEr
 from sprawl.objects.uploading import send_parts, take
 from sprawl.runtime import Buffer, Runtime
 from sprawl.runtime.pauses import pause_after
-from sprawl_protocol.checksum import crc32c as checksum
 
 log = logging.getLogger(__name__)
 R = TypeVar("R")

@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Final
 
+from crc32c import crc32c as checksum
+
 from sprawl.objects.contract import Content, ListedObject
 from sprawl.objects.errors import wrong_checksum
 from sprawl.objects.store import ObjectStore
-from sprawl_protocol.checksum import crc32c as checksum
 
 PIECE_BYTES: Final = 8 * 1024 * 1024
 

@@ -12,10 +12,11 @@ from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable
 from functools import partial
 from typing import Final
 
+from crc32c import crc32c as checksum
+
 from sprawl.objects.contract import Backend, Upload, UploadedPart
 from sprawl.objects.errors import Unsupported
 from sprawl.runtime import Buffer, Runtime
-from sprawl_protocol.checksum import crc32c as checksum
 
 MOST_PARTS: Final = 10_000
 """S3's limit."""

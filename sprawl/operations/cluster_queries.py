@@ -15,8 +15,8 @@ R = TypeVar("R", bound=Response)
 T = TypeVar("T")
 
 
-class BrokerQueries(Protocol):
-    """Questions to brokers, as far as listings need them. `sprawl-admin` has a quick way to ask only these."""
+class ClusterQueries(Protocol):
+    """Sends requests to the brokers of a cluster."""
 
     async def ask(
         self,
@@ -38,8 +38,6 @@ class BrokerQueries(Protocol):
 
     def now_ms(self) -> int: ...
 
-
-class ClusterQueries(BrokerQueries, Protocol):
     @property
     def timeout_ms(self) -> int:
         """Time that a broker may take for a change."""

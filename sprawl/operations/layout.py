@@ -19,7 +19,7 @@ from sprawl_protocol.messages.metadata import (
 )
 
 if TYPE_CHECKING:
-    from sprawl.operations.cluster_queries import BrokerQueries
+    from sprawl.operations.cluster_queries import ClusterQueries
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Placed:
     """True for topics in which the cluster keeps its own state."""
 
 
-async def layout(cluster: BrokerQueries, *topics: str) -> list[Placed]:
+async def layout(cluster: ClusterQueries, *topics: str) -> list[Placed]:
     """Returns the partitions of these topics, or of all."""
     found: list[Placed] = []
     cursor: Cursor | None = None

@@ -21,7 +21,7 @@ from sprawl_protocol.messages.metadata import (
 )
 
 if TYPE_CHECKING:
-    from sprawl.operations.cluster_queries import BrokerQueries
+    from sprawl.operations.cluster_queries import ClusterQueries
 
 _BROKER: Final = 4
 """DescribeConfigs' number for brokers."""
@@ -33,7 +33,7 @@ _SET_ON_TOPIC: Final = 1
 """DescribeConfigs' number for a value that was set on the topic itself."""
 
 
-async def list_topics(cluster: BrokerQueries, *, internal: bool) -> list[dict[str, Any]]:
+async def list_topics(cluster: ClusterQueries, *, internal: bool) -> list[dict[str, Any]]:
     answer = await cluster.ask(MetadataRequest(topics=None, allow_auto_topic_creation=False), MetadataResponse)
     return [
         {
@@ -48,7 +48,7 @@ async def list_topics(cluster: BrokerQueries, *, internal: bool) -> list[dict[st
     ]
 
 
-async def list_groups(cluster: BrokerQueries) -> list[dict[str, Any]]:
+async def list_groups(cluster: ClusterQueries) -> list[dict[str, Any]]:
     return [
         {
             "name": each.group_id,
@@ -60,7 +60,7 @@ async def list_groups(cluster: BrokerQueries) -> list[dict[str, Any]]:
     ]
 
 
-async def all_groups(cluster: BrokerQueries, without: Container[int] = ()) -> list[ListedGroup]:
+async def all_groups(cluster: ClusterQueries, without: Container[int] = ()) -> list[ListedGroup]:
     """Returns the groups of all brokers, by name. `without`: brokers that are not asked."""
     found: dict[str, ListedGroup] = {}
     async for _, groups in groups_by_coordinator(cluster, without=without):
@@ -69,7 +69,7 @@ async def all_groups(cluster: BrokerQueries, without: Container[int] = ()) -> li
 
 
 async def groups_by_coordinator(
-    cluster: BrokerQueries, *types: str, without: Container[int] = ()
+    cluster: ClusterQueries, *types: str, without: Container[int] = ()
 ) -> AsyncIterator[tuple[int, Sequence[ListedGroup]]]:
     """Asks each broker for the groups that it coordinates, of these types or of all."""
     for broker in await cluster.brokers():
@@ -80,7 +80,7 @@ async def groups_by_coordinator(
         yield broker, answer.groups
 
 
-async def list_brokers(cluster: BrokerQueries, placed: Sequence[Placed] | None = None) -> list[dict[str, Any]]:
+async def list_brokers(cluster: ClusterQueries, placed: Sequence[Placed] | None = None) -> list[dict[str, Any]]:
     """`placed`: the layout of partitions, if the caller has it."""
     controller, brokers = await registered_brokers(cluster)
     if placed is None:
@@ -100,7 +100,7 @@ async def list_brokers(cluster: BrokerQueries, placed: Sequence[Placed] | None =
     ]
 
 
-async def list_broker_versions(cluster: BrokerQueries) -> list[dict[str, Any]]:
+async def list_broker_versions(cluster: ClusterQueries) -> list[dict[str, Any]]:
     """Lists brokers with the version of each active one; None for brokers that are not Sprawl."""
     rows = await list_brokers(cluster)
     for row in rows:
@@ -114,26 +114,26 @@ async def list_broker_versions(cluster: BrokerQueries) -> list[dict[str, Any]]:
     return rows
 
 
-async def start_command(cluster: BrokerQueries, broker: int) -> str:
+async def start_command(cluster: ClusterQueries, broker: int) -> str:
     """Returns the command that starts a stopped broker again; empty if it is not known."""
     return await _setting_of(cluster, broker, _START_COMMAND, None) or ""
 
 
-async def _setting_of(cluster: BrokerQueries, broker: int, name: str, asked: int | None) -> str | None:
+async def _setting_of(cluster: ClusterQueries, broker: int, name: str, asked: int | None) -> str | None:
     """`asked`: the broker that answers; None: any."""
     wanted = DescribeConfigsResource(resource_type=_BROKER, resource_name=str(broker), configuration_keys=[name])
     answer = await cluster.ask(DescribeConfigsRequest(resources=[wanted]), DescribeConfigsResponse, asked)
     return next((each.value for each in answer.results[0].configs if each.name == name), None)
 
 
-async def registered_brokers(cluster: BrokerQueries) -> tuple[int, list[DescribeClusterBroker]]:
+async def registered_brokers(cluster: ClusterQueries) -> tuple[int, list[DescribeClusterBroker]]:
     """Returns the controller's id, and all brokers by id."""
     answer = await cluster.ask(DescribeClusterRequest(include_fenced_brokers=True), DescribeClusterResponse)
     must_succeed("cluster", answer)
     return answer.controller_id, sorted(answer.brokers, key=lambda each: each.broker_id)
 
 
-async def describe_cluster(cluster: BrokerQueries) -> dict[str, Any]:
+async def describe_cluster(cluster: ClusterQueries) -> dict[str, Any]:
     answer = await cluster.ask(DescribeClusterRequest(), DescribeClusterResponse)
     must_succeed("cluster", answer)
     return {
@@ -152,7 +152,7 @@ async def describe_cluster(cluster: BrokerQueries) -> dict[str, Any]:
     }
 
 
-async def describe_topic(cluster: BrokerQueries, name: str) -> dict[str, Any]:
+async def describe_topic(cluster: ClusterQueries, name: str) -> dict[str, Any]:
     placed = await layout(cluster, name)
     settings = await _settings_of(cluster, name)
     return {
@@ -191,7 +191,7 @@ def has_table(found: dict[str, Any]) -> bool:
     return bool(found["settings"].get("sprawl.table.mode", "off") != "off")
 
 
-async def _settings_of(cluster: BrokerQueries, name: str) -> dict[str, str | None]:
+async def _settings_of(cluster: ClusterQueries, name: str) -> dict[str, str | None]:
     """Returns the settings of the topic itself, without defaults."""
     wanted = DescribeConfigsRequest(resources=[DescribeConfigsResource(resource_type=_TOPIC, resource_name=name)])
     (result,) = (await cluster.ask(wanted, DescribeConfigsResponse)).results

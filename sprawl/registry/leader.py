@@ -23,7 +23,7 @@ from sprawl.registry.state import RegistryState
 from sprawl.registry.subject_access import SubjectAccess
 from sprawl.routing.common_topic import CommonTopic
 from sprawl.routing.keyed_log import KeyedLog, KeyedRecord, KeyValue, TransactionalProducer
-from sprawl.runtime.turns import InThread, interruptible
+from sprawl.runtime.turns import InThread
 from sprawl.security.access import Authorizer, Requester
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -74,7 +74,7 @@ class SchemaLog:
             self._led, self._next = self._leadership(), first
         while self._next < self._topic.stable_offset(_ONLY):
             records, following = await self._topic.read(_ONLY, self._next, _READ_BYTES)
-            await self._in_thread(partial(interruptible, partial(self._apply, records)))
+            await self._in_thread(partial(self._apply, records))
             self._next = following
 
     async def write(self, pairs: Sequence[KeyValue]) -> bool:
@@ -142,7 +142,7 @@ class RegistryLeader:
             else:
                 self._log.forget()
             decide = partial(self._prepare, request, access)
-            prepared: tuple[Mapping[str, Any], list[KeyValue]] = await self._in_thread(partial(interruptible, decide))
+            prepared: tuple[Mapping[str, Any], list[KeyValue]] = await self._in_thread(decide)
             answer, pairs = prepared
             if not pairs:
                 return answer

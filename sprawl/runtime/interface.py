@@ -8,7 +8,6 @@ import random
 import ssl
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Sequence
-from contextlib import AbstractContextManager
 from typing import Any, Final, Protocol, TypeVar
 
 from sprawl.runtime.clock import Clock
@@ -240,9 +239,6 @@ class Worker(Protocol):
 
     async def ask(self, *message: Buffer) -> bytes:
         """Asks a question, after those before it. `message`: its parts. Raises `OSError` once the process is gone."""
-
-    def apart(self) -> AbstractContextManager[None]:
-        """Keeps the event loop off the CPU of the process, for a short time of much work."""
 
     def check(self) -> None:
         """Raises `OSError` if the process is gone."""

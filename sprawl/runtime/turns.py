@@ -7,7 +7,6 @@ every client by tens of milliseconds.
 from __future__ import annotations
 
 import asyncio
-import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
 from typing import Any, Final, TypeVar
@@ -19,11 +18,7 @@ InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 
 TURN: Final = 256
 """Items per turn: a millisecond or two for most loops."""
-REQUEST_SECONDS: Final = 0.002
-"""Time for a produce request and its write to disk."""
 _REST_SECONDS: Final = 0.00005
-_SHORT_TURN_SECONDS: Final = 0.0001
-_USUAL_TURN_SECONDS: Final = 0.005
 
 
 async def without_thread(work: Callable[[], R]) -> R:
@@ -33,25 +28,8 @@ async def without_thread(work: Callable[[], R]) -> R:
 def rest() -> None:
     """Lets the event loop go on when called in another thread.
 
-    Python switches between busy threads only every 5 ms, and each event of the loop would wait so long."""
+    Python switches between busy threads only at its switch interval, and each event of the loop would wait so long."""
     time.sleep(_REST_SECONDS)
-
-
-def interruptible(work: Callable[[], R]) -> R:
-    """Does long work in a thread. After each system call, the loop waits for a tenth of a millisecond at most, or for
-    the end of a function that is not written in Python."""
-    usual = sys.getswitchinterval()
-    sys.setswitchinterval(_SHORT_TURN_SECONDS)
-    try:
-        return work()
-    finally:
-        sys.setswitchinterval(max(usual, _USUAL_TURN_SECONDS))
-
-
-async def give_way() -> None:
-    """Lets requests under way finish, between steps of rare work. Code that runs for the first time takes a millisecond
-    a step. After `sleep(0)` a produce request would wait for three steps, because it needs three turns."""
-    await asyncio.sleep(REQUEST_SECONDS)
 
 
 async def in_turns(items: Iterable[T], size: int = TURN) -> AsyncIterator[T]:

@@ -1,7 +1,7 @@
 """The commands of `sprawl`: start a node, prepare its data directory, inspect settings, check its status.
 
-Exit codes: 0 done, 1 failed, 2 wrong usage or settings; `sprawl status`: 0 ready, 5 unreachable, 7 not ready. Each
-command imports its own dependencies, so that all start fast.
+Exit codes: 0 done, 1 failed, 2 wrong usage or settings; `sprawl status`: 0 ready, 5 unreachable, 7 not ready. The
+commands that need a node import it themselves, because containers run `sprawl status` every few seconds.
 """
 
 from __future__ import annotations
@@ -11,13 +11,23 @@ import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated, Final
 
 import typer
 
 from sprawl import __version__
 from sprawl.admin.command_line import CommandGroup, adopted
 from sprawl.admin.errors import fail, wrong_usage
+from sprawl.admin.output import print_json, print_table
+from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
+from sprawl.config.definitions import ConfigError, text_of
+from sprawl.config.ignored_settings import inert_definitions
+from sprawl.config.listeners import HTTP
+from sprawl.config.loading import Loaded, check_file, load, parse_pair
+from sprawl.config.members import members_of
+from sprawl.quorum.features import initial_levels
+from sprawl.server import health_check
+from sprawl.server.data_directory import prepare, prepare_all, read_secret
 from sprawl.server.options import (
     HTTP_ADDRESS,
     HTTP_VARIABLE,
@@ -27,11 +37,6 @@ from sprawl.server.options import (
     placeholders,
     read,
 )
-
-if TYPE_CHECKING:
-    from sprawl.config.broker import BrokerConfig
-    from sprawl.config.definitions import ConfigError
-    from sprawl.config.loading import Loaded
 
 FAILED: Final = 1
 
@@ -147,7 +152,6 @@ def start(
         from sprawl.server.process import run
 
         raise typer.Exit(run(loaded))
-    from sprawl.config.definitions import ConfigError
     from sprawl.server import supervisor
 
     if nodes != "auto" and not (nodes.isdecimal() and int(nodes) > 0):
@@ -187,12 +191,9 @@ def format_(
     Create a cluster with the features of Kafka 3.9, until `sprawl-admin feature alter` raises their levels:
     `sprawl format --data-dir /var/lib/sprawl --release-version 3.9`
     """
-    loaded = _load(config, set_, data_dir=_text(data_dir), node_id=_text(node_id))
     from sprawl.admin.options import levels_in
-    from sprawl.config.definitions import ConfigError
-    from sprawl.config.members import members_of
-    from sprawl.quorum.features import initial_levels
-    from sprawl.server.data_directory import prepare, prepare_all, read_secret
+
+    loaded = _load(config, set_, data_dir=_text(data_dir), node_id=_text(node_id))
 
     base = loaded.config
     try:
@@ -222,7 +223,6 @@ def status(
 
     Example: `sprawl status --http 127.0.0.1:9644`
     """
-    from sprawl.server import health_check
 
     raise typer.Exit(health_check.status(address, timeout))
 
@@ -243,9 +243,6 @@ def config_list(
 
     Example: `sprawl config list retention`
     """
-    from sprawl.config.broker import BROKER_DEFINITIONS
-    from sprawl.config.definitions import text_of
-    from sprawl.config.ignored_settings import inert_definitions
 
     known = [*BROKER_DEFINITIONS.values(), *(inert_definitions().values() if everything else ())]
     rows = [
@@ -273,8 +270,6 @@ def config_show(
 
     Example: `sprawl config show --config server.properties`
     """
-    from sprawl.config.broker import BROKER_DEFINITIONS
-    from sprawl.config.definitions import text_of
 
     loaded = _load(config, set_)
     settings = loaded.config
@@ -304,8 +299,6 @@ def config_check(
 
     Example: `sprawl config check /etc/kafka/server.properties`
     """
-    from sprawl.config.definitions import ConfigError
-    from sprawl.config.loading import check_file, load, parse_pair
 
     try:
         path, text = str(file), read(str(file))
@@ -331,8 +324,6 @@ adopted(app)
 
 def _wrong_files(config: BrokerConfig) -> list[ConfigError]:
     """Returns errors in the files that the settings name, as a start would report them one by one."""
-    from sprawl.config.definitions import ConfigError
-    from sprawl.config.listeners import HTTP
     from sprawl.node.initial_users import read_users
     from sprawl.runtime.real import RealRuntime
     from sprawl.wire.certificates import Certificates
@@ -360,7 +351,6 @@ def _wrong_files(config: BrokerConfig) -> list[ConfigError]:
 
 def _load(file: Path | None, pairs: list[str] | None, **options: str | None) -> Loaded:
     """Loads the settings from all sources. Exits with a message if one is invalid."""
-    from sprawl.config.definitions import ConfigError
 
     with wrong_usage(ConfigError):
         return load_start(None if file is None else str(file), pairs or (), options)
@@ -371,7 +361,6 @@ def _text(value: object) -> str | None:
 
 
 def _print_rows(rows: list[dict[str, str | None]], output: OutputFormat) -> None:
-    from sprawl.admin.output import print_json, print_table
 
     if output is OutputFormat.JSON:
         print_json(rows)

@@ -1,8 +1,7 @@
 """Asks a node whether it is ready, by HTTP or HTTPS: `sprawl status`, which containers run every few seconds.
 
 Health checks have no certificates at hand, and the question and its answer hold nothing secret. The certificate of the
-node is therefore not verified. The standard library's HTTP client takes five times as long to import as this question
-takes in all, so it is asked over a socket.
+node is therefore not verified.
 """
 
 from __future__ import annotations

@@ -44,8 +44,6 @@ KEYS: Final = {
     "insecure": "sprawl.insecure",
 }
 """The setting for each option of `sprawl start`."""
-SEVERAL: Final = ("listeners", "seeds")
-"""Options that may be repeated; their values are combined."""
 
 
 def load_start(file: str | None, pairs: Iterable[str], options: Mapping[str, str | None]) -> Loaded:
@@ -69,11 +67,6 @@ def load_start(file: str | None, pairs: Iterable[str], options: Mapping[str, str
         if _HTTP_ABOVE < port < 2**16:
             return load_with(arguments=[*given, Setting(KEYS["http"], f"127.0.0.1:{port}", "--follow")])
     return loaded
-
-
-def status_address() -> str:
-    """Returns the address that `sprawl status` asks if none is given."""
-    return os.environ.get(HTTP_VARIABLE) or HTTP_ADDRESS
 
 
 def placeholders() -> Placeholders:

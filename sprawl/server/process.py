@@ -14,6 +14,7 @@ import logging
 import os
 import resource
 import signal
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
@@ -49,6 +50,8 @@ _STOP_GRACE: Final = 15.0
 """Seconds beyond the drain, for closing files."""
 
 
+_SWITCH_INTERVAL: Final = 0.0005
+"""Seconds for which a busy thread keeps the interpreter while the event loop waits for it. Python's default is 5 ms."""
 _LONG_START: Final = 10.0
 _ROOM_PAUSE: Final = 1.0
 _NO_LIMIT: Final = 1024 * 1024
@@ -57,6 +60,7 @@ _NO_LIMIT: Final = 1024 * 1024
 
 def run(loaded: Loaded, lifeline: int | None = None) -> int:
     """Serves until a stop is requested. Returns the exit code."""
+    sys.setswitchinterval(_SWITCH_INTERVAL)
     logs.configure(loaded.config.sprawl_log_level)
     config = leave_files_for_segments(with_start_command(loaded.config), allow_open_files())
     if not config.sprawl_host:

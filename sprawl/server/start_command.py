@@ -10,6 +10,7 @@ import os
 import shlex
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Final
 
 from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
@@ -26,10 +27,10 @@ def with_start_command(config: BrokerConfig) -> BrokerConfig:
     """Adds the command that starts this node alone, unless one is set."""
     if config.sprawl_start_command:
         return config
-    program = os.path.abspath(sys.argv[0])  # noqa: PTH100 - importing pathlib takes its time
+    program = str(Path(sys.argv[0]).absolute())
     words = [sys.executable, program] if program.endswith(".py") else [program]
     try:
-        place = os.getcwd()  # noqa: PTH109
+        place = str(Path.cwd())
     except OSError:  # it was deleted
         place = "/"
     command = start_command(config, [*words, *sys.argv[1:]], os.environ, place)

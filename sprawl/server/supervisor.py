@@ -22,6 +22,7 @@ import sys
 from asyncio.subprocess import PIPE, STDOUT, Process
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, Literal
 
 from sprawl.collectors.cpu_limit import cpu_limit
@@ -74,7 +75,7 @@ def cores() -> int:
 
 def nodes_for_cores(data_dir: str, first_id: int, count: int) -> int:
     """Returns the number of cores, or of existing nodes if there are more: their partitions need them."""
-    while os.path.exists(directory_of(data_dir, first_id + count)):  # noqa: PTH110 - importing pathlib takes its time
+    while Path(directory_of(data_dir, first_id + count)).exists():
         count += 1
     return count
 
@@ -231,7 +232,7 @@ def _prepare(config: BrokerConfig, members: Sequence[BrokerConfig]) -> bool:
         return False
     log.info("cluster %s: %d nodes below %s", first.cluster_id, len(members), config.data_dir)
     another = directory_of(config.data_dir, members[-1].id + 1)
-    if os.path.exists(another):  # noqa: PTH110 - importing pathlib takes its time
+    if Path(another).exists():
         log.warning("%s exists, but its node is not started: --nodes is too low", another)
     return True
 

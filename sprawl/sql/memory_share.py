@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 _MIB: Final = 1024 * 1024
@@ -31,7 +32,6 @@ def _limits(root: str) -> Iterator[int]:
 
 def _read(path: str) -> str:
     try:
-        with open(path, encoding="ascii") as file:  # noqa: PTH123 - importing pathlib takes its time
-            return file.read()
+        return Path(path).read_text("ascii")
     except OSError:
         return ""

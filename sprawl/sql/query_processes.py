@@ -42,8 +42,7 @@ class QueryProcesses:
             self._busy.add(worker)
             conversation = Conversation(worker)
             try:
-                with worker.apart():
-                    yield conversation
+                yield conversation
             finally:
                 self._busy.discard(worker)
                 if conversation.is_over:

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from sprawl.runtime import Runtime
-from sprawl.runtime.turns import give_way
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.sql.conversation import Conversation, QueryError
 from sprawl.sql.messages import (
@@ -59,7 +58,6 @@ class SqlService:
         began = self._runtime.clock.monotonic()
         if asks_for_topics(query):
             query = list_of_topics(access.names())
-        await give_way()
         async with self._processes.one() as process:
             names: dict[str, list[TableName]] = {}
             parsed = await self._parsed(process, query, access)
@@ -72,7 +70,6 @@ class SqlService:
             if reason := why_ambiguous(names):
                 raise QueryError(reason)
             settings = {topic: access.settings(topic) for topic in names}
-            await give_way()
             tables = await self._tables()
             sources = QuerySources(self._cluster, self._runtime.clock, self._schemas(), tables, most_records)
             topics = [
@@ -84,7 +81,6 @@ class SqlService:
                 rows = await process.ask(run, QueryRows, _QUERY_SECONDS + _GRACE)
             except QueryError as problem:
                 raise QueryError(with_topics(str(problem), access.similar), is_limit=problem.is_limit) from None
-        await give_way()
         for read, rest, invalid in zip(topics, rows.rest, rows.invalid, strict=True):
             read.add_rest(rest)
             read.invalid = invalid

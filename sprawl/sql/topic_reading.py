@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Final
 from sprawl.config.tables import column_types
 from sprawl.config.topics import TopicConfig
 from sprawl.runtime import Clock
-from sprawl.runtime.turns import give_way
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.sql.conversation import Conversation
 from sprawl.sql.messages import (
@@ -139,9 +138,7 @@ class TopicReading:
         """`names` are those that the query has for the topic. It wants only records since `since_ms`, if that is given.
 
         Raises `QueryError`, `ApiError`, `RegistryError`."""
-        await give_way()
         positions = await self._open(config, names, since_ms)
-        await give_way()
         records, found = self._records, self._found
         await records.open(positions, since_ms)
         if config.sprawl_table_mode == _NEWEST_SCHEMA and not self._masks:

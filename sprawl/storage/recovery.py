@@ -31,6 +31,8 @@ from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Final
 
+from crc32c import crc32c
+
 from sprawl.runtime import FileSystem
 from sprawl.storage.epochs import LeaderEpochs
 from sprawl.storage.index import Change, Checkpoint, LogIndex, SegmentFacts
@@ -47,7 +49,6 @@ from sprawl.storage.segment import (
     size_at,
 )
 from sprawl.storage.transactions import AbortedTransactions
-from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, MAGIC, BatchHeader, check_crc, newest_timestamp, read_header
 

@@ -13,6 +13,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
 
+from crc32c import crc32c as checksum
+
 from sprawl.objects.contract import Content, ListedObject, ObjectInfo, Page
 from sprawl.objects.directory import translated
 from sprawl.objects.errors import NotFound, PreconditionFailed
@@ -21,7 +23,6 @@ from sprawl.objects.probe import check_conditions
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BucketAt, DirectoryAt, parse_url
 from sprawl.runtime import Buffer, Runtime
-from sprawl_protocol.checksum import crc32c as checksum
 
 R = TypeVar("R")
 OpenStore = Callable[[str, Runtime], Awaitable[ObjectStore]]

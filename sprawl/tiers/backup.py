@@ -19,11 +19,12 @@ from dataclasses import dataclass
 from typing import Any, Final, Self
 from uuid import UUID
 
+from crc32c import crc32c
+
 from sprawl.objects.contract import Content
 from sprawl.objects.errors import MALFORMED_JSON
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.segments import TierSegment
-from sprawl_protocol.checksum import crc32c
 
 BACKUP: Final = "backup/"
 FORMAT: Final = 1

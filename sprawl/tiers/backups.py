@@ -17,6 +17,8 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol
 from uuid import UUID
 
+from crc32c import crc32c
+
 from sprawl.objects.errors import Corrupt, ForeignBucket, NotFound, PreconditionFailed, StoreError, StoreUnavailable
 from sprawl.objects.probe import read_marker
 from sprawl.objects.streaming import list_all
@@ -46,7 +48,6 @@ from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Entry
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.owned_partitions import OwnedPartitions
-from sprawl_protocol.checksum import crc32c
 
 log = logging.getLogger(__name__)
 

@@ -26,6 +26,8 @@ from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from crc32c import crc32c
+
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import stream
 from sprawl.objects.uploading import take
@@ -44,7 +46,6 @@ from sprawl.tiers.catalog import Catalog, Entry
 from sprawl.tiers.manifest import BadSegment, Manifest
 from sprawl.tiers.segments import LOG, MANIFEST, epochs_of, object_name
 from sprawl.tiers.uploads import Uploads
-from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, check_crc, read_header
 

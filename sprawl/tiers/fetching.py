@@ -14,6 +14,8 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from crc32c import crc32c
+
 from sprawl.objects.contract import Content
 from sprawl.objects.errors import Corrupt, NotFound, StoreError
 from sprawl.objects.store import ObjectStore
@@ -24,7 +26,6 @@ from sprawl.tiers.cache import ChunkCache, Name
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.manifest import BadSegment, Manifest
 from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
-from sprawl_protocol.checksum import crc32c
 
 log = logging.getLogger(__name__)
 R = TypeVar("R")

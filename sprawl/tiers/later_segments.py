@@ -16,6 +16,8 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
+from crc32c import crc32c
+
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import TopicIdPartition
@@ -23,7 +25,6 @@ from sprawl.tiers.backup import BackedPartition, BackedSegment
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.manifest import BadSegment, Manifest
 from sprawl.tiers.segments import MANIFEST, parse_object_name
-from sprawl_protocol.checksum import crc32c
 
 _AT_ONCE: Final = 16
 

@@ -22,6 +22,8 @@ from dataclasses import dataclass, replace
 from typing import Final, Self
 from uuid import UUID
 
+from crc32c import crc32c
+
 from sprawl.objects.contract import Content
 from sprawl.objects.errors import MALFORMED_JSON
 from sprawl.runtime import Buffer
@@ -29,7 +31,6 @@ from sprawl.storage.epochs import LeaderEpochs
 from sprawl.storage.segment import size_at
 from sprawl.storage.transactions import AbortedBatches, TransactionIndexEntry
 from sprawl.tiers.segments import TierSegment
-from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, check_crc, newest_timestamp, read_header
 

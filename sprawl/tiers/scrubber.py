@@ -12,6 +12,8 @@ import logging
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from crc32c import crc32c
+
 from sprawl.objects.errors import StoreError
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.storage.walking import Pace
@@ -19,7 +21,6 @@ from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
 from sprawl.tiers.segments import TierSegment
 from sprawl.tiers.verify import read_through
-from sprawl_protocol.checksum import crc32c
 
 log = logging.getLogger(__name__)
 

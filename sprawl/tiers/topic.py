@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
 
+from crc32c import crc32c
+
 from sprawl.quorum.image import TIER_TOPIC, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.routing.common_topic import NodeLane, TopicDependencies
 from sprawl.routing.topic_client import LATEST, TopicClient
@@ -25,7 +27,6 @@ from sprawl.tiers.records import TierRecord
 from sprawl.tiers.snapshot import KEY as SNAPSHOT
 from sprawl.tiers.snapshot import SnapshotPart, join
 from sprawl.wire.client import ClientError
-from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.records import Record, build_batch, check_crc, headers, records_of

@@ -16,6 +16,8 @@ from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
+from crc32c import crc32c
+
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Buffer
@@ -26,7 +28,6 @@ from sprawl.tiers.manifest import CHUNK_BYTES, BadSegment, ManifestBuilder, Orig
 from sprawl.tiers.ordered_uploads import Turn
 from sprawl.tiers.records import RecordKind
 from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
-from sprawl_protocol.checksum import crc32c
 
 log = logging.getLogger(__name__)
 

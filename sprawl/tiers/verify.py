@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
+from crc32c import crc32c
+
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.objects.store import ObjectStore
@@ -23,7 +25,6 @@ from sprawl.tiers.backup import BackedPartition
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.manifest import BadSegment, Manifest
 from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
-from sprawl_protocol.checksum import crc32c
 
 _READ_BYTES: Final = 8 * 1024 * 1024
 

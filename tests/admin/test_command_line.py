@@ -59,12 +59,6 @@ def test_a_command_imports_its_own_module_only() -> None:
     assert commands == {f"sprawl.admin.commands.{name}" for name in ("profile", "topic")}
 
 
-def test_ctrl_c_ends_a_command_that_has_not_come_to_typer_yet() -> None:
-    script = "from sprawl.admin import cli, quick\ndef ran(_): raise KeyboardInterrupt\nquick.ran = ran\ncli.main()"
-    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr) == (130, "")
-
-
 def test_a_noun_alone_prints_its_help() -> None:
     done = CliRunner().invoke(cli.app, ["topic"])
     assert (done.exit_code, done.stderr) == (2, "")

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
-from sprawl.admin import blocking_session, cli, quick
+from sprawl.admin import cli
 from sprawl.admin.client_settings import BadSettings, Profiles, client_settings, load, read_settings, save
 from sprawl.admin.commands import profile
 from sprawl.admin.options import target
@@ -129,7 +129,6 @@ def test_an_empty_settings_file_selects_no_cluster(cluster: Cluster, monkeypatch
     monkeypatch.setenv("SPRAWL_BOOTSTRAP", cluster.bootstrap_servers)
     done = admin("topic", "list", "--command-config", "/dev/null")
     assert (done.exit_code, "names no cluster" in done.stderr) == (USAGE, True)
-    assert not quick.ran(["topic", "list", "--command-config", "/dev/null"])
     assert admin("topic", "list", "--command-config", "/dev/null", "-b", cluster.bootstrap_servers).exit_code == 0
 
 
@@ -241,17 +240,12 @@ def test_a_broker_that_does_not_know_the_password_is_refused(last: bytes) -> Non
         client.check(last)
 
 
-@pytest.mark.parametrize("way", ["quick", "usual"])
 def test_command_line_options_override_environment_variables(
-    way: str, cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, refused_address: str
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, refused_address: str
 ) -> None:
     def found(*words: str) -> bool:
-        if way == "quick":
-            return quick.ran(["cluster", "describe", *words])
         return admin("cluster", "describe", "--timeout", "1", *words).exit_code == 0
 
-    monkeypatch.setattr(quick, "profiles_path", lambda: str(profile.profiles_file()))
-    monkeypatch.setattr(blocking_session, "_PATIENCE", 60.0)
     assert admin("profile", "add", "here", "-b", cluster.bootstrap_servers).exit_code == 0
     file, logins = tmp_path / "client.properties", tmp_path / "logins.properties"
     file.write_text(f"bootstrap.servers={cluster.bootstrap_servers}\n")

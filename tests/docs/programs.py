@@ -18,7 +18,7 @@ _FOR_A_SHELL = re.compile(r"[|<>$&;*~]|\\\n")
 
 _forks = get_context("forkserver")
 _forks.set_forkserver_preload(
-    [*_MODULES.values(), "sprawl.server.commands", "sprawl.admin.application", "sprawl.admin.quick"]
+    [*_MODULES.values(), "sprawl.server.commands", "sprawl.admin.application"]
     + [f"sprawl.admin.commands.{noun}" for noun in ("acl", "config", "group", "partition", "profile", "share", "topic")]
     + ["sprawl.runtime.real", "sprawl.wire.client"]
 )

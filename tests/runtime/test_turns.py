@@ -1,10 +1,9 @@
 """Long loops let other tasks run in between, and come to the same result."""
 
 import asyncio
-import sys
 
 from sprawl.reporting.metrics import Registry
-from sprawl.runtime.turns import TURN, finish, finish_in_turns, in_turns, interruptible
+from sprawl.runtime.turns import TURN, finish, finish_in_turns, in_turns
 
 
 async def turns_of(work):
@@ -48,8 +47,3 @@ async def test_metrics_of_thousands_of_partitions_are_rendered_in_turns():
     assert text == registry.render()
     assert 'size{topic="other"} 5000' in text
     assert turns >= 5
-
-
-def test_the_event_loop_can_interrupt_a_thread_soon():
-    usual = sys.getswitchinterval()
-    assert interruptible(sys.getswitchinterval) < usual == sys.getswitchinterval()

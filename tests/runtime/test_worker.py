@@ -5,22 +5,17 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-import re
 import resource
 import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
-from pathlib import Path
+from collections.abc import Callable
 from subprocess import PIPE
 
 import pytest
 
 from sprawl.runtime.real import RealRuntime, run
-from sprawl.runtime.real.child_process import ChildProcess
-from sprawl.runtime.real.cpus import CPUS
-from sprawl.runtime.real.threads import WorkThreads
 from sprawl.runtime.real.worker import WorkerProcess
 from tests.runtime.processes import ends_with_its_asker
 from tools.simulated_runtime import Simulation
@@ -37,8 +32,6 @@ def echo() -> Callable[[bytes], bytes]:
         match message:
             case b"who":
                 return f"{os.getpid()} {os.nice(0)} {resource.getrlimit(resource.RLIMIT_DATA)[0]}".encode()
-            case b"where" if sys.platform == "linux":
-                return str(os.sched_getaffinity(0)).encode()
             case b"print":
                 print("this is not an answer")
             case b"too much":
@@ -48,24 +41,6 @@ def echo() -> Callable[[bytes], bytes]:
         return message[::-1]
 
     return answer
-
-
-@pytest.mark.skipif(
-    not Path("/proc/self/sched").exists()
-    or [int(each) for each in re.findall(r"\d+", os.uname().release)[:2]] < [6, 12],
-    reason="processes choose their time slice from Linux 6.12 on",
-)
-def test_it_has_a_longer_time_slice_than_those_who_may_interrupt_it() -> None:
-    async def story() -> None:
-        worker = await WorkerProcess.start(ECHO, 256 * MIB)
-        try:
-            await worker.ask(b"hello")
-            told = await asyncio.to_thread(Path(f"/proc/{worker.pid}/sched").read_text)
-            assert re.findall(r"se\.slice\s*:\s*(\d+)", told) == ["4000000"]
-        finally:
-            await worker.stop()
-
-    run(story())
 
 
 def test_it_answers_at_its_priority_and_within_its_memory() -> None:
@@ -78,46 +53,6 @@ def test_it_answers_at_its_priority_and_within_its_memory() -> None:
         with pytest.raises(OSError, match="ended with code 1"):
             await worker.ask(b"too much")
         await worker.stop()
-
-    run(story())
-
-
-@pytest.fixture
-def two_cpus() -> Iterator[set[int]]:
-    if sys.platform != "linux" or len(before := os.sched_getaffinity(0)) < 2:
-        pytest.skip("needs Linux and two CPUs")
-    os.sched_setaffinity(0, sorted(before)[:2])
-    yield os.sched_getaffinity(0)
-    os.sched_setaffinity(0, before)
-
-
-def test_the_loop_keeps_off_the_cpu_of_workers_until_the_last_one_has_answered(two_cpus: set[int]) -> None:
-    async def story() -> None:
-        first = await WorkerProcess.start(ECHO, 256 * MIB, nice=1)
-        with first.apart():
-            second = await WorkerProcess.start(ECHO, 256 * MIB, nice=1)
-            with second.apart():
-                (own,) = os.sched_getaffinity(0)
-            assert os.sched_getaffinity(0) == {own}
-        assert os.sched_getaffinity(0) == two_cpus
-        for each in (first, second):
-            assert await each.ask(b"where") == str(two_cpus - {own}).encode()
-            assert os.sched_getscheduler(each.pid) == os.SCHED_BATCH
-            await each.stop()
-
-    run(story())
-
-
-def test_threads_and_processes_that_begin_during_a_query_get_all_cpus(two_cpus: set[int]) -> None:
-    async def story() -> None:
-        threads = WorkThreads(1, "late")
-        with CPUS.apart():
-            assert len(await threads.run(lambda: os.sched_getaffinity(0))) == 1
-            child = await ChildProcess.start("code", ["-q"], lambda *_: None, lambda: None)
-            assert os.sched_getaffinity(child.pid) == two_cpus
-        assert await threads.run(lambda: os.sched_getaffinity(0)) == two_cpus
-        threads.close()
-        await child.stop()
 
     run(story())
 

@@ -20,8 +20,7 @@ from sprawl import __version__
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import SECRET_FILE
 from sprawl.config.loading import Loaded
-from sprawl.server import process, supervisor
-from sprawl.server.cli import main, plain_start
+from sprawl.server import process
 from sprawl.server.commands import app
 from sprawl.server.options import load_start
 from tools.certificates import Authority
@@ -326,76 +325,18 @@ def test_a_listener_without_a_host_is_advertised_by_the_name_of_the_machine(monk
     assert load_start(None, [], options).config.endpoints[0].advertised_host == os.uname().nodename
 
 
-B_IS_PLAINTEXT = "listener.security.protocol.map=B:PLAINTEXT"
-PLAIN = [
-    [],
-    ["--data-dir", "/d", "--listeners", "PLAINTEXT://127.0.0.1:1", "--http", "127.0.0.1:2", "--node-id", "6"],
-    ["-d", "/d", "-s", "num.partitions=3", "--set", "log.roll.hours=2"],
-    ["--data-dir=/d", "--set=num.partitions=3", "--insecure"],
-    ["--seeds", "a:1", "--seeds=b:2,c:3", "--node-id", "4"],
-    ["--listeners=B://[::1]:1", "--listeners", "PLAINTEXT://[::1]:2", "-s", B_IS_PLAINTEXT],
-]
-
-
-@pytest.mark.parametrize("arguments", PLAIN)
-def test_start_fast_path_loads_same_settings_as_regular_command(started: list[Loaded], arguments: list[str]) -> None:
-    plain = plain_start(["start", *arguments])
-    assert plain is not None
-    assert sprawl("start", *arguments).exit_code == 0
-    loaded = load_start(plain.file, plain.pairs, plain.options)
-    assert loaded.config == started[0].config
-    assert loaded.config.sources == started[0].config.sources
-
-
-@pytest.mark.parametrize(
-    "arguments",
-    [["--nodes", "3"], ["--restart", "--nodes=3", "--node-id", "4", "-d", "/d"], ["--nodes", "auto", "-d", "/d"]],
-)
-def test_start_fast_path_starts_same_nodes_as_regular_command(
-    monkeypatch: pytest.MonkeyPatch, arguments: list[str]
-) -> None:
-    def run(loaded: Loaded, nodes: int, *, restart: bool) -> int:
-        found.append((loaded.config, nodes, restart))
-        return 0
-
-    found: list[object] = []
-    monkeypatch.setattr(supervisor, "run", run)
-    assert sprawl("start", *arguments).exit_code == 0
-    monkeypatch.setattr(sys, "argv", ["sprawl", "start", *arguments])
-    with pytest.raises(SystemExit) as ended:
-        main()
-    assert ended.value.code == 0
-    assert plain_start(["start", *arguments]) is not None
-    assert found[0] == found[1]
-
-
-@pytest.mark.parametrize(
-    "arguments",
-    [
-        ["start", "--restart"],
-        ["start", "--nodes", "0"],
-        ["start", "--nodes", "many"],
-        ["version"],
-        ["start", "--help"],
-        ["start", "--nonsense", "x"],
-        ["start", "extra"],
-        ["start", "--data-dir"],
-        ["start", "--data-dir", "--insecure"],
-        ["start", "--node-id", "x"],
-        ["start", "--insecure=true"],
-        ["start", "-dx"],
-        [],
-    ],
-)
-def test_other_start_options_do_not_use_fast_path(arguments: list[str]) -> None:
-    assert plain_start(arguments) is None
+def test_repeated_listeners_and_seeds_are_combined(started: list[Loaded]) -> None:
+    listeners = ["--listeners=B://[::1]:1", "--listeners", "PLAINTEXT://[::1]:2"]
+    seeds = ["--seeds", "a:1", "--seeds=b:2,c:3"]
+    assert sprawl("start", *listeners, *seeds, "-s", "listener.security.protocol.map=B:PLAINTEXT").exit_code == 0
+    assert [endpoint.port for endpoint in started[0].config.endpoints] == [1, 2]
+    assert started[0].config.given["sprawl.seeds"] == "a:1,b:2,c:3"
 
 
 def test_an_option_with_one_value_is_not_given_twice(started: list[Loaded]) -> None:
     twice = sprawl("start", "--data-dir", "/a", "--data-dir", "/b")
     assert (twice.exit_code, started) == (2, [])
     assert "--data-dir occurs 2 times, but accepts only one value" in " ".join(twice.output.replace("│", " ").split())
-    assert plain_start(["start", "--data-dir", "/a", "--data-dir", "/b"]) is None
 
 
 def test_sigterm_before_first_import_stops_the_start(tmp_path: Path) -> None:

@@ -15,9 +15,7 @@ OF_FEW_NODES = {
     "sprawl.tables.topic_reader",
     "sprawl.tiers",
 }
-OF_COMMANDS = {"argparse", "pydantic", "rich", "sprawl.admin", "typer"}
-COSTLY = {"email", "importlib.metadata"}
-"""Modules of the standard library that take longer than they are of use."""
+OF_COMMANDS = {"pydantic", "rich", "sprawl.admin", "typer"}
 
 
 OF_MONITORED_NODES = {"h11", "sprawl.api.service", "sprawl.collectors.watch"}
@@ -32,10 +30,10 @@ def imported(*modules: str) -> set[str]:
 def test_a_node_imports_what_every_node_needs() -> None:
     found = imported("sprawl.node.node", "sprawl.server.process")
     assert "sprawl.node.services" in found
-    assert not found & (OF_FEW_NODES | OF_COMMANDS | COSTLY | OF_MONITORED_NODES)
+    assert not found & (OF_FEW_NODES | OF_COMMANDS | OF_MONITORED_NODES)
 
 
 def test_a_monitored_node_imports_no_commands_either() -> None:
     found = imported("sprawl.node.node", "sprawl.server.process", "sprawl.server.http_server")
     assert found >= OF_MONITORED_NODES
-    assert not found & (OF_FEW_NODES | OF_COMMANDS | COSTLY)
+    assert not found & (OF_FEW_NODES | OF_COMMANDS)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import contextmanager
 from typing import Any, cast
 
 import pytest
@@ -20,19 +19,12 @@ class FakeWorker:
 
     def __init__(self) -> None:
         self.is_stuck = False
-        self.is_apart = False
         self.ended = asyncio.Event()
 
     async def ask(self, *message: Buffer) -> bytes:
         if self.is_stuck:
             await asyncio.Event().wait()
         return b"".join(pack(Done()))
-
-    @contextmanager
-    def apart(self):
-        self.is_apart = True
-        yield
-        self.is_apart = False
 
     def check(self) -> None:
         if self.ended.is_set():
@@ -67,15 +59,6 @@ async def test_a_process_serves_the_next_query_and_ends_when_none_comes(monkeypa
     await runtime.workers[0].ended.wait()
     await asked(processes)
     assert len(runtime.workers) == 2
-    await processes.stop()
-
-
-async def test_the_event_loop_keeps_off_the_cpu_of_a_query_until_its_end() -> None:
-    runtime = FakeRuntime()
-    processes = QueryProcesses(cast(Any, runtime))
-    async with processes.one():
-        assert runtime.workers[0].is_apart
-    assert not runtime.workers[0].is_apart
     await processes.stop()
 
 

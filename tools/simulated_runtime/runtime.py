@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext
 from importlib import import_module
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -84,9 +83,6 @@ class SimulatedWorker:
         now = self._process.clock.monotonic()
         self._free_at = max(now, self._free_at) + _THREAD_LEAST + self._rng.random() * _THREAD_SPREAD
         return await self._process.later(self._free_at - now, lambda: answer(b"".join(message)))
-
-    def apart(self) -> AbstractContextManager[None]:
-        return nullcontext()
 
     def check(self) -> None:
         if self._answer is None:

@@ -9,7 +9,8 @@ import typer
 from sprawl.admin import completion
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.options import Output, OutputOption, Watch, Yes, chosen, listed, show_rows
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.operations.acl_reasons import explain, questions
 from sprawl.operations.acls import (
     EVERYTHING,

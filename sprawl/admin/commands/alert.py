@@ -7,7 +7,8 @@ from typing import Annotated, Any
 import typer
 
 from sprawl.admin.options import NodeTarget, OutputOption, Watch, for_people, listed, show_rows
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.admin.times import lasted, utc
 from sprawl.operations import alerts
 from sprawl.operations.alerts import list_alerts, silence_alert, unknown_alerts

@@ -7,8 +7,8 @@ from typing import Annotated, Any
 import typer
 
 from sprawl.admin.errors import fail
-from sprawl.admin.http_api import ask
 from sprawl.admin.options import Confirmed, NodeTarget, Output, OutputOption, for_people, show, show_rows
+from sprawl.admin.session import ask
 from sprawl.admin.times import utc
 from sprawl.operations.errors import CONFLICT, PARTIAL
 

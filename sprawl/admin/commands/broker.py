@@ -10,7 +10,8 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 from sprawl.admin import completion
 from sprawl.admin.options import OutputOption, Watch, Yes, listed, show, show_rows
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.operations.brokers import describe_broker, drain, resume, unregister
 from sprawl.operations.listings import list_broker_versions
 

@@ -12,7 +12,8 @@ import typer
 from sprawl.admin.errors import fail
 from sprawl.admin.options import Output, OutputOption, Yes, chosen, for_people, numbers_in, show, show_rows
 from sprawl.admin.output import visible
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.operations.doctor import CHECKS, RESTART_CHECKS, Finding, Level, is_well
 from sprawl.operations.doctor_facts import examine
 from sprawl.operations.errors import UNHEALTHY, USAGE

@@ -10,7 +10,8 @@ import typer
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
 from sprawl.admin.options import DryRun, OutputOption, settings_in, show_rows
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.operations.configs import alter_settings, describe_settings
 from sprawl.operations.errors import USAGE
 

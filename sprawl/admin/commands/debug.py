@@ -9,7 +9,8 @@ import typer
 
 from sprawl.admin.debug_bundle import ERRORS, BundleContents, DebugBundle
 from sprawl.admin.errors import fail
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.operations.errors import CONFLICT, REFUSED
 
 if TYPE_CHECKING:

@@ -10,7 +10,8 @@ import typer
 
 from sprawl.admin.options import OutputOption, for_people, show_rows
 from sprawl.admin.output import visible
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.operations.events import events
 
 if TYPE_CHECKING:

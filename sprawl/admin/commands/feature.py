@@ -7,7 +7,8 @@ from typing import Annotated
 import typer
 
 from sprawl.admin.options import OutputOption, Yes, levels_in, listed, show_rows
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.operations.features import list_features, set_levels
 
 app = typer.Typer()

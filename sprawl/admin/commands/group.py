@@ -15,9 +15,9 @@ import typer
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
-from sprawl.admin.http_api import ask
 from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, described, for_people, listed, show_rows
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import ask, run
+from sprawl.admin.target import Target
 from sprawl.admin.times import age_text, change, counts_text, lasted, typed_ms, utc, waiting_row
 from sprawl.operations.errors import USAGE
 from sprawl.operations.groups import delete_groups, describe_group, list_members, list_share_groups

@@ -21,7 +21,7 @@ from sprawl.admin.options import (
     show_rows,
     target,
 )
-from sprawl.admin.target import run
+from sprawl.admin.session import run
 from sprawl.admin.topic_import import LEFT_OUT, ImportRequest, commit_offsets, examined, imported, offsets_in
 from sprawl.operations.errors import USAGE, ClusterRefusedError
 

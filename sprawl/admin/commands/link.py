@@ -9,9 +9,9 @@ from urllib.parse import quote
 import typer
 
 from sprawl.admin.errors import fail
-from sprawl.admin.http_api import ask
 from sprawl.admin.options import NodeTarget, OutputOption, Yes, for_people, report, settings_in, show, show_rows
 from sprawl.admin.output import say, visible
+from sprawl.admin.session import ask
 from sprawl.admin.times import utc
 from sprawl.config.named_files import read_file
 from sprawl.links.client_file import link_settings_of

@@ -10,7 +10,6 @@ import typer
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
-from sprawl.admin.http_api import ask
 from sprawl.admin.options import (
     Confirmed,
     NodeTarget,
@@ -24,7 +23,8 @@ from sprawl.admin.options import (
     show,
     show_rows,
 )
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import ask, run
+from sprawl.admin.target import Target
 from sprawl.admin.times import utc
 from sprawl.operations.errors import USAGE
 from sprawl.operations.partitions import describe_partition, elect, list_partitions, move, moves, plan_move

@@ -7,7 +7,8 @@ from typing import Annotated
 import typer
 
 from sprawl.admin.options import OutputOption, show
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.operations.quorum import add_voter, describe_quorum, remove_voter
 
 app = typer.Typer()

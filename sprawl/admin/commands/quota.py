@@ -9,7 +9,8 @@ import typer
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
 from sprawl.admin.options import DryRun, OutputOption, Watch, Yes, listed, settings_in, show_rows
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.operations.errors import USAGE
 from sprawl.operations.users import alter_quota, delete_quota, list_quotas
 

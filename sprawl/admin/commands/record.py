@@ -14,8 +14,8 @@ from sprawl.admin.command_line import bytes_of, is_utf8
 from sprawl.admin.errors import fail
 from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_rows, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
+from sprawl.admin.session import run
 from sprawl.admin.standard_input import input_lines
-from sprawl.admin.target import run
 from sprawl.admin.times import typed_ms
 from sprawl.config.text_files import EncodingError
 from sprawl.operations.errors import USAGE

@@ -8,9 +8,9 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from sprawl.admin.http_api import ask
 from sprawl.admin.options import NodeTarget, Output, OutputOption, chosen, for_people, show_rows
 from sprawl.admin.output import visible
+from sprawl.admin.session import ask
 
 _WARNINGS: Final = ("left_out", "missing_partitions", "may_lack_fields", "invalid", "rest")
 """Facts about a topic that scripts should know, too."""

@@ -12,7 +12,7 @@ from sprawl.admin import completion
 from sprawl.admin.errors import fail
 from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_one, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
-from sprawl.admin.target import run
+from sprawl.admin.session import run
 from sprawl.config.tables import TABLES_EXTRA, can_write_tables, column_problem
 from sprawl.operations.errors import USAGE
 

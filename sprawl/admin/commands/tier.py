@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from sprawl.admin.options import OutputOption, Watch, byte_progress, listed, show
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import NOT_FOUND, UNHEALTHY, ClusterRefusedError
 from sprawl.operations.tiered import list_tiered

@@ -9,7 +9,6 @@ import typer
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
-from sprawl.admin.http_api import ask
 from sprawl.admin.options import (
     DryRun,
     NodeTarget,
@@ -24,7 +23,8 @@ from sprawl.admin.options import (
     show_one,
     show_rows,
 )
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import ask, run
+from sprawl.admin.target import Target
 from sprawl.admin.times import age_text, utc
 from sprawl.operations.dead_letters import letters_at, plan_redrive, read_letters, redrive
 from sprawl.operations.errors import PARTIAL, USAGE

@@ -9,7 +9,8 @@ import typer
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
 from sprawl.admin.options import OutputOption, Watch, Yes, described, listed, show_one
-from sprawl.admin.target import Target, run
+from sprawl.admin.session import run
+from sprawl.admin.target import Target
 from sprawl.operations.errors import USAGE
 from sprawl.operations.transactions import (
     abort,

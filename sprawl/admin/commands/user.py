@@ -12,8 +12,9 @@ from sprawl.admin import completion
 from sprawl.admin.commands.acl import AsGroup, InTransaction, Reads, Writes, granted
 from sprawl.admin.errors import fail
 from sprawl.admin.options import OutputOption, Watch, Yes, listed, show_one
+from sprawl.admin.session import run
 from sprawl.admin.standard_input import first_line
-from sprawl.admin.target import Target, run
+from sprawl.admin.target import Target
 from sprawl.config.text_files import EncodingError
 from sprawl.operations.acls import create_acls
 from sprawl.operations.errors import NOT_FOUND, USAGE

@@ -18,7 +18,6 @@ from collections.abc import Callable
 from typing import Any, Final, cast
 
 from sprawl.runtime.interface import Buffer
-from sprawl.runtime.real.cpus import CPUS
 
 Heard = Callable[[Any, bytearray], None]
 
@@ -44,7 +43,6 @@ class ChildProcess:
             except BaseException:
                 ours.close()
                 raise
-        CPUS.place_child(process.pid)
         return cls(process, await _talk(ours, heard, lost))
 
     @property

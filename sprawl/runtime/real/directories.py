@@ -9,6 +9,7 @@ import fcntl
 import os
 import resource
 from collections.abc import Callable
+from pathlib import Path
 from shutil import rmtree
 
 from sprawl.runtime.interface import Buffer, is_out_of_files
@@ -32,16 +33,16 @@ class RealFileSystem:
         return os.path.lexists(path)
 
     def list(self, directory: str) -> list[str]:
-        return sorted(os.listdir(directory))  # noqa: PTH208 - names, not paths, are wanted
+        return sorted(entry.name for entry in os.scandir(directory))
 
     def make_dirs(self, path: str) -> None:
-        os.makedirs(path, exist_ok=True)  # noqa: PTH103
+        Path(path).mkdir(parents=True, exist_ok=True)
 
     def rename(self, old: str, new: str) -> None:
-        os.replace(old, new)  # noqa: PTH105
+        Path(old).replace(new)
 
     def remove(self, path: str) -> None:
-        os.remove(path)  # noqa: PTH107
+        Path(path).unlink()
 
     def remove_tree(self, path: str) -> None:
         rmtree(path)
@@ -50,14 +51,13 @@ class RealFileSystem:
         sync_dir(path)
 
     def read_bytes(self, path: str) -> bytes:
-        with open(path, "rb") as file:  # noqa: PTH123
-            return file.read()
+        return Path(path).read_bytes()
 
     def write_atomic(self, path: str, data: Buffer) -> None:
         write_atomic(path, data)
 
     def absolute(self, path: str) -> str:
-        return os.path.abspath(path)  # noqa: PTH100
+        return os.path.abspath(path)  # noqa: PTH100 - Path.resolve would follow symbolic links
 
     def may_open_many(self) -> bool:
         most, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -79,10 +79,10 @@ class RealFileSystem:
         return status.f_blocks * status.f_frsize
 
     def modified_ms(self, path: str) -> int:
-        return os.stat(path).st_mtime_ns // 1_000_000  # noqa: PTH116
+        return Path(path).stat().st_mtime_ns // 1_000_000
 
     def identity(self, path: str) -> str:
-        status = os.stat(path)  # noqa: PTH116
+        status = Path(path).stat()
         return f"{status.st_dev}:{status.st_ino}:{status.st_ctime_ns}"  # inode numbers are used again
 
     def lock(self, path: str) -> Callable[[], None]:
@@ -115,10 +115,10 @@ def sync_dir(path: str) -> None:
 
 def write_atomic(path: str, data: Buffer) -> None:
     """For processes without a runtime, too. Raises `OSError`."""
-    draft = f"{path}.tmp"
-    with open(draft, "wb") as file:  # noqa: PTH123
+    draft = Path(f"{path}.tmp")
+    with draft.open("wb") as file:
         file.write(data)
         file.flush()
         sync_file(file.fileno())
-    os.replace(draft, path)  # noqa: PTH105
-    sync_dir(os.path.dirname(path) or ".")  # noqa: PTH120
+    draft.replace(path)
+    sync_dir(str(draft.parent))

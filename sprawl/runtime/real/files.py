@@ -15,6 +15,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import islice
+from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from sprawl.runtime.interface import Buffer
@@ -292,4 +293,4 @@ def readable_path(content: bytes) -> Iterator[str]:
     finally:
         os.close(descriptor)
         if not path.startswith("/proc/"):
-            os.unlink(path)  # noqa: PTH108 - importing pathlib takes its time
+            Path(path).unlink()

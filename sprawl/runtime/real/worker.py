@@ -10,12 +10,11 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import AbstractContextManager, suppress
+from contextlib import suppress
 from subprocess import PIPE, Popen
 from typing import Final
 
 from sprawl.runtime.interface import Buffer
-from sprawl.runtime.real.cpus import CPUS
 from sprawl.runtime.real.threads import WorkThreads
 
 LENGTH_BYTES: Final = 4
@@ -25,6 +24,7 @@ LOW: Final = 10
 Linux wakes this process within 0.1 ms while the other one computes. It takes 1 ms if the other has a session of its
 own, because sessions first share the CPU as equals (autogroups).
 """
+_LOWEST: Final = 19
 _ONE_THREAD: Final = dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"), "1")
 
 
@@ -44,7 +44,9 @@ class WorkerProcess:
             """Ctrl-C is for the node, so the process has a group of its own."""
             environment = {**os.environ, **_ONE_THREAD}
             process = Popen(command, stdin=PIPE, stdout=PIPE, env=environment, process_group=0)  # noqa: S603
-            CPUS.place_worker(process.pid, nice)
+            priority = min(os.getpriority(os.PRIO_PROCESS, 0) + nice, _LOWEST)
+            with suppress(ProcessLookupError):  # the first question reports that the process has ended
+                os.setpriority(os.PRIO_PROCESS, process.pid, priority)
             return process
 
         try:
@@ -74,9 +76,6 @@ class WorkerProcess:
             self._process.wait()
             self.check()
         return answer
-
-    def apart(self) -> AbstractContextManager[None]:
-        return CPUS.apart()
 
     def check(self) -> None:
         code = self._process.poll()

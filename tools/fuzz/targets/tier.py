@@ -9,6 +9,8 @@ from types import SimpleNamespace
 from typing import Any, Final
 from uuid import UUID
 
+from crc32c import crc32c
+
 from sprawl.diskless.objects import BadJournalObject, JournalHeader, JournalPart
 from sprawl.intelligence.load import report
 from sprawl.intelligence.load.meter import Carried
@@ -37,7 +39,6 @@ from sprawl.tiers.manifest import BadSegment, Chunk, Manifest, Origin
 from sprawl.tiers.records import RecordKind, TierRecord
 from sprawl.tiers.segments import TierSegment
 from sprawl.tiers.snapshot import CatalogPart, SnapshotPart, join
-from sprawl_protocol.checksum import crc32c
 from sprawl_protocol.records import Record, build_batch, read_header, stamp
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tools.fuzz.targets.batches import NOW_MS
