@@ -6,39 +6,97 @@ their paths.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Final
 
 from sprawl.config.librdkafka_settings import java_settings
 from sprawl.config.properties import parse_properties
 from sprawl.config.text_files import decode_text
-from sprawl.links.settings import LINK_DEFINITIONS
-from sprawl.security.key_stores import pem_of, read_key_store, read_trust_store
+from sprawl.links.login import EXTENSION
+from sprawl.links.settings import LINK_DEFINITIONS, in_usual_case
+from sprawl.security.key_stores import KeyStoreError, pem_of, read_key_store, read_trust_store
+from sprawl.wire.sasl import AWS_MSK_IAM, jaas_options
 
-_LOGIN: Final = ("sasl.username", "sasl.password")
+_JAAS: Final = "sasl.jaas.config"
+_JAVA_FORMATS: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
+"""The first bytes of JKS and JCEKS."""
+_STRIMZI_OPTIONS: Final = {
+    "oauth.token.endpoint.uri": "sasl.oauthbearer.token.endpoint.url",
+    "oauth.client.id": "sasl.oauthbearer.client.credentials.client.id",
+    "oauth.client.secret": "sasl.oauthbearer.client.credentials.client.secret",
+    "oauth.scope": "sasl.oauthbearer.scope",
+}
+
+ReadFile = Callable[[str], bytes]
 
 
-def link_settings_of(file: bytes, read: Callable[[str], bytes]) -> dict[str, str]:
+def link_settings_of(file: bytes, read: ReadFile) -> dict[str, str]:
     """`read` returns the content of a file that the settings name. Raises `OSError`, `ValueError`."""
-    given = java_settings(
-        {entry.key: entry.value.strip() for entry in parse_properties(decode_text(file, properties=True))}
-    )
-    found = {name: value for name, value in given.items() if name in LINK_DEFINITIONS}
-    if trust := _store(given, read, "truststore", "ssl.truststore.certificates"):
-        certificates = read_trust_store(trust, given.get("ssl.truststore.password"))
-        found["ssl.truststore.certificates"] = pem_of(certificates).decode()
-    if key := _store(given, read, "keystore", "ssl.keystore.key", "ssl.keystore.certificate.chain"):
-        password = given.get("ssl.key.password") or given.get("ssl.keystore.password")
-        found["ssl.keystore.key"] = read_key_store(key, password).pem().decode()
-    if "sasl.jaas.config" not in given and all(name in given for name in _LOGIN):
-        quoted = (given[name].replace("\\", "\\\\").replace('"', '\\"') for name in _LOGIN)
-        found["sasl.jaas.config"] = 'username="{}" password="{}"'.format(*quoted)
-    if "security.protocol" in found:
-        found["security.protocol"] = found["security.protocol"].upper()
-    return found
+    entries = parse_properties(decode_text(file, properties=True))
+    client = java_settings({entry.key: entry.value.strip() for entry in entries})
+    settings = {name: value for name, value in client.items() if name in LINK_DEFINITIONS}
+    if store := _store(client, read, "truststore", "ssl.truststore.certificates"):
+        with _naming("the trust store"):
+            settings["ssl.truststore.certificates"] = _trusted(store, client)
+    if store := _store(client, read, "keystore", "ssl.keystore.key", "ssl.keystore.certificate.chain"):
+        with _naming("the key store"):
+            settings["ssl.keystore.key"] = _key(store, client)
+    return in_usual_case(settings | _login(client))
 
 
-def _store(given: Mapping[str, str], read: Callable[[str], bytes], name: str, *texts: str) -> bytes:
-    inline = "\n".join(given[text] for text in texts if given.get(text))
-    location = given.get(f"ssl.{name}.location", "")
-    return inline.encode() if inline or not location else b"\n".join(read(each.strip()) for each in location.split(","))
+def _login(client: Mapping[str, str]) -> dict[str, str]:
+    """Returns the link's settings for logins that other clients spell differently. Raises `ValueError`."""
+    jaas = client.get(_JAAS, "")
+    options = jaas_options(client)
+    settings = {name: options[option] for option, name in _STRIMZI_OPTIONS.items() if option in options}
+    if "IAMOAuthBearerLoginModule" in jaas:
+        settings["sasl.mechanism"] = AWS_MSK_IAM  # Amazon's brokers take both mechanisms on one port
+    added: dict[str, str] = {}
+    if not jaas and "sasl.username" in client and "sasl.password" in client:
+        added = {"username": client["sasl.username"], "password": client["sasl.password"]}
+    for pair in filter(None, client.get("sasl.oauthbearer.extensions", "").split(",")):
+        name, separator, value = pair.strip().partition("=")
+        if not separator or not name.isalpha():
+            raise ValueError(f"sasl.oauthbearer.extensions: {pair!r} is not NAME=VALUE")
+        added[EXTENSION + name] = value
+    if added:
+        settings[_JAAS] = " ".join([jaas, *(f"{name}={_quoted(value)}" for name, value in added.items())]).strip()
+    return settings
+
+
+def _quoted(value: str) -> str:
+    return '"{}"'.format(value.replace("\\", "\\\\").replace('"', '\\"'))
+
+
+def _trusted(store: bytes, client: Mapping[str, str]) -> str:
+    password = client.get("ssl.truststore.password")
+    if store.startswith(_JAVA_FORMATS):
+        from sprawl.links.java_stores import trusted_pem  # its libraries take long to load
+
+        store = trusted_pem(store, password or None)
+    return pem_of(read_trust_store(store, password)).decode()
+
+
+def _key(store: bytes, client: Mapping[str, str]) -> str:
+    store_password = client.get("ssl.keystore.password")
+    key_password = client.get("ssl.key.password")
+    if store.startswith(_JAVA_FORMATS):
+        from sprawl.links.java_stores import key_pem  # its libraries take long to load
+
+        store = key_pem(store, store_password or None, key_password)
+    return read_key_store(store, key_password or store_password).pem().decode()
+
+
+@contextmanager
+def _naming(subject: str) -> Iterator[None]:
+    try:
+        yield
+    except KeyStoreError as problem:
+        raise KeyStoreError(f"{subject}: {problem}") from None
+
+
+def _store(client: Mapping[str, str], read: ReadFile, name: str, *texts: str) -> bytes:
+    inline = "\n".join(client[text] for text in texts if client.get(text))
+    location = client.get(f"ssl.{name}.location", "")
+    return inline.encode() if inline or not location else b"\n".join(read(path.strip()) for path in location.split(","))

@@ -24,7 +24,9 @@ from sprawl.config.definitions import (
     setting,
 )
 from sprawl.config.delays import PROGRESS_GROUP
-from sprawl.wire.sasl import MECHANISMS, OAUTHBEARER
+from sprawl.links.login import login_in
+from sprawl.security.key_stores import client_context
+from sprawl.wire.sasl import AWS_MSK_IAM, MECHANISMS, OAUTHBEARER
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,100}", re.ASCII)
@@ -32,6 +34,11 @@ _LAST_PORT: Final = 65_535
 _OWN_GROUPS: Final = ("sprawl-table-", PROGRESS_GROUP)
 """Groups that note the progress of one cluster's own work."""
 FORWARD: Final = "forward"
+_OF_THE_SERVICE: Final = re.compile(
+    r"(__amazon_msk_|_confluent[-_](?!ksql)|_{1,2}redpanda\.|__strimzi|strimzi\.cruisecontrol\.|__(Kafka)?CruiseControl"
+    r"|__remote_log_metadata$|__internal_confluent_).*"
+)
+"""Topics that the source's brokers or their operator write for themselves. Those of ksqlDB are an application's."""
 
 
 class _DerivesPatterns:
@@ -47,7 +54,9 @@ class LinkSettings(_DerivesPatterns):
         "Encryption and login of the source's listener.",
         one_of("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"),
     )
-    sasl_mechanism: str = setting(STRING, "", "Mechanism of the login.", one_of("", *MECHANISMS, OAUTHBEARER))
+    sasl_mechanism: str = setting(
+        STRING, "", "Mechanism of the login.", one_of("", *MECHANISMS, OAUTHBEARER, AWS_MSK_IAM)
+    )
     sasl_jaas_config: str = setting(PASSWORD, "", 'The login: `username="..." password="..."`.')
     sasl_oauthbearer_token_endpoint_url: str = setting(STRING, "", "Address that gives out tokens for OAUTHBEARER.")
     sasl_oauthbearer_client_credentials_client_id: str = setting(STRING, "", "The link's client id there.")
@@ -84,10 +93,10 @@ class LinkSettings(_DerivesPatterns):
     paused: bool = setting(BOOLEAN, False, "The link copies nothing until it is resumed.")
 
     @classmethod
-    def of(cls, given: Mapping[str, str]) -> LinkSettings:
+    def of(cls, texts: Mapping[str, str]) -> LinkSettings:
         """Raises `ApiError` INVALID_CONFIG."""
         values: dict[str, Any] = {}
-        for name, text in given.items():
+        for name, text in texts.items():
             definition = LINK_DEFINITIONS.get(name)
             if definition is None:
                 known = ", ".join(LINK_DEFINITIONS)
@@ -104,15 +113,12 @@ class LinkSettings(_DerivesPatterns):
 
     def check_security(self) -> None:
         """Reads certificates, which may take long. Raises `ApiError`."""
-        from sprawl.links.login import login_in
-        from sprawl.security.key_stores import client_context
-
-        given = self.for_client()
+        for_client = self.for_client()
         try:
             if self.has_login:
-                login_in(given)
+                login_in(for_client)
             if self.encrypted:
-                client_context(given)
+                client_context(for_client)
         except (OSError, ValueError) as problem:
             raise _invalid(f"the settings for TLS or login cannot be used: {problem}") from None
 
@@ -131,7 +137,7 @@ class LinkSettings(_DerivesPatterns):
 
     @cached_property
     def addresses(self) -> list[tuple[str, int]]:
-        return [_address(each) for each in self.bootstrap_servers]
+        return [_address(server) for server in self.bootstrap_servers]
 
     @cached_property
     def _topics(self) -> _Names:
@@ -160,7 +166,8 @@ class LinkSettings(_DerivesPatterns):
         return self._principals.match(principal)
 
     def follows(self, topic: str) -> bool:
-        return self._topics.match(topic)
+        """Topics of the service itself follow only if `topics.include` has their very name."""
+        return self._topics.match(topic) and (not is_service_topic(topic) or topic in self.topics_include)
 
     def follows_group(self, group: str) -> bool:
         return self._groups.match(group) and not group.startswith(_OWN_GROUPS)
@@ -186,10 +193,24 @@ class _Names:
 LINK_DEFINITIONS: Final[Mapping[str, Definition]] = definitions_of(LinkSettings)
 
 
-def with_start_time(given: Mapping[str, Any], now_ms: int) -> dict[str, Any]:
+def is_service_topic(topic: str) -> bool:
+    return _OF_THE_SERVICE.fullmatch(topic) is not None
+
+
+def in_usual_case(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Rewrites the values that Kafka's clients take in any case, such as `HTTPS` and `sasl_ssl`."""
+    cases = {
+        "security.protocol": str.upper,
+        "sasl.mechanism": str.upper,
+        "ssl.endpoint.identification.algorithm": str.lower,
+    }
+    return {name: cases[name](value) if name in cases and value else value for name, value in settings.items()}
+
+
+def with_start_time(settings: Mapping[str, Any], now_ms: int) -> dict[str, Any]:
     """Replaces `start=latest` with the present time, so that later topics are copied whole."""
     now = datetime.fromtimestamp(now_ms / 1000, UTC).isoformat(timespec="milliseconds")
-    return {name: now if (name, value) == ("start", "latest") else value for name, value in given.items()}
+    return {name: now if (name, value) == ("start", "latest") else value for name, value in settings.items()}
 
 
 def check_link_name(name: str) -> None:
@@ -207,7 +228,7 @@ def _address(text: str) -> tuple[str, int]:
 
 def _any_of(name: str, patterns: tuple[str, ...]) -> re.Pattern[str]:
     try:
-        return re.compile("|".join(f"(?:{re.compile(each).pattern})" for each in patterns))
+        return re.compile("|".join(f"(?:{re.compile(pattern).pattern})" for pattern in patterns))
     except re.error as problem:
         raise _invalid(f"{name}: {','.join(patterns)} is no regular expression: {problem}") from None
 

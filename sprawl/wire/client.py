@@ -156,7 +156,7 @@ class KafkaClient:
         return self._protocol is not None and self._protocol.open
 
     async def connect(
-        self, host: str, port: int, authenticate: Callable[[], Awaitable[None]] | None = None
+        self, host: str, port: int, authenticate: Callable[[], Awaitable[object]] | None = None
     ) -> KafkaClient:
         """Connect, prove who this is if there is something to prove, and settle versions. Raises `ClientError`."""
         self._peer = f"{host}:{port}"

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 SCRAM: Final = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
 MECHANISMS: Final = ("PLAIN", *SCRAM)
 OAUTHBEARER: Final = "OAUTHBEARER"
+AWS_MSK_IAM: Final = "AWS_MSK_IAM"
 _NONCE_BYTES: Final = 24
 _MOST_ITERATIONS: Final = 1_000_000
 _VERSION: Final = 1
@@ -46,7 +47,7 @@ class Credentials:
     mechanism: str
     username: str
     password: str = field(repr=False)
-    """For OAUTHBEARER: the pairs of RFC 7628, with the token."""
+    """For OAUTHBEARER: the pairs of RFC 7628, with the token. For AWS_MSK_IAM: the signed message."""
 
 
 def jaas_options(given: Mapping[str, str]) -> dict[str, str]:
@@ -119,30 +120,35 @@ class Scram:
         return hmac.digest(key, message, self._hash)
 
 
-async def prove(client: KafkaClient, credentials: Credentials, random_bytes: bytes) -> None:
-    """Raises `SaslError`, `ClientError`."""
+async def prove(client: KafkaClient, credentials: Credentials, random_bytes: bytes) -> int:
+    """Returns the lifetime of the login in milliseconds; 0: it does not end. Raises `SaslError`, `ClientError`."""
     asked = SaslHandshakeRequest(mechanism=credentials.mechanism)
     hello = await client.request(asked, _VERSION, expect=SaslHandshakeResponse)
     if hello.error_code:
         offered = ", ".join(hello.mechanisms) or "none"
         raise SaslError(f"the broker does not accept {credentials.mechanism}; it accepts {offered}")
     if credentials.mechanism == "PLAIN":
-        await _say(client, f"\0{credentials.username}\0{credentials.password}".encode())
-        return
-    if credentials.mechanism == OAUTHBEARER:
-        if await _say(client, f"n,,\1{credentials.password}\1".encode()):
+        last = await _say(client, f"\0{credentials.username}\0{credentials.password}".encode())
+    elif credentials.mechanism == AWS_MSK_IAM:
+        last = await _say(client, credentials.password.encode())
+    elif credentials.mechanism == OAUTHBEARER:
+        last = await _say(client, f"n,,\1{credentials.password}\1".encode())
+        if last.auth_bytes:
             await _say(client, b"\1")  # the broker tells its reason only after this
             raise SaslError("the broker refuses the token")
-        return
-    scram = Scram(credentials, base64.b64encode(random_bytes[:_NONCE_BYTES]).decode())
-    scram.check(await _say(client, scram.final(await _say(client, scram.first()))))
+    else:
+        scram = Scram(credentials, base64.b64encode(random_bytes[:_NONCE_BYTES]).decode())
+        challenge = await _say(client, scram.first())
+        last = await _say(client, scram.final(bytes(challenge.auth_bytes)))
+        scram.check(bytes(last.auth_bytes))
+    return last.session_lifetime_ms
 
 
-async def _say(client: KafkaClient, what: bytes) -> bytes:
+async def _say(client: KafkaClient, what: bytes) -> SaslAuthenticateResponse:
     answer = await client.request(SaslAuthenticateRequest(auth_bytes=what), _VERSION, expect=SaslAuthenticateResponse)
     if answer.error_code:
         raise SaslError(f"login failed: {answer.error_message or f'error {answer.error_code}'}")
-    return bytes(answer.auth_bytes)
+    return answer
 
 
 def _attributes(message: bytes) -> dict[str, str]:

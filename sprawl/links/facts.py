@@ -1,0 +1,95 @@
+"""Stores what a link has learned: the identity of its source, and records that expired before they were copied.
+
+Pure. Facts are JSON values in the metadata, apart from the link's settings, because version 0.1 refuses a link with a
+setting that it does not know.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+from uuid import UUID
+
+import msgspec
+
+from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.quorum.records import ConfigRecord, MetadataRecord
+
+_KIND: Final = ConfigKind.BROKER_LOGGER
+"""The one kind of resource that version 0.1 stores and never reads. Levels of loggers are not in the metadata."""
+_SOURCE: Final = "source"
+_GAP: Final = "gap "
+
+
+class SourceIdentity(msgspec.Struct, frozen=True):
+    bootstrap_servers: str
+    """The link's setting at that time. Other addresses may lead to another cluster on purpose."""
+    cluster_id: str
+    brokers: tuple[tuple[str, int], ...]
+    """Addresses that stay valid after the bootstrap name was pointed to this cluster."""
+
+
+class MirrorGap(msgspec.Struct, frozen=True):
+    """Offsets of a partition between which the source deleted records before they were copied."""
+
+    topic_id: UUID
+    partition: int
+    first: int
+    last: int
+
+
+def source_identity(image: MetadataImage, link: str) -> SourceIdentity | None:
+    """Returns None if the source has not answered at the link's present addresses yet."""
+    stored = image.config(_KIND, link).get(_SOURCE)
+    if stored is None:
+        return None
+    identity = msgspec.json.decode(stored, type=SourceIdentity)
+    return identity if identity.bootstrap_servers == _bootstrap_servers(image, link) else None
+
+
+def remember_source(
+    image: MetadataImage, link: str, cluster_id: str, brokers: Iterable[tuple[str, int]]
+) -> list[MetadataRecord]:
+    identity = SourceIdentity(_bootstrap_servers(image, link), cluster_id, tuple(sorted(brokers)))
+    if not identity.bootstrap_servers or identity == source_identity(image, link):
+        return []
+    return [_record(link, _SOURCE, identity)]
+
+
+def forget_source(image: MetadataImage, link: str) -> list[MetadataRecord]:
+    return [_record(link, _SOURCE, None)] if _SOURCE in image.config(_KIND, link) else []
+
+
+def gaps_of(image: MetadataImage, link: str) -> list[MirrorGap]:
+    """Returns the gaps that no operator has accepted, in topics that still exist."""
+    stored = [value for name, value in sorted(image.config(_KIND, link).items()) if name.startswith(_GAP)]
+    gaps = [msgspec.json.decode(value, type=MirrorGap) for value in stored]
+    return [gap for gap in gaps if gap.topic_id in image.topics_by_id]
+
+
+def remember_gap(image: MetadataImage, link: str, gap: MirrorGap) -> list[MetadataRecord]:
+    """Joins the gap with an earlier gap of its partition."""
+    name = f"{_GAP}{gap.topic_id} {gap.partition}"
+    if stored := image.config(_KIND, link).get(name):
+        earlier = msgspec.json.decode(stored, type=MirrorGap)
+        gap = MirrorGap(gap.topic_id, gap.partition, min(earlier.first, gap.first), max(earlier.last, gap.last))
+    return [_record(link, name, gap)]
+
+
+def forget_gaps(image: MetadataImage, link: str, topics: Iterable[str] | None = None) -> list[MetadataRecord]:
+    """Forgets the gaps of these topics, or of all topics."""
+    prefixes = (_GAP,) if topics is None else tuple(f"{_GAP}{image.topics[topic].id}" for topic in topics)
+    return [_record(link, name, None) for name in image.config(_KIND, link) if name.startswith(prefixes)]
+
+
+def forget_facts(image: MetadataImage, link: str) -> list[MetadataRecord]:
+    return forget_source(image, link) + forget_gaps(image, link)
+
+
+def _bootstrap_servers(image: MetadataImage, link: str) -> str:
+    return image.config(ConfigKind.LINK, link).get("bootstrap.servers", "")
+
+
+def _record(link: str, name: str, fact: msgspec.Struct | None) -> ConfigRecord:
+    value = None if fact is None else msgspec.json.encode(fact).decode()
+    return ConfigRecord(resource_type=_KIND, resource_name=link, name=name, value=value)
