@@ -11,5 +11,6 @@ Reported are medians over the rounds, and ratios.
 - `small_requests`: heartbeats, offset commits, and polls that find nothing.
 - `sink`: no broker, but what the machine itself takes for a produce request.
 - `contenders`: the two brokers, started alike; what they used of CPU and memory.
+- `keyed`, `keyed_report`: a command of its own for traffic as applications send it (`tools.keyed`), with all defaults.
 - `report`: medians, ratios, targets, as a table or as JSON.
 """

@@ -1,0 +1,31 @@
+"""The comparison under keyed loads finds the highest rate, and reports medians, ranges and missed aims."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+
+from tools.bench.versus_kafka.keyed import highest_rate
+from tools.bench.versus_kafka.keyed_report import KeyedReport
+from tools.keyed.load import KeyedLoad, KeyedResult
+
+
+@pytest.mark.parametrize("limit", [700, 39_000, 40_000, 250_000])
+def test_the_search_ends_close_below_the_limit(limit):
+    assert limit / 1.13 <= highest_rate(lambda rate: rate <= limit, 40_000, 1.5) <= limit
+
+
+def test_the_search_ends_if_no_rate_is_kept():
+    assert highest_rate(lambda rate: False, 40_000, 1.5) == 0
+
+
+def test_the_tables_show_medians_ranges_and_missed_aims():
+    report = KeyedReport()
+    for acknowledged in (4.0, 9.0, 5.0):
+        report.add(KeyedLoad(), "Kafka", KeyedResult(acknowledged, 20, 5, 20, 1, 100, 1))
+        report.add(KeyedLoad(), "Sprawl", KeyedResult(8.0, 20, 10, math.inf, 0.5, 50, 1))
+    lines = report.markdown().splitlines()
+    assert lines[2].startswith("| Java, 10,000 a second | Kafka | 5.0 (4.0 to 9.0) |")
+    assert "falls behind" in lines[3]
+    assert lines[-1] == "| Java, 10,000 a second | 1.60 | 1.00 | 2.00 **misses 1.5** | inf **misses 2** | 0.50 | 0.50 |"

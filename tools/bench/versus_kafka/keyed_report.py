@@ -1,0 +1,129 @@
+"""Turns the rounds of keyed loads into tables in Markdown: medians with ranges, and ratios to Kafka with their aims."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import asdict
+from statistics import median
+from typing import Final
+
+from tools.keyed.load import KeyedLoad, KeyedResult
+
+SPRAWL: Final = "Sprawl"
+CONSUMED_WITHIN_MS: Final = 250
+_COLUMNS: Final = {
+    "acknowledged_p50": "until acknowledged, ms",
+    "acknowledged_p99": "99th percentile",
+    "consumed_p50": "until consumed, ms",
+    "consumed_p99": "99th percentile",
+    "cores": "cores",
+    "cpu_per_record": "CPU µs a record",
+}
+_CPU_AIM: Final = {"cpu_per_record": 0.75}
+_ALL_AIMS: Final = {"acknowledged_p50": 1.5, "acknowledged_p99": 2, "consumed_p50": 1.5, "consumed_p99": 2} | _CPU_AIM
+"""Highest ratios to Kafka."""
+_TOLERANCE: Final = 1.1
+"""Two cores are noisy: a figure within a tenth of its aim meets it."""
+
+
+class KeyedReport:
+    def __init__(self) -> None:
+        self._rounds: dict[KeyedLoad, dict[str, list[KeyedResult]]] = defaultdict(lambda: defaultdict(list))
+        self._highest: dict[str, list[float]] = defaultdict(list)
+
+    def add(self, load: KeyedLoad, broker: str, result: KeyedResult) -> None:
+        self._rounds[load][broker].append(result)
+
+    def add_highest(self, broker: str, rate: int) -> None:
+        self._highest[broker].append(rate)
+
+    @staticmethod
+    def line(load: KeyedLoad, broker: str, result: KeyedResult) -> str:
+        return (
+            f"{_title(load)}, {broker}: acknowledged {result.acknowledged_p50:.1f}/{result.acknowledged_p99:.1f} ms, "
+            f"consumed {result.consumed_p50:.1f}/{result.consumed_p99:.1f} ms, {result.cores:.2f} cores, "
+            f"{result.cpu_per_record:.0f} µs a record, clients {result.client_cores:.2f} cores"
+        )
+
+    def markdown(self) -> str:
+        tables = (
+            _table(["load", "broker", *_COLUMNS.values()], self._figure_rows()),
+            _table(["Sprawl / Kafka", *_COLUMNS.values()], self._ratio_rows()),
+            _table(
+                ["broker", f"most records a second, 99% consumed within {CONSUMED_WITHIN_MS} ms"],
+                ([broker, _with_range(rates)] for broker, rates in self._highest.items()),
+            ),
+        )
+        return "\n\n".join(filter(None, tables))
+
+    def json(self) -> str:
+        rounds = [
+            {"load": asdict(load), "broker": broker, "rounds": [asdict(result) for result in results]}
+            for load, brokers in self._rounds.items()
+            for broker, results in brokers.items()
+        ]
+        return json.dumps({"loads": rounds, "highest": self._highest}, indent=2)
+
+    def _figure_rows(self) -> Iterator[list[str]]:
+        for load, brokers in self._rounds.items():
+            for place, (broker, results) in enumerate(brokers.items()):
+                cells = [_with_range(_column(results, name)) for name in _COLUMNS]
+                yield ["" if place else _title(load), broker, *cells]
+
+    def _ratio_rows(self) -> Iterator[list[str]]:
+        for load, brokers in self._rounds.items():
+            if len(brokers) == 2:
+                kafka = next(results for broker, results in brokers.items() if broker != SPRAWL)
+                yield [_title(load), *(_ratio(brokers[SPRAWL], kafka, name, _aims(load)) for name in _COLUMNS)]
+
+
+def _aims(load: KeyedLoad) -> Mapping[str, float]:
+    if load == KeyedLoad(load.rate, load.client):
+        return _ALL_AIMS
+    return _CPU_AIM if load.tls or load.replicas > 1 or load.partitions >= 1000 else {}
+
+
+def _title(load: KeyedLoad) -> str:
+    usual = KeyedLoad()
+    parts = [load.client, f"{load.rate:,} a second"]
+    counts = {name: getattr(load, name) for name in ("partitions", "producers", "replicas")}
+    parts += [f"{count:,} {name}" for name, count in counts.items() if count != getattr(usual, name)]
+    if load.codec != usual.codec:
+        parts.append(load.codec.upper())
+    if load.tls:
+        parts.append("TLS")
+    return ", ".join(parts)
+
+
+def _column(results: Sequence[KeyedResult], name: str) -> list[float]:
+    return [getattr(result, name) for result in results]
+
+
+def _ratio(sprawl: Sequence[KeyedResult], kafka: Sequence[KeyedResult], name: str, aims: Mapping[str, float]) -> str:
+    divisor = median(_column(kafka, name))
+    if not 0 < divisor < math.inf:
+        return "unknown"
+    ratio = median(_column(sprawl, name)) / divisor
+    missed = f" **misses {aims[name]}**" if ratio > aims.get(name, math.inf) * _TOLERANCE else ""
+    return f"{ratio:.2f}{missed}"
+
+
+def _with_range(figures: Sequence[float]) -> str:
+    spread = f" ({_figure(min(figures))} to {_figure(max(figures))})" if len(figures) > 1 else ""
+    return _figure(median(figures)) + spread
+
+
+def _figure(figure: float) -> str:
+    if math.isinf(figure):
+        return "falls behind"
+    decimals = 0 if figure >= 20 else 1 if figure >= 3 else 2
+    return f"{figure:,.{decimals}f}"
+
+
+def _table(titles: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    """Returns an empty text if there are no rows."""
+    lines = [f"| {' | '.join(row)} |" for row in rows]
+    return "\n".join([f"| {' | '.join(titles)} |", "|---" * len(titles) + "|", *lines]) if lines else ""
