@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from sprawl.handlers.forwarder import envelope_of, result_of
 from sprawl.quorum.image import ConfigKind
+from sprawl.reporting.producer_traffic import ProducerTraffic
 from sprawl.security.access import NODE, Principal, Requester
 from sprawl_protocol.messages import EnvelopeResponse
 
@@ -58,6 +59,7 @@ class NodeParts:
     """Opens the object store of the cloud tier; None: by its URL."""
     node_journals: JournalNames | None = None
     """Returns the journal that has this node's own logs, if it has no volume."""
+    producer_traffic: ProducerTraffic = field(default_factory=ProducerTraffic)
 
     def image(self) -> MetadataImage:
         return self.quorum.image

@@ -1,0 +1,76 @@
+"""Counts what each producer sends to this node, and estimates which producers cost the node most.
+
+A node spends its time on batches and requests rather than on bytes. So a client that sends each record alone costs far
+more than its bytes suggest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+BATCH_BYTES: Final = 15_000
+REQUEST_BYTES: Final = 25_000
+"""A batch, and the request around it, cost a node as much CPU time as so many bytes of records."""
+MOST_PRODUCERS: Final = 1000
+"""Clients choose their ids, so the ids of one period are bounded. Further clients are counted together."""
+_LONGEST_ID: Final = 200
+
+
+class ProducingClient(Protocol):
+    """The sender of a request: the part of its context that tells an operator which application it is."""
+
+    @property
+    def client_id(self) -> str: ...
+
+    @property
+    def principal(self) -> Hashable: ...
+
+    @property
+    def client_host(self) -> str: ...
+
+
+@dataclass(slots=True)
+class ProducerCounts:
+    """Traffic of all connections with one client id and principal."""
+
+    client_id: str | None
+    """None: all clients beyond `MOST_PRODUCERS`."""
+    principal: str = ""
+    host: str = ""
+    """Address of one of the connections, because many applications keep the default client id."""
+    requests: int = 0
+    batches: int = 0
+    records: int = 0
+    size: int = 0
+
+    @property
+    def cost(self) -> int:
+        """Returns the bytes that would cost the node as much in large batches."""
+        return self.size + BATCH_BYTES * self.batches + REQUEST_BYTES * self.requests
+
+
+class ProducerTraffic:
+    def __init__(self) -> None:
+        self._counts: dict[tuple[str, Hashable] | None, ProducerCounts] = {}
+
+    def produced(self, client: ProducingClient, batches: int, records: int, size: int) -> None:
+        """Counts one Produce request with `size` bytes of batches."""
+        key = (client.client_id[:_LONGEST_ID], client.principal)
+        counts = self._counts.get(key)
+        if counts is None:
+            if len(self._counts) < MOST_PRODUCERS:
+                counts = self._counts[key] = ProducerCounts(key[0], str(client.principal), client.client_host)
+            else:
+                counts = self._counts.setdefault(None, ProducerCounts(None))
+        counts.requests += 1
+        counts.batches += batches
+        counts.records += records
+        counts.size += size
+
+    def end_period(self) -> list[ProducerCounts]:
+        """Returns the counts since the last call, and starts again."""
+        counts = list(self._counts.values())
+        self._counts = {}
+        return counts
