@@ -11,7 +11,8 @@ from typing import Any
 from uuid import UUID
 
 from sprawl.links import changes
-from sprawl.links.home_orders import HomeOrders, Rows, refuse_any
+from sprawl.links.homes.orders import HomeOrders, Rows, refuse_any
+from sprawl.links.homes.topic_leaders import AskLeader
 from sprawl.links.producer_ids import has_older_ids, why_not_forwarded
 from sprawl.links.refresh import plan_refresh
 from sprawl.links.secrets import LinkSecrets, without_secrets
@@ -19,7 +20,6 @@ from sprawl.links.service import LinkService
 from sprawl.links.settings import FORWARD, LinkSettings, check_link_name, with_start_time
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import missing_rights, survey
-from sprawl.links.topic_leaders import AskLeader
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.features import LINKS
 from sprawl.quorum.image import ConfigKind

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from sprawl.links.changes import is_followed
-from sprawl.links.failover import ends_of
+from sprawl.links.homes.failover import ends_of
 from sprawl.links.source import SourceCluster
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import LINK, PROMOTED, STALE, STOPPED, has_failed_over, promoted_from

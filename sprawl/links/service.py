@@ -14,19 +14,19 @@ from typing import Any, Final
 from uuid import UUID
 
 from sprawl.links.acl_follower import AclFollower
-from sprawl.links.back_writer import BackWriter
 from sprawl.links.changes import EXCLUDED, PAUSED, mirrors_of
 from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.follower import FollowerServices, LinkFollower
 from sprawl.links.group_follower import GroupFollower, GroupServices
-from sprawl.links.home_change import Conditions, HomeChange
-from sprawl.links.home_return import HomeReturn
+from sprawl.links.homes.promoting_leader import Conditions, HomeChange
+from sprawl.links.homes.returning_leader import HomeReturn
 from sprawl.links.secrets import LinkSecrets
 from sprawl.links.settings import FORWARD, LinkSettings
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import Survey, until_room
 from sprawl.links.watcher import LinkWatcher
-from sprawl.links.write_forwarder import WriteForwarder
+from sprawl.links.writes.back_writer import BackWriter
+from sprawl.links.writes.forwarder import WriteForwarder
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.controller import Controller

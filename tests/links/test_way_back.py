@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.links.way_back import (
+from sprawl.links.writes.way_back import (
     LeftBehind,
     LinkedBatch,
     NoWayBackError,

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from sprawl.links.home_change import HOLD_SECONDS
+from sprawl.links.homes.promoting_leader import HOLD_SECONDS
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
@@ -116,7 +116,7 @@ def test_the_former_source_gets_each_record_at_its_offset_while_nodes_die() -> N
 
 
 def test_a_batch_without_a_producer_id_goes_back_once_if_its_commit_is_late(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.links.back_writer._ACK_MS", 100)
+    monkeypatch.setattr("sprawl.links.writes.back_writer._ACK_MS", 100)
 
     async def story(moved: Moved) -> None:
         await moved.send(moved.at_copy, b"first")
@@ -132,7 +132,7 @@ def test_a_batch_without_a_producer_id_goes_back_once_if_its_commit_is_late(monk
 
 
 def test_a_promotion_leaves_no_uncommitted_record_at_the_source(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.links.write_forwarder._ACK_MS", 100)
+    monkeypatch.setattr("sprawl.links.writes.forwarder._ACK_MS", 100)
 
     async def story(moved: Moved) -> None:
         wanted = {"link_name": LINK, "topics": [TOPIC], "quiet": 0, "plan": False}

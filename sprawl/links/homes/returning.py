@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Mapping, Sequence
 
 from sprawl.links.changes import link_settings, return_topic
+from sprawl.links.homes.topic_leaders import TopicLeaders
 from sprawl.links.settings import FORWARD
-from sprawl.links.topic_leaders import TopicLeaders
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import has_failed_over
 

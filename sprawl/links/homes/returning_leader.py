@@ -11,8 +11,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from sprawl.links.back_writer import BackWriter, WrittenPartition
-from sprawl.links.home_change import HOLD_SECONDS
+from sprawl.links.homes.promoting_leader import HOLD_SECONDS
+from sprawl.links.writes.back_writer import BackWriter, WrittenPartition
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.wire.client import ClientError

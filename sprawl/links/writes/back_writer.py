@@ -18,7 +18,7 @@ from sprawl.links.fetcher import whole_batches
 from sprawl.links.follower import report_bug
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
-from sprawl.links.way_back import (
+from sprawl.links.writes.way_back import (
     LeftBehind,
     LinkedBatch,
     NoWayBackError,
@@ -49,7 +49,7 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.links.back_writer")
 
 _EVERY: Final = 5.0
 """Seconds between two looks at the ends of all partitions."""

@@ -19,7 +19,7 @@ from sprawl.links.fetcher import MirrorPartition
 from sprawl.links.follower import LinkFollower, RaiseEpochs
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
-from sprawl.links.write_forwarder import WriteForwarder
+from sprawl.links.writes.forwarder import WriteForwarder
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import FetchWait
 from sprawl.quorum.image import TopicIdPartition

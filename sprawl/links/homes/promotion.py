@@ -13,10 +13,10 @@ from dataclasses import replace
 from typing import Final
 
 from sprawl.links.changes import link_settings, mirrors_of, promote_topic
-from sprawl.links.home_change import Conditions
+from sprawl.links.homes.promoting_leader import Conditions
+from sprawl.links.homes.topic_leaders import PreparedTopic, TopicLeaders
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
-from sprawl.links.topic_leaders import PreparedTopic, TopicLeaders
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import STALE
 from sprawl.routing.topic_client import LATEST, Leader, offsets_of

@@ -10,14 +10,14 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from sprawl.links import changes
-from sprawl.links.failover import fail_over, plan_failover
-from sprawl.links.home_change import Conditions
-from sprawl.links.open_transactions import abort_open
+from sprawl.links.homes.failover import fail_over, plan_failover
+from sprawl.links.homes.open_transactions import abort_open
+from sprawl.links.homes.promoting_leader import Conditions
+from sprawl.links.homes.promotion import Promotion
+from sprawl.links.homes.returning import TopicReturn
+from sprawl.links.homes.topic_leaders import AskLeader, TopicLeaders
 from sprawl.links.producer_ids import has_older_ids, why_ids_meet
-from sprawl.links.promotion import Promotion
-from sprawl.links.returning import TopicReturn
 from sprawl.links.source import SourceCluster
-from sprawl.links.topic_leaders import AskLeader, TopicLeaders
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.routing.topic_client import BrokerRequests
