@@ -6,7 +6,7 @@ Pure: an image and facts in, records out, or an `ApiError`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 from uuid import UUID
 
@@ -23,11 +23,10 @@ from sprawl.quorum.mirrors import (
     FOLLOWED,
     LINK,
     PROMOTED,
-    STALE,
-    STOPPED,
+    STOP_REASONS,
+    LinkedTopic,
+    MirrorState,
     follows_retention,
-    promoted_from,
-    promoted_setting,
 )
 from sprawl.quorum.records import (
     ConfigRecord,
@@ -46,10 +45,6 @@ PAUSED: Final = "paused"
 EPOCHS_AHEAD: Final = 10
 """Distance by which a mirror's leader epoch is raised above its source's, so that few elections there need a change
 here."""
-_GONE: Final = "the topic was deleted at the source, or the link may not see it any more"
-EXCLUDED: Final = "the link's settings exclude it"
-_PASSING: Final = (_GONE, EXCLUDED)
-"""Reasons after which a mirror may go on later."""
 _LARGEST_EPOCH: Final = 2**31 - 1
 
 
@@ -67,11 +62,15 @@ class SourceTopic:
 
 def link_settings(image: MetadataImage, name: str) -> Mapping[str, str]:
     """Raises `ApiError` if there is no such link."""
-    found = image.config(ConfigKind.LINK, name)
-    if not found:
+    settings = image.config(ConfigKind.LINK, name)
+    if not settings:
         known = ", ".join(sorted(image.configured(ConfigKind.LINK))) or "none"
         raise ApiError(ErrorCode.RESOURCE_NOT_FOUND, f"There is no link {name!r}; there are: {known}.")
-    return found
+    return settings
+
+
+def linked_topic(image: MetadataImage, topic: str) -> LinkedTopic:
+    return LinkedTopic.of(image.config(ConfigKind.TOPIC, topic))
 
 
 def create_link(image: MetadataImage, name: str, settings: Mapping[str, str]) -> list[MetadataRecord]:
@@ -101,24 +100,20 @@ def promote_topic(
 ) -> list[MetadataRecord]:
     """Makes a mirror an ordinary topic. Producers may write from the next leader epoch of its partitions on.
 
-    The offsets of groups follow until the link is deleted, because consumers may still read the rest at the source.
-    `ends`: where the partitions end. Later offsets at the source are those of other records. `lost`: the source
-    was not asked, and the link copies nothing of the topic any more.
-
-    Raises `ApiError` if the topic has changed meanwhile.
-
-    `retention`: the source's settings, for those that the topic does not have itself."""
+    `ends`: the end of each partition. `retention`: the source's settings, which the topic gets unless it has its own.
+    `lost`: a failover. Raises `ApiError` if the topic has changed meanwhile."""
     own = image.config(ConfigKind.TOPIC, topic)
-    if LINK not in own or len(image.topics[topic].partitions) != len(ends):
-        raise ApiError(ErrorCode.POLICY_VIOLATION, f"The topic {topic!r} has changed meanwhile: try again.")
-    present = image.topics[topic]
-    records: list[MetadataRecord] = [
-        *(_setting(ConfigKind.TOPIC, topic, name, None) for name in (LINK, STOPPED, STALE, BEGUN) if name in own),
-        _setting(ConfigKind.TOPIC, topic, PROMOTED, promoted_setting(own[LINK], ends, lost=lost)),
-    ]
+    mirror = LinkedTopic.of(own)
+    state = MirrorState.FAILED_OVER if lost else MirrorState.PROMOTED
+    if not mirror.may_become(state) or len(image.topics[topic].partitions) != len(ends):
+        raise _changed_meanwhile(topic)
+    records = _store(image, topic, LinkedTopic(state, mirror.link, ends=tuple(ends)))
+    if BEGUN in own:
+        records.append(_setting(ConfigKind.TOPIC, topic, BEGUN, None))
     if follows_retention(own):
         records += [_setting(ConfigKind.TOPIC, topic, name, value) for name, value in retention.items()]
-    least = {(present.id, each.index): each.leader_epoch + 1 for each in present.partitions}
+    present = image.topics[topic]
+    least = {(present.id, partition.index): partition.leader_epoch + 1 for partition in present.partitions}
     return records + raise_epochs(image, least)
 
 
@@ -126,20 +121,20 @@ def return_topic(image: MetadataImage, topic: str, link: str, source_epochs: Seq
     """Makes a promoted topic a mirror of its former source again, which has all of its records.
 
     `source_epochs`: the leader epochs there. Raises `ApiError` if the topic has changed meanwhile."""
-    own, present = image.config(ConfigKind.TOPIC, topic), image.topics[topic]
-    if promoted_from(own)[0] != link or len(present.partitions) != len(source_epochs):
-        raise ApiError(ErrorCode.POLICY_VIOLATION, f"The topic {topic!r} has changed meanwhile: try again.")
+    promoted = linked_topic(image, topic)
+    present = image.topics[topic]
+    if (promoted.state, promoted.link) != (MirrorState.PROMOTED, link) or len(present.partitions) != len(source_epochs):
+        raise _changed_meanwhile(topic)
     shifts = [
-        EpochShift(max(each.leader_epoch + 1, there), there)
-        for each, there in zip(present.partitions, source_epochs, strict=True)
+        EpochShift(max(partition.leader_epoch + 1, there), there)
+        for partition, there in zip(present.partitions, source_epochs, strict=True)
     ]
     return [
-        _setting(ConfigKind.TOPIC, topic, PROMOTED, None),
-        _setting(ConfigKind.TOPIC, topic, LINK, link),
+        *_store(image, topic, LinkedTopic(MirrorState.FOLLOWING, link)),
         _setting(ConfigKind.TOPIC, topic, EPOCHS, EpochShift.written(shifts)),
         *(
-            PartitionChangeRecord(topic_id=present.id, partition_id=each.index, leader_epoch=shift.here)
-            for each, shift in zip(present.partitions, shifts, strict=True)
+            PartitionChangeRecord(topic_id=present.id, partition_id=partition.index, leader_epoch=shift.here)
+            for partition, shift in zip(present.partitions, shifts, strict=True)
         ),
     ]
 
@@ -148,7 +143,7 @@ def delete_link(image: MetadataImage, name: str) -> list[MetadataRecord]:
     """Its mirrors stay, as read-only copies. Raises `ApiError`."""
     return [
         *(_setting(ConfigKind.LINK, name, key, None) for key in link_settings(image, name)),
-        *(_setting(ConfigKind.TOPIC, topic, PROMOTED, None) for topic in promoted_topics(image, name)),
+        *(record for topic in promoted_topics(image, name) for record in _store(image, topic, LinkedTopic())),
     ]
 
 
@@ -165,22 +160,22 @@ def alter_link(image: MetadataImage, name: str, changes: Mapping[str, str | None
 def refresh_topics(image: MetadataImage, checked: MetadataImage, topics: Sequence[str]) -> list[MetadataRecord]:
     """Deletes topics. The next look at the source creates them anew. Raises `ApiError` if they are not as `checked`."""
     for topic in topics:
-        links = {each.config(ConfigKind.TOPIC, topic).get(LINK) for each in (image, checked)}
+        links = {version.config(ConfigKind.TOPIC, topic).get(LINK) for version in (image, checked)}
         if checked.topics[topic].id not in image.topics_by_id or len(links) > 1:
-            raise ApiError(ErrorCode.POLICY_VIOLATION, f"The topic {topic!r} has changed meanwhile: try again.")
+            raise _changed_meanwhile(topic)
     return [RemoveTopicRecord(topic_id=image.topics[topic].id) for topic in topics]
 
 
 def mirrors_of(image: MetadataImage, link: str) -> dict[str, str]:
     """Returns the topics that belong to a link, each with the reason why it no longer follows, if there is one."""
     topics = image.configs.get(ConfigKind.TOPIC, {})
-    return {name: own.get(STOPPED, "") for name, own in topics.items() if own.get(LINK) == link}
+    return {name: LinkedTopic.of(own).stop_reason for name, own in topics.items() if own.get(LINK) == link}
 
 
 def promoted_topics(image: MetadataImage, link: str) -> list[str]:
     """Returns the topics that followed through a link until they were promoted."""
     topics = image.configs.get(ConfigKind.TOPIC, {})
-    return [name for name, own in topics.items() if promoted_from(own)[0] == link]
+    return [name for name, own in topics.items() if PROMOTED in own and LinkedTopic.of(own).link == link]
 
 
 def is_followed(settings: LinkSettings, topic: str) -> bool:
@@ -190,7 +185,7 @@ def is_followed(settings: LinkSettings, topic: str) -> bool:
 def is_expected(links: Mapping[str, Mapping[str, str]], topic: str) -> bool:
     """Returns True if a link would follow a topic of this name. No client's question creates such a topic here, because
     the source may have it."""
-    return any(is_followed(LinkSettings.of(given), topic) for given in links.values())
+    return any(is_followed(LinkSettings.of(settings), topic) for settings in links.values())
 
 
 def why_not_followed(image: MetadataImage, link: str, topic: SourceTopic) -> str:
@@ -200,14 +195,13 @@ def why_not_followed(image: MetadataImage, link: str, topic: SourceTopic) -> str
     if topic.name not in image.topics:
         target = target_of(topic.settings or {})
         return target and f"it is a delay topic, whose records come here when the source delivers them to {target}"
-    own = image.config(ConfigKind.TOPIC, topic.name)
-    owner = own.get(LINK)
-    if promoted_from(own)[0] == link:
+    here = linked_topic(image, topic.name)
+    if here.is_promoted and here.link == link:
         return "it was promoted"
-    if owner is None:
+    if not here.is_mirror:
         return "a topic with this name exists here"
-    if owner != link and image.config(ConfigKind.LINK, owner):
-        return f"the link {owner!r} follows a topic with this name"
+    if here.link != link and image.config(ConfigKind.LINK, here.link):
+        return f"the link {here.link!r} follows a topic with this name"
     return ""
 
 
@@ -221,14 +215,11 @@ def follow_topic(ground: Ground, link: str, topic: SourceTopic, now_ms: int = 0)
         return _create_mirror(ground, link, topic, now_ms)
     own = image.config(ConfigKind.TOPIC, topic.name)
     if present.id != topic.id:
-        return _stop(own, topic.name, "the topic was deleted and created again at the source")
-    records: list[MetadataRecord] = []
-    if own.get(STOPPED) in _PASSING:
-        records.append(_setting(ConfigKind.TOPIC, topic.name, STOPPED, None))
-    elif own.get(STOPPED):
+        return stop_mirror(image, topic.name, MirrorState.RECREATED)
+    mirror = LinkedTopic.of(own)
+    if mirror.state is not MirrorState.FOLLOWING and not mirror.may_become(MirrorState.FOLLOWING):
         return []
-    if own[LINK] != link:
-        records.append(_setting(ConfigKind.TOPIC, topic.name, LINK, link))
+    records = _store(image, topic.name, LinkedTopic(MirrorState.FOLLOWING, link, stale=mirror.stale))
     if len(topic.epochs) > len(present.partitions):
         added = create_partitions(ground, NewPartitions(topic.name, len(topic.epochs)))
         records += _with_epochs(added, topic)
@@ -242,17 +233,18 @@ def _create_mirror(ground: Ground, link: str, topic: SourceTopic, now_ms: int) -
     wanted = WantedTopic(topic.name, partitions=len(topic.epochs), configs=settings)
     records = _with_epochs(create_topic(ground, wanted, topic.id), topic)
     if ("remote.storage.enable", "true") in [
-        (each.name, each.value) for each in records if isinstance(each, ConfigRecord)
+        (record.name, record.value) for record in records if isinstance(record, ConfigRecord)
     ]:
         _raise_above_former(records, ground.image.offset)
     if now_ms and "compact" in settings.get("cleanup.policy", ""):
         records.append(_setting(ConfigKind.TOPIC, topic.name, BEGUN, str(now_ms)))
-    return [*records, _setting(ConfigKind.TOPIC, topic.name, LINK, link)]
+    return records + _store(ground.image, topic.name, LinkedTopic(MirrorState.FOLLOWING, link))
 
 
 def _raise_above_former(records: Iterable[MetadataRecord], offset: int) -> None:
-    """A deleted mirror may have had the same id, and `__sprawl_tier` refuses leaders with lower epochs than it had. The
-    metadata's offset has grown at least as much as these."""
+    """Adds the metadata's offset to the leader epochs, which puts them above those of any earlier topic.
+
+    A deleted mirror may have had the same id, and `__sprawl_tier` refuses leaders with lower epochs than that had."""
     for record in records:
         if isinstance(record, PartitionRecord):
             record.leader_epoch = min(record.leader_epoch + max(offset, 0), _LARGEST_EPOCH)
@@ -288,20 +280,18 @@ def _fits(name: str, value: str) -> bool:
         return False
 
 
-def stop_mirror(image: MetadataImage, topic: str, reason: str) -> list[MetadataRecord]:
-    """Notes that a mirror no longer follows. It stays readable."""
-    own = image.config(ConfigKind.TOPIC, topic)
-    return _stop(own, topic, reason) if LINK in own else []
+def stop_mirror(image: MetadataImage, topic: str, state: MirrorState, reason: str = "") -> list[MetadataRecord]:
+    """Notes that a mirror no longer follows, unless it has stopped for good before. It stays readable."""
+    mirror = linked_topic(image, topic)
+    if not mirror.may_become(state):
+        return []
+    return _store(image, topic, replace(mirror, state=state, stop_reason=reason or STOP_REASONS[state]))
 
 
 def mark_stale(image: MetadataImage, topic: str, reason: str) -> list[MetadataRecord]:
     """Notes that a mirror may have missed deletions. It still follows."""
-    own = image.config(ConfigKind.TOPIC, topic)
-    return [_setting(ConfigKind.TOPIC, topic, STALE, reason)] if LINK in own and STALE not in own else []
-
-
-def _stop(own: Mapping[str, str], topic: str, reason: str) -> list[MetadataRecord]:
-    return [] if own.get(STOPPED) else [_setting(ConfigKind.TOPIC, topic, STOPPED, reason)]
+    mirror = linked_topic(image, topic)
+    return _store(image, topic, replace(mirror, stale=reason)) if mirror.is_mirror and not mirror.stale else []
 
 
 def raise_epochs(image: MetadataImage, least: Mapping[TopicIdPartition, int]) -> list[MetadataRecord]:
@@ -323,10 +313,23 @@ def leave_topics(
     records: list[MetadataRecord] = []
     for name in mirrors_of(image, link):
         if not is_followed(settings, name):
-            records += stop_mirror(image, name, EXCLUDED)
+            records += stop_mirror(image, name, MirrorState.EXCLUDED)
         elif name not in known:
-            records += stop_mirror(image, name, _GONE)
+            records += stop_mirror(image, name, MirrorState.SOURCE_GONE)
     return records
+
+
+def _store(image: MetadataImage, topic: str, after: LinkedTopic) -> list[MetadataRecord]:
+    """Returns the records that give a topic another state. All changes of a state go through here."""
+    before = linked_topic(image, topic)
+    assert before.state is after.state or before.may_become(after.state), f"{before.state} to {after.state}"
+    stored = before.settings()
+    changed = {name: value for name, value in after.settings().items() if value != stored[name]}
+    return [_setting(ConfigKind.TOPIC, topic, name, value) for name, value in changed.items()]
+
+
+def _changed_meanwhile(topic: str) -> ApiError:
+    return ApiError(ErrorCode.POLICY_VIOLATION, f"The topic {topic!r} has changed meanwhile: try again.")
 
 
 def _setting(kind: ConfigKind, resource: str, name: str, value: str | None) -> ConfigRecord:

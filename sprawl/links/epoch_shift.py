@@ -26,15 +26,16 @@ class EpochShift:
         return max(epoch, self.there) - self.there + self.here
 
     def to_there(self, epoch: int) -> int:
-        """Returns the source's epoch of a record here. For those before the return, this is the first one after it:
-        the source knows that it has begun behind them."""
+        """Returns the source's epoch of a record here.
+
+        Records from before the return get the source's epoch at the return, because that epoch ends behind them."""
         return max(epoch, self.here) - self.here + self.there
 
     @classmethod
     def read(cls, text: str) -> list[Self]:
         """Reads the value of the topic setting: one shift for each partition."""
-        return [cls(*map(int, each.split(":"))) for each in text.split(",") if each]
+        return [cls(*map(int, pair.split(":"))) for pair in text.split(",") if pair]
 
     @staticmethod
     def written(shifts: Sequence[EpochShift]) -> str:
-        return ",".join(f"{each.here}:{each.there}" for each in shifts)
+        return ",".join(f"{shift.here}:{shift.there}" for shift in shifts)

@@ -10,9 +10,11 @@ from contextlib import asynccontextmanager
 from typing import Any
 from uuid import UUID
 
+import msgspec
+
 from sprawl.links import changes
+from sprawl.links.homes.messages import AskLeader, parse
 from sprawl.links.homes.orders import HomeOrders, Rows, refuse_any
-from sprawl.links.homes.topic_leaders import AskLeader
 from sprawl.links.producer_ids import has_older_ids, why_not_forwarded
 from sprawl.links.refresh import plan_refresh
 from sprawl.links.secrets import LinkSecrets, without_secrets
@@ -23,13 +25,27 @@ from sprawl.links.survey import missing_rights, survey
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.features import LINKS
 from sprawl.quorum.image import ConfigKind
-from sprawl.quorum.mirrors import STALE
+from sprawl.quorum.mirrors import MirrorState
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.routing.topic_client import BrokerRequests
 from sprawl.runtime import Runtime
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
+
+
+class _MirrorProblem(msgspec.Struct, frozen=True):
+    """A leader's report that its mirror is stale, or cannot go on."""
+
+    topic: str
+    reason: str
+
+
+class _LeastEpochs(msgspec.Struct, frozen=True):
+    """A leader's request for new leader epochs."""
+
+    epochs: list[tuple[UUID, int, int]]
+    """Topic id, partition, and the lowest epoch that will do."""
 
 
 class LinkOrders:
@@ -71,29 +87,34 @@ class LinkOrders:
             "raise": (Operation.CLUSTER_ACTION, self._raise),
         }
 
-    async def do(self, requester: Requester, given: Mapping[str, Any]) -> Any:
+    async def do(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
         """Raises `ApiError`."""
-        if given.get("order") not in self._known:
+        if fields.get("order") not in self._known:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"unknown request about links; known: {', '.join(self._known)}")
-        order = given["order"]
+        order = fields["order"]
         operation, do = self._known[order]
         check_access(self._authorizer, requester, operation, CLUSTER)
-        found = await do(given)
-        if operation is Operation.ALTER and order != "plan" and not given.get("plan"):
-            topics = given.get("topics") or [""]
-            self._note(requester, "links-changed", [f"{given['link_name']}: {order} {each}".strip() for each in topics])
-        return found
+        answer = await do(fields)
+        if operation is Operation.ALTER and order != "plan" and not fields.get("plan"):
+            topics = fields.get("topics") or [""]
+            self._note(
+                requester, "links-changed", [f"{fields['link_name']}: {order} {name}".strip() for name in topics]
+            )
+        return answer
 
     async def _list(self, _: Mapping[str, Any]) -> list[dict[str, Any]]:
         return [self._describe_now(name) for name in sorted(self._quorum.image.configured(ConfigKind.LINK))]
 
-    async def _describe(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        return self._describe_now(str(given["link_name"]))
+    async def _describe(self, fields: Mapping[str, Any]) -> dict[str, Any]:
+        return self._describe_now(str(fields["link_name"]))
 
     def _describe_now(self, name: str) -> dict[str, Any]:
-        image, service = self._quorum.image, self._service()
-        settings, topics = changes.link_settings(image, name), changes.mirrors_of(image, name)
-        watched, promoted = {} if service is None else service.watched(name), set(changes.promoted_topics(image, name))
+        image = self._quorum.image
+        service = self._service()
+        settings = changes.link_settings(image, name)
+        topics = changes.mirrors_of(image, name)
+        watched = {} if service is None else service.watched(name)
+        promoted = set(changes.promoted_topics(image, name))
         return {
             "name": name,
             "settings": without_secrets(settings),
@@ -103,7 +124,7 @@ class LinkOrders:
             **watched,
             "left_out": {topic: why for topic, why in watched.get("left_out", {}).items() if topic not in promoted},
             "topics": topics,
-            "stale": {each: why for each in topics if (why := image.config(ConfigKind.TOPIC, each).get(STALE))},
+            "stale": {topic: why for topic in topics if (why := changes.linked_topic(image, topic).stale)},
             "promoted": sorted(promoted),
             "refusals": {topic: why for topic in topics if (why := self._homes.refusals.get((name, topic)))},
         }
@@ -124,40 +145,44 @@ class LinkOrders:
     async def _checked(self, name: str, settings: Mapping[str, str], before: Mapping[str, str]) -> None:
         """Raises `ApiError` if a link cannot have these settings."""
         check_link_name(name)
-        wanted, image = LinkSettings.of(settings), self._quorum.proposed
+        wanted = LinkSettings.of(settings)
+        image = self._quorum.proposed
         await self._runtime.in_thread(wanted.check_security)
         if wanted.writes == FORWARD and before.get("writes") != FORWARD and has_older_ids(image):
             first = "This cluster has producers whose ids the source may give out, too: set writes=forward later."
             if reason := why_not_forwarded(await self._homes.low_ids()) if image.features.get(LINKS) else first:
                 raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
 
-    def _settings(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        return with_start_time(given["settings"], self._runtime.clock.wall_ms())
+    def _settings(self, fields: Mapping[str, Any]) -> dict[str, Any]:
+        return with_start_time(fields["settings"], self._runtime.clock.wall_ms())
 
-    async def _plan(self, given: Mapping[str, Any]) -> dict[str, Any]:
+    async def _plan(self, fields: Mapping[str, Any]) -> dict[str, Any]:
         """Asks the source for its topics, and changes nothing."""
-        name, settings = str(given["link_name"]), self._settings(given)
+        name = str(fields["link_name"])
+        settings = self._settings(fields)
         changes.create_link(self._quorum.proposed, name, settings)
         await self._checked(name, settings, {})
         async with self._source(name, settings) as source:
             return await survey(self._controller.ground(), self._nodes, name, source)
 
-    async def _create(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        name, settings = str(given["link_name"]), self._settings(given)
+    async def _create(self, fields: Mapping[str, Any]) -> dict[str, Any]:
+        name = str(fields["link_name"])
+        settings = self._settings(fields)
         await self._checked(name, settings, {})
         await self._controller.commit(
             lambda ground: changes.create_link(ground.image, name, self._secrets.seal(settings))
         )
         return self._describe_now(name)
 
-    async def _delete(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        name = str(given["link_name"])
-        found = self._describe_now(name)
+    async def _delete(self, fields: Mapping[str, Any]) -> dict[str, Any]:
+        name = str(fields["link_name"])
+        description = self._describe_now(name)
         await self._controller.commit(lambda ground: changes.delete_link(ground.image, name))
-        return found
+        return description
 
-    async def _alter(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        name, wanted = str(given["link_name"]), self._settings(given)
+    async def _alter(self, fields: Mapping[str, Any]) -> dict[str, Any]:
+        name = str(fields["link_name"])
+        wanted = self._settings(fields)
         before = changes.link_settings(self._quorum.proposed, name)
         values = {key: value for key, value in wanted.items() if value is not None}
         if wanted.keys() != {changes.PAUSED}:
@@ -166,7 +191,7 @@ class LinkOrders:
             if values.get("writes") == FORWARD != before.get("writes"):
                 await self._check_rights(name, after)
         sealed = dict.fromkeys(wanted) | self._secrets.seal(values)
-        if not given.get("plan"):
+        if not fields.get("plan"):
             await self._controller.commit(lambda ground: changes.alter_link(ground.image, name, sealed))
         return self._describe_now(name)
 
@@ -175,32 +200,36 @@ class LinkOrders:
         async with self._source(name, settings) as source:
             topics = list(filter(source.settings.follows, changes.mirrors_of(self._quorum.proposed, name)))
             answer = await source.metadata(topics, with_rights=True)
-        for each in answer.topics:
-            if not each.error_code and (lacks := missing_rights(each, source.settings)):
+        for topic in answer.topics:
+            if not topic.error_code and (lacks := missing_rights(topic, source.settings)):
                 step = "Grant these rights there, or leave the topic out with topics.exclude."
-                raise ApiError(ErrorCode.POLICY_VIOLATION, f"{each.name}: {lacks}. {step}")
+                raise ApiError(ErrorCode.POLICY_VIOLATION, f"{topic.name}: {lacks}. {step}")
 
-    async def _refresh(self, given: Mapping[str, Any]) -> Rows:
-        name, image, topics = str(given["link_name"]), self._quorum.proposed, sorted(set(map(str, given["topics"])))
+    async def _refresh(self, fields: Mapping[str, Any]) -> Rows:
+        name = str(fields["link_name"])
+        image = self._quorum.proposed
+        topics = sorted(set(map(str, fields["topics"])))
         async with self._source(name) as source:
-            rows = await plan_refresh(image, name, topics, source, self._nodes, force=bool(given.get("force")))
-        if not given.get("plan"):
-            refuse_any({each["topic"]: each["problem"] for each in rows}, "deleted")
+            rows = await plan_refresh(image, name, topics, source, self._nodes, force=bool(fields.get("force")))
+        if not fields.get("plan"):
+            refuse_any({row["topic"]: row["problem"] for row in rows}, "deleted")
             await self._controller.commit(lambda ground: changes.refresh_topics(ground.image, image, topics))
         return rows
 
-    async def _promote(self, given: Mapping[str, Any]) -> Rows:
-        async with self._source(str(given["link_name"])) as source:
-            return await self._homes.promote(given, source)
+    async def _promote(self, fields: Mapping[str, Any]) -> Rows:
+        async with self._source(str(fields["link_name"])) as source:
+            return await self._homes.promote(fields, source)
 
-    async def _stale(self, given: Mapping[str, Any]) -> None:
-        topic, reason = str(given["topic"]), str(given["reason"])
-        await self._controller.commit(lambda ground: changes.mark_stale(ground.image, topic, reason))
+    async def _stale(self, fields: Mapping[str, Any]) -> None:
+        report = parse(fields, _MirrorProblem)
+        await self._controller.commit(lambda ground: changes.mark_stale(ground.image, report.topic, report.reason))
 
-    async def _stop(self, given: Mapping[str, Any]) -> None:
-        topic, reason = str(given["topic"]), str(given["reason"])
-        await self._controller.commit(lambda ground: changes.stop_mirror(ground.image, topic, reason))
+    async def _stop(self, fields: Mapping[str, Any]) -> None:
+        report = parse(fields, _MirrorProblem)
+        await self._controller.commit(
+            lambda ground: changes.stop_mirror(ground.image, report.topic, MirrorState.DIVERGED, report.reason)
+        )
 
-    async def _raise(self, given: Mapping[str, Any]) -> None:
-        least = {(UUID(topic_id), int(index)): int(epoch) for topic_id, index, epoch in given["epochs"]}
+    async def _raise(self, fields: Mapping[str, Any]) -> None:
+        least = {(topic_id, index): epoch for topic_id, index, epoch in parse(fields, _LeastEpochs).epochs}
         await self._controller.commit(lambda ground: changes.raise_epochs(ground.image, least))

@@ -7,9 +7,10 @@ link moves this cluster's ids to a range of its own. Running producers keep thei
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Final
 
+from sprawl.links.homes.messages import LowProducer
 from sprawl.quorum.features import LINKS, UNIQUE_PRODUCERS_SINCE
 from sprawl.quorum.image import MetadataImage
 from sprawl.runtime.turns import in_turns
@@ -41,38 +42,38 @@ def may_be_own(image: MetadataImage, producer_id: int) -> bool:
     return first_producer_id(image.cluster_id) <= producer_id < image.next_producer_id
 
 
-async def low_ids(partitions: Iterable[Partition], now_ms: int) -> list[dict[str, Any]]:
+async def low_ids(partitions: Iterable[Partition], now_ms: int) -> list[LowProducer]:
     """Returns producers with ids of the first range: all in topics of links, and the active ones in other topics."""
-    found: dict[tuple[str, int], dict[str, Any]] = {}
+    producers: dict[tuple[str, int], LowProducer] = {}
     async for partition in in_turns(list(partitions)):
         is_linked = bool(partition.config.sprawl_link or partition.config.sprawl_link_promoted)
-        for number, each in partition.log.producers.items() if partition.leading else ():
-            if number < RANGE and (is_linked or not each.is_silent_since(now_ms - _ACTIVE_MINUTES * 60_000)):
-                transactional = each.coordinator_epoch >= 0 or each.transaction_start >= 0
-                told = {"topic": partition.topic, "id": number, "linked": is_linked, "transactional": transactional}
-                found[partition.topic, number] = told
-    return list(found.values())
+        for number, state in partition.log.producers.items() if partition.leading else ():
+            if number < RANGE and (is_linked or not state.is_silent_since(now_ms - _ACTIVE_MINUTES * 60_000)):
+                transactional = state.coordinator_epoch >= 0 or state.transaction_start >= 0
+                producers[partition.topic, number] = LowProducer(partition.topic, number, is_linked, transactional)
+    return list(producers.values())
 
 
-def why_ids_meet(producers: Sequence[Mapping[str, Any]], topics: Iterable[str]) -> dict[str, str]:
-    """Returns mirrors that have records of a producer with the id of an active one here. `producers`: `low_ids`."""
-    own, asked = {each["id"]: each for each in producers if not each["linked"]}, set(topics)
+def why_ids_meet(producers: Sequence[LowProducer], topics: Iterable[str]) -> dict[str, str]:
+    """Returns the mirrors with a producer whose id an active producer of this cluster has, too."""
+    own = {producer.id: producer for producer in producers if not producer.linked}
+    mirrors = set(topics)
     return {
-        each["topic"]: f"the source has a producer with the same id as {_restart(own[each['id']])}, or use --force"
-        for each in producers
-        if each["topic"] in asked and each["id"] in own
+        producer.topic: f"the source has a producer with the same id as {_restart(own[producer.id])}, or use --force"
+        for producer in producers
+        if producer.topic in mirrors and producer.id in own
     }
 
 
-def why_not_forwarded(producers: Sequence[Mapping[str, Any]]) -> str:
-    """Returns the reason why writes cannot be passed on yet. Those of transactions never are."""
-    own = next((each for each in producers if not each["linked"] and not each["transactional"]), None)
+def why_not_forwarded(producers: Sequence[LowProducer]) -> str:
+    """Returns the reason why writes cannot be passed on yet. Ignores transactions, which are never passed on."""
+    own = next((producer for producer in producers if not producer.linked and not producer.transactional), None)
     return "" if own is None else f"The source may give out the same id as that of {_restart(own)}."
 
 
-def _restart(producer: Mapping[str, Any]) -> str:
-    advice = "give it another transactional id" if producer["transactional"] else "restart it"
+def _restart(producer: LowProducer) -> str:
+    advice = "give it another transactional id" if producer.transactional else "restart it"
     return (
-        f"producer {producer['id']} of the topic {producer['topic']} here, which is older than the first link: "
+        f"producer {producer.id} of the topic {producer.topic} here, which is older than the first link: "
         f"{advice} and wait {_ACTIVE_MINUTES} minutes"
     )

@@ -7,19 +7,32 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
-from uuid import UUID
+
+import msgspec
 
 from sprawl.links.acl_follower import AclFollower
-from sprawl.links.changes import EXCLUDED, PAUSED, mirrors_of
+from sprawl.links.changes import PAUSED, mirrors_of
 from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.follower import FollowerServices, LinkFollower
 from sprawl.links.group_follower import GroupFollower, GroupServices
-from sprawl.links.homes.promoting_leader import Conditions, HomeChange
-from sprawl.links.homes.returning_leader import HomeReturn
+from sprawl.links.homes.messages import (
+    ListLowProducers,
+    ListWrittenEnds,
+    NotReady,
+    PreparePartitions,
+    ReadyToPromote,
+    ReadyToReturn,
+    WayBackOpen,
+    WrittenEnd,
+    parse_question,
+)
+from sprawl.links.homes.promoting_leader import PromotingLeader
+from sprawl.links.homes.returning_leader import ReturningLeader
+from sprawl.links.producer_ids import low_ids
 from sprawl.links.secrets import LinkSecrets
 from sprawl.links.settings import FORWARD, LinkSettings
 from sprawl.links.source import SourceCluster
@@ -31,7 +44,7 @@ from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import ConfigKind, MetadataImage, TopicIdPartition
-from sprawl.quorum.mirrors import EPOCHS, LINK, STALE, STOPPED, has_failed_over, promoted_from
+from sprawl.quorum.mirrors import EPOCHS, LINK, LinkedTopic, MirrorState
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.tasks import cancel_all
@@ -54,22 +67,24 @@ class _RunningLink:
     def __init__(
         self,
         name: str,
-        given: Mapping[str, str],
+        stored: Mapping[str, str],
         source: SourceCluster,
         services: FollowerServices,
         group_services: GroupServices,
         cluster_id: str,
     ) -> None:
-        """`given`: the settings, as the metadata have them."""
         self._name = name
-        self.given = given
+        self.stored = stored
+        """The settings as the metadata have them, with sealed secrets."""
         self.source = source
         self.follower = LinkFollower(self.source, services)
         self.groups = GroupFollower(name, self.source, group_services)
         self.back_writer = BackWriter(self.source, cluster_id, services.clock)
         self.forwarder = WriteForwarder(self.source, self.follower, services.clock)
-        self.home_change = HomeChange(self.source, self.follower, self.forwarder, services.raise_epochs, services.clock)
-        self.home_return = HomeReturn(self.back_writer, self.home_change.hold)
+        self.promoting = PromotingLeader(
+            self.source, self.follower, self.forwarder, services.raise_epochs, services.clock
+        )
+        self.returning = ReturningLeader(self.back_writer, self.promoting.hold)
         self.watcher: LinkWatcher | None = None
         self.acls: AclFollower | None = None
         self._following = (
@@ -96,7 +111,9 @@ class _RunningLink:
 
     async def stop_watching(self) -> None:
         await cancel_all(self._watching)
-        self._watching, self.watcher, self.acls = [], None, None
+        self._watching = []
+        self.watcher = None
+        self.acls = None
 
     async def stop(self) -> None:
         await self.stop_watching()
@@ -104,7 +121,7 @@ class _RunningLink:
             task.cancel()
         await asyncio.wait(self._following)
         self.back_writer.close()
-        await self.home_change.close()
+        await self.promoting.close()
         self.forwarder.close()
         await self.source.close()
 
@@ -166,22 +183,25 @@ class LinkService:
     async def _change_links(self, image: MetadataImage) -> bool:
         """Starts and stops links as the image says. Returns True if there are others now."""
         wanted = {
-            name: given for name, given in image.configs.get(ConfigKind.LINK, {}).items() if given.get(PAUSED) != "true"
+            name: stored
+            for name, stored in image.configs.get(ConfigKind.LINK, {}).items()
+            if stored.get(PAUSED) != "true"
         }
-        changed, self._unusable = False, {}
-        for name in [name for name, link in self._links.items() if wanted.get(name) != link.given]:
+        changed = False
+        self._unusable = {}
+        for name in [name for name, link in self._links.items() if wanted.get(name) != link.stored]:
             await self._links.pop(name).stop()
             changed = True
-        for name, given in wanted.items():
+        for name, stored in wanted.items():
             if name not in self._links:
                 try:
-                    source = SourceCluster(name, LinkSettings.of(self._secrets.open(given)), self._runtime)
+                    source = SourceCluster(name, LinkSettings.of(self._secrets.open(stored)), self._runtime)
                 except ApiError as problem:
                     log.error("link %s cannot run with its settings: %s", name, problem)
                     self._unusable[name] = problem.message
                     continue
                 self._links[name] = _RunningLink(
-                    name, given, source, self._services, self._group_services, image.cluster_id
+                    name, stored, source, self._services, self._group_services, image.cluster_id
                 )
                 changed = True
         for link in self._links.values():
@@ -194,23 +214,26 @@ class LinkService:
     def _change_topic(self, image: MetadataImage, name: str) -> None:
         self._unready.discard(name)
         own = image.config(ConfigKind.TOPIC, name)
-        (copier, starts), shifts = self._copier_of(own), EpochShift.read(own.get(EPOCHS, ""))
+        linked = LinkedTopic.of(own)
+        copier = self._copier_of(linked)
+        shifts = EpochShift.read(own.get(EPOCHS, ""))
         former_copier, former = self._led.pop(name, (None, []))
         led: list[TopicIdPartition] = []
         if copier is not None:
             topic = image.topics[name]
-            for each in topic.partitions:
-                if each.leader != self._quorum.node_id:
-                    continue
-                partition, key = self._partitions.find_by_id(topic.id, each.index), (topic.id, each.index)
+            for index in (
+                partition.index for partition in topic.partitions if partition.leader == self._quorum.node_id
+            ):
+                partition = self._partitions.find_by_id(topic.id, index)
                 if partition is None or not partition.leading:
                     self._unready.add(name)
-                elif isinstance(copier, LinkFollower):
-                    led.append(key)
-                    copier.follow(key, partition, shifts[each.index] if each.index < len(shifts) else EpochShift())
-                elif each.index < len(starts):
-                    led.append(key)
-                    copier.write(key, partition, starts[each.index])
+                    continue
+                key = topic.id, index
+                led.append(key)
+                if isinstance(copier, LinkFollower):
+                    copier.follow(key, partition, shifts[index] if index < len(shifts) else EpochShift())
+                else:  # a partition that was added after the promotion goes back from its beginning
+                    copier.write(key, partition, linked.ends[index] if index < len(linked.ends) else 0)
         if former_copier is not None:
             for key in former:
                 if former_copier is not copier or key not in led:
@@ -218,17 +241,16 @@ class LinkService:
         if copier is not None and led:
             self._led[name] = copier, led
 
-    def _copier_of(self, own: Mapping[str, str]) -> tuple[LinkFollower | BackWriter | None, list[int]]:
-        """Returns the object that copies a topic with these settings from its source, or back to it after a promotion.
-        None: the topic is not copied. For the way back, adds where it begins."""
-        link = None if STOPPED in own else self._links.get(own.get(LINK, ""))
-        if link is not None:
-            return link.follower, []
-        name, ends = promoted_from(own)
-        link = self._links.get(name)
-        if link is None or link.source.settings.writes != FORWARD or has_failed_over(own):
-            return None, []
-        return link.back_writer, ends
+    def _copier_of(self, topic: LinkedTopic) -> LinkFollower | BackWriter | None:
+        """Returns the object that copies a topic from its source, or back to the source; None if nothing is copied."""
+        link = self._links.get(topic.link)
+        if link is None:
+            return None
+        if topic.state is MirrorState.FOLLOWING:
+            return link.follower
+        if topic.state is MirrorState.PROMOTED and link.source.settings.writes == FORWARD:
+            return link.back_writer
+        return None
 
     def _share_limits(self, image: MetadataImage) -> None:
         """Lets each node use its part of a link's limit."""
@@ -239,12 +261,12 @@ class LinkService:
 
     async def before_first_member(self, group: str) -> None:
         """Brings the offsets of a group up to date that begins to read here, as far as the sources answer in time."""
-        asking = [asyncio.create_task(each.groups.bring_up_to_date(group)) for each in self._links.values()]
+        asking = [asyncio.create_task(link.groups.bring_up_to_date(group)) for link in self._links.values()]
         if not asking:
             return
         done, late = await asyncio.wait(asking, timeout=_CHANGE_SECONDS)
         await cancel_all(late)
-        problems = [problem for each in done if (problem := each.exception()) is not None]
+        problems = [problem for task in done if (problem := task.exception()) is not None]
         for problem in problems:
             if not isinstance(problem, ApiError | ClientError):
                 raise problem
@@ -255,29 +277,41 @@ class LinkService:
     def forwarder_of(self, partition: Partition) -> WriteForwarder | None:
         """Returns the object that passes producers' records on, or holds them; None if no running link does that."""
         if partition.replica.holds_producers:
-            return next((each.forwarder for each in self._links.values() if each.forwarder.holds(partition)), None)
+            return next((link.forwarder for link in self._links.values() if link.forwarder.holds(partition)), None)
         link = self._links.get(partition.config.sprawl_link)
         return None if link is None or link.source.settings.writes != FORWARD else link.forwarder
 
-    async def prepare_change(self, given: Mapping[str, Any]) -> list[dict[str, Any]]:
-        """Prepares partitions that this node leads. Returns the state of each (`HomeChange.prepare`,
-        `HomeReturn.prepare`)."""
-        link = self._links.get(str(given["link_name"]))
-        if link is None:
-            return [{"problem": "the link does not run on its leader"} for _ in given["partitions"]]
-        keys, hold = [(UUID(given["topic_id"]), int(index)) for index in given["partitions"]], bool(given["hold"])
-        if given.get("returning"):
-            return await asyncio.gather(*(link.home_return.prepare(key, hold=hold) for key in keys))
-        conditions = Conditions(int(given["quiet"]), bool(given["force"]))
-        return await asyncio.gather(*(link.home_change.prepare(key, conditions, hold=hold) for key in keys))
+    async def answer(self, fields: Mapping[str, Any]) -> list[Any]:
+        """Answers a `LeaderQuestion` about the partitions that this node leads, as JSON values. Raises `ApiError`."""
+        items: Sequence[msgspec.Struct]
+        match parse_question(fields):
+            case PreparePartitions() as question:
+                items = await self._prepare_change(question)
+            case ListWrittenEnds(link_name):
+                items = self._written(link_name)
+            case ListLowProducers():
+                items = await low_ids(self._partitions, self._runtime.clock.wall_ms())
+        return [msgspec.to_builtins(item) for item in items]
 
-    def written(self, name: str) -> list[dict[str, Any]]:
+    async def _prepare_change(
+        self, question: PreparePartitions
+    ) -> Sequence[ReadyToPromote | ReadyToReturn | WayBackOpen | NotReady]:
+        """Prepares partitions that this node leads for a change of their home."""
+        link = self._links.get(question.link_name)
+        keys = [(question.topic_id, index) for index in question.partitions]
+        if link is None:
+            return [NotReady("the link does not run on its leader")] * len(keys)
+        if question.returning:
+            return await asyncio.gather(*(link.returning.prepare(key, hold=question.hold) for key in keys))
+        return await asyncio.gather(*(link.promoting.prepare(key, question) for key in keys))
+
+    def _written(self, name: str) -> list[WrittenEnd]:
         """Returns the offsets up to which the source has the promoted partitions that this node leads."""
         link = self._links.get(name)
         return [
-            {"place": each.place, "end": end}
-            for each in (() if link is None else link.back_writer.partitions.values())
-            if (end := each.end if each.left_behind is None else each.left_behind.first) is not None
+            WrittenEnd(written.place, end)
+            for written in (() if link is None else link.back_writer.partitions.values())
+            if (end := written.end if written.left_behind is None else written.left_behind.first) is not None
         ]
 
     # -- for operators ----------------------------------------------------------------------------------------------
@@ -287,7 +321,8 @@ class LinkService:
         link = self._links.get(name)
         if link is None or link.watcher is None:
             return {"problem": self._unusable[name]} if name in self._unusable else {}
-        watcher, acls = link.watcher, link.acls
+        watcher = link.watcher
+        acls = link.acls
         return {
             "source_id": watcher.source_id or None,
             "looked_at": watcher.looked_at,
@@ -328,10 +363,11 @@ class LinkService:
         """Returns topics that no longer follow or are stale, with the link and the reason, without those that an
         operator excluded. Only the controller tells them."""
         topics = self._quorum.image.configs.get(ConfigKind.TOPIC, {}) if self._quorum.in_charge else {}
+        mirrors = {name: LinkedTopic.of(own) for name, own in topics.items() if LINK in own}
         return {
-            topic: (own[LINK], reason)
-            for topic, own in topics.items()
-            if (reason := own.get(STOPPED) or own.get(STALE)) and reason != EXCLUDED
+            name: (mirror.link, reason)
+            for name, mirror in mirrors.items()
+            if (reason := mirror.stop_reason or mirror.stale) and mirror.state is not MirrorState.EXCLUDED
         }
 
     def left_behind(self) -> dict[tuple[str, int], tuple[str, str]]:
@@ -345,7 +381,8 @@ class LinkService:
 
     async def progress(self, name: str) -> dict[str, Any]:
         """Returns the partitions that this node follows through a link, and the groups that it coordinates."""
-        link, now = self._links.get(name), self._runtime.clock.monotonic()
+        link = self._links.get(name)
+        now = self._runtime.clock.monotonic()
         if link is None:
             return {"partitions": [], "written_back": [], "groups": []}
         partitions = [

@@ -10,6 +10,8 @@ from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
+
 from sprawl.config.identity import secret_in
 from sprawl.handlers.forwarder import ask_controller
 from sprawl.node.feature import NodeFeature, NodeParts
@@ -25,6 +27,7 @@ from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
+    from sprawl.links.homes.messages import LeaderQuestion
     from sprawl.links.orders import LinkOrders
     from sprawl.links.secrets import LinkSecrets
     from sprawl.links.service import LinkService
@@ -183,44 +186,41 @@ class LinksFeature(NodeFeature):
             return {"partitions": [], "written_back": [], "groups": []}
         return await mirrors.progress(str(given["link_name"]))
 
-    async def _answer_node(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
+    async def _answer_node(self, requester: Requester, fields: Mapping[str, Any]) -> list[Any]:
         """Raises `ApiError`."""
         check_access(self._metadata.authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
-        return await self._answer(given)
+        return await self._answer(fields)
 
-    async def _answer(self, given: Mapping[str, Any]) -> list[dict[str, Any]]:
-        """Answers a question about the partitions that this node leads, or prepares some for a change of their home."""
+    async def _answer(self, fields: Mapping[str, Any]) -> list[Any]:
+        """Answers a `LeaderQuestion`. Both are JSON values. Raises `ApiError`."""
         if self.service is None:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "no link runs here yet")
-        if given.get("question") == "producers":
-            from sprawl.links.producer_ids import low_ids
-
-            return await low_ids(self._records.partitions, self._node.runtime.clock.wall_ms())
-        if given.get("question") == "written":
-            return self.service.written(str(given["link_name"]))
-        return await self.service.prepare_change(given)
+        return await self.service.answer(fields)
 
     async def _written(self, link: str) -> dict[tuple[str, int], int]:
-        found: dict[tuple[str, int], int] = {}
-        for node in [each.id for each in self._node.image().brokers.values() if not each.fenced]:
-            with suppress(ApiError, ClientError):  # offsets in its partitions wait for the next look
-                told = await self._ask_leader(node, question="written", link_name=link)
-                found |= {tuple(each["place"]): each["end"] for each in told}
-        return found
+        from sprawl.links.homes.messages import ListWrittenEnds, WrittenEnd, parse
 
-    async def _ask_leader(self, node: int, **given: Any) -> list[dict[str, Any]]:
+        ends: dict[tuple[str, int], int] = {}
+        for node in [broker.id for broker in self._node.image().brokers.values() if not broker.fenced]:
+            with suppress(ApiError, ClientError):  # offsets in its partitions wait for the next look
+                answer = parse(await self._ask_leader(node, ListWrittenEnds(link)), list[WrittenEnd])
+                ends |= {written.place: written.end for written in answer}
+        return ends
+
+    async def _ask_leader(self, node: int, question: LeaderQuestion) -> list[Any]:
         """Returns a node's `_answer`. Raises `ApiError`, `ClientError`."""
+        fields = msgspec.to_builtins(question)
         if node == self._node.identity.node_id:
-            return await self._answer(given)
-        lane = next(each for each in count() if (node, each) not in self._asking)
+            return await self._answer(fields)
+        lane = next(lane for lane in count() if (node, lane) not in self._asking)
         self._asking.add((node, lane))
         try:
-            found: list[dict[str, Any]] = await self._node.ask_node(
-                node, _PROMOTION, given, _PROMOTION_SECONDS, f"{_PROMOTION} {lane}"
+            answer: list[Any] = await self._node.ask_node(
+                node, _PROMOTION, fields, _PROMOTION_SECONDS, f"{_PROMOTION} {lane}"
             )
         finally:
             self._asking.remove((node, lane))
-        return found
+        return answer
 
     async def _ask(self, order: str, **given: Any) -> Any:
         """Asks the controller as this node. Raises `ApiError`, `ClientError`."""

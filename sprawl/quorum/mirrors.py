@@ -1,13 +1,14 @@
 """Rules for mirrors: topics whose records come from another cluster, through a link.
 
 The topic setting `sprawl.link` names the link. Records, offsets and most settings of a mirror are the source's. Only
-`sprawl/links` changes them.
+`sprawl/links` changes them. `LinkedTopic` reads and writes the settings that store a topic's `MirrorState`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from enum import Enum
 from typing import Final
 
 from sprawl.config.topics import TopicConfig
@@ -43,6 +44,118 @@ _LOST: Final = ":lost"
 _RETENTION: Final = ("retention.ms", "retention.bytes")
 
 
+class MirrorState(Enum):
+    """A topic's relation to a link. The values of stopped states are stored, and must not change."""
+
+    ORDINARY = "ordinary"
+    """The topic belongs to no link."""
+    FOLLOWING = "following"
+    EXCLUDED = "excluded"
+    """Stopped while the link's settings exclude the topic."""
+    SOURCE_GONE = "source-gone"
+    """Stopped while the link does not see the topic at the source."""
+    RECREATED = "recreated"
+    """Stopped for good, because the source has another topic of this name."""
+    DIVERGED = "diverged"
+    """Stopped for good, because the source's log does not continue this one."""
+    PROMOTED = "promoted"
+    """The home is here. The link still exchanges offsets of groups, and may write records back."""
+    FAILED_OVER = "failed-over"
+    """Promoted without the source. The link copies nothing of the topic any more."""
+
+
+_S: Final = MirrorState
+TRANSITIONS: Final[Mapping[MirrorState, set[MirrorState]]] = {
+    _S.ORDINARY: {_S.FOLLOWING},  # only when the link creates the topic
+    _S.FOLLOWING: {_S.EXCLUDED, _S.SOURCE_GONE, _S.RECREATED, _S.DIVERGED, _S.PROMOTED, _S.FAILED_OVER},
+    _S.EXCLUDED: {_S.FOLLOWING, _S.SOURCE_GONE, _S.RECREATED, _S.FAILED_OVER},
+    _S.SOURCE_GONE: {_S.FOLLOWING, _S.EXCLUDED, _S.RECREATED, _S.FAILED_OVER},
+    _S.RECREATED: {_S.FAILED_OVER},
+    _S.DIVERGED: {_S.FAILED_OVER},
+    _S.PROMOTED: {_S.FOLLOWING, _S.ORDINARY},  # a return; the deletion of the link
+    _S.FAILED_OVER: {_S.ORDINARY},
+}
+"""The states that may follow each state. `link refresh` is no transition, because it deletes the topic."""
+STOP_REASONS: Final[Mapping[MirrorState, str]] = {
+    _S.EXCLUDED: "the link's settings exclude it",
+    _S.SOURCE_GONE: "the topic was deleted at the source, or the link may not see it any more",
+    _S.RECREATED: "the topic was deleted and created again at the source",
+    _S.DIVERGED: "the source's records do not continue this copy",
+}
+_STOP_CODES: Final = {state.value: state for state in STOP_REASONS}
+_STOPS_OF_VERSION_0_1: Final = {
+    "the link's settings exclude it": _S.EXCLUDED,
+    "the topic was deleted at the source, or the link may not see it any more": _S.SOURCE_GONE,
+    "the topic was deleted and created again at the source": _S.RECREATED,
+}
+"""Version 0.1 stored these sentences without a code. Its other sentences mean `DIVERGED`."""
+
+
+@dataclass(frozen=True, slots=True)
+class LinkedTopic:
+    """A topic's state, with the data that belong to the state.
+
+    It is stored in the settings that nodes of version 0.1 read, too:
+
+        sprawl.link            LINK                    a mirror
+        sprawl.link.stopped    CODE: REASON            a mirror in a stopped state
+        sprawl.link.stale      REASON                  a mirror that may have missed deletions
+        sprawl.link.promoted   LINK:END,END[:lost]     promoted, or failed over
+    """
+
+    state: MirrorState = MirrorState.ORDINARY
+    link: str = ""
+    """The link that the topic follows, or followed until its promotion."""
+    stop_reason: str = ""
+    """Text for operators; empty unless the mirror is stopped."""
+    stale: str = ""
+    """Reason why the mirror may have missed deletions. It outlasts a stop."""
+    ends: tuple[int, ...] = ()
+    """End of each partition at the promotion. Partitions that were added later have none."""
+
+    @classmethod
+    def of(cls, own: Mapping[str, str]) -> LinkedTopic:
+        """Reads the settings that a topic itself has."""
+        if LINK in own:
+            state, reason = _read_stop(own[STOPPED]) if STOPPED in own else (MirrorState.FOLLOWING, "")
+            return cls(state, own[LINK], reason, own.get(STALE, ""))
+        if PROMOTED not in own:
+            return cls()
+        state = MirrorState.FAILED_OVER if own[PROMOTED].endswith(_LOST) else MirrorState.PROMOTED
+        link, _, ends = own[PROMOTED].removesuffix(_LOST).partition(":")
+        return cls(state, link, ends=tuple(int(end) for end in ends.split(",") if end))
+
+    def settings(self) -> dict[str, str | None]:
+        """Returns the settings that store this state. None: the topic must not have the setting."""
+        lost = _LOST if self.state is MirrorState.FAILED_OVER else ""
+        return {
+            LINK: self.link if self.is_mirror else None,
+            STOPPED: f"{self.state.value}: {self.stop_reason}" if self.state in STOP_REASONS else None,
+            STALE: self.stale or None,
+            PROMOTED: f"{self.link}:{','.join(map(str, self.ends))}{lost}" if self.is_promoted else None,
+        }
+
+    @property
+    def is_mirror(self) -> bool:
+        return self.state is MirrorState.FOLLOWING or self.state in STOP_REASONS
+
+    @property
+    def is_promoted(self) -> bool:
+        """Returns True after a failover, too."""
+        return self.state in (MirrorState.PROMOTED, MirrorState.FAILED_OVER)
+
+    def may_become(self, state: MirrorState) -> bool:
+        return state in TRANSITIONS[self.state]
+
+
+def _read_stop(stored: str) -> tuple[MirrorState, str]:
+    """Returns the state and the reason in a value of `sprawl.link.stopped`."""
+    code, _, reason = stored.partition(": ")
+    if code in _STOP_CODES:
+        return _STOP_CODES[code], reason
+    return _STOPS_OF_VERSION_0_1.get(stored, MirrorState.DIVERGED), stored
+
+
 def check_mirror_settings(topic: str, before: Mapping[str, str], after: Mapping[str, str]) -> None:
     """Refuses changes that only a link makes. Raises `ApiError`."""
     changed = {name for name in {*before, *after} if before.get(name) != after.get(name)}
@@ -56,20 +169,14 @@ def check_mirror_settings(topic: str, before: Mapping[str, str], after: Mapping[
         )
 
 
-def promoted_setting(link: str, ends: Sequence[int], *, lost: bool) -> str:
-    """Returns the value of `sprawl.link.promoted`: the former link, and where each partition ended then."""
-    return f"{link}:{','.join(map(str, ends))}{_LOST if lost else ''}"
-
-
 def promoted_from(own: Mapping[str, str]) -> tuple[str, list[int]]:
-    """Reads that value. The link is empty for all other topics."""
-    link, _, ends = own.get(PROMOTED, "").removesuffix(_LOST).partition(":")
-    return link, [int(each) for each in ends.split(",")] if ends else []
+    """Returns the former link of a promoted topic, and its ends. The link is empty for all other topics."""
+    topic = LinkedTopic.of(own)
+    return topic.link if topic.is_promoted else "", list(topic.ends)
 
 
 def has_failed_over(own: Mapping[str, str]) -> bool:
-    """Returns True for a topic that was promoted without its source. The link copies nothing of it any more."""
-    return own.get(PROMOTED, "").endswith(_LOST)
+    return LinkedTopic.of(own).state is MirrorState.FAILED_OVER
 
 
 def kept_settings(own: Mapping[str, str]) -> dict[str, str]:
@@ -100,5 +207,5 @@ def mirror_config(config: TopicConfig, own: Mapping[str, str]) -> TopicConfig:
 def refuse_producer(topic: str, config: TopicConfig) -> ApiError:
     why = f"it follows another cluster through the link {config.sprawl_link!r}, and is not promoted"
     if config.sprawl_link_stopped:
-        why = f"it is a copy from another cluster, and {config.sprawl_link_stopped}"
+        why = f"it is a copy from another cluster, and {_read_stop(config.sprawl_link_stopped)[1]}"
     return ApiError(ErrorCode.POLICY_VIOLATION, f"{topic} is read-only here, because {why}: produce there")

@@ -18,8 +18,8 @@ from sprawl.quorum.config_changes import ConfigChange, ConfigOperation, ConfigTa
 from sprawl.quorum.delta import apply
 from sprawl.quorum.features import LINKS, UNIQUE_PRODUCERS_SINCE
 from sprawl.quorum.image import BrokerImage, ConfigKind, MetadataImage
-from sprawl.quorum.mirrors import EPOCHS, LINK, PROMOTED, STOPPED, check_may_grow, promoted_from
-from sprawl.quorum.records import FeatureLevelRecord, MetadataRecord, ProducerIdsRecord
+from sprawl.quorum.mirrors import EPOCHS, LINK, PROMOTED, STOPPED, LinkedTopic, MirrorState, check_may_grow
+from sprawl.quorum.records import ConfigRecord, FeatureLevelRecord, MetadataRecord, ProducerIdsRecord
 from sprawl.quorum.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
 from sprawl.quorum.topic_changes import Ground, WantedTopic, create_topic
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -123,9 +123,56 @@ def test_a_topic_that_is_excluded_later_stops_until_it_is_included_again(cluster
     cluster.follow(ORDERS)
     others = LinkSettings.of({**SETTINGS, "topics.exclude": "orders"})
     cluster.change(lambda ground: changes.leave_topics(ground.image, "old", others, ["orders"]))
-    assert cluster.settings()[STOPPED] == changes.EXCLUDED
+    assert changes.linked_topic(cluster.image, "orders").state is MirrorState.EXCLUDED
     cluster.follow(ORDERS)
     assert STOPPED not in cluster.settings()
+
+
+@pytest.mark.parametrize(
+    ("sentence", "state", "goes_on"),
+    [
+        ("the link's settings exclude it", MirrorState.EXCLUDED, True),
+        ("the topic was deleted at the source, or the link may not see it any more", MirrorState.SOURCE_GONE, True),
+        ("the topic was deleted and created again at the source", MirrorState.RECREATED, False),
+        ("the source has lost records from offset 7 on", MirrorState.DIVERGED, False),
+    ],
+)
+def test_stops_that_version_0_1_stored_are_understood(
+    cluster: Cluster, sentence: str, state: MirrorState, goes_on: bool
+) -> None:
+    cluster.follow(ORDERS)
+    stop = ConfigRecord(resource_type=ConfigKind.TOPIC, resource_name="orders", name=STOPPED, value=sentence)
+    cluster.change(lambda _: [stop])
+    assert LinkedTopic.of(cluster.settings()) == LinkedTopic(state, "old", sentence)
+    cluster.follow(ORDERS)
+    assert (STOPPED not in cluster.settings()) is goes_on
+
+
+def test_a_stop_is_stored_as_a_code_that_its_reason_cannot_change(cluster: Cluster) -> None:
+    cluster.follow(ORDERS)
+    reason = "the link's settings exclude it"
+    cluster.change(lambda ground: changes.stop_mirror(ground.image, "orders", MirrorState.DIVERGED, reason))
+    cluster.follow(ORDERS)
+    assert cluster.settings()[STOPPED] == f"diverged: {reason}"
+    assert changes.mirrors_of(cluster.image, "old") == {"orders": reason}
+
+
+def test_a_stale_mirror_is_still_stale_after_a_stop(cluster: Cluster) -> None:
+    cluster.follow(ORDERS)
+    cluster.change(lambda ground: changes.mark_stale(ground.image, "orders", "too late"))
+    cluster.change(lambda ground: changes.stop_mirror(ground.image, "orders", MirrorState.EXCLUDED))
+    cluster.follow(ORDERS)
+    assert LinkedTopic.of(cluster.settings()) == LinkedTopic(MirrorState.FOLLOWING, "old", stale="too late")
+
+
+def test_a_stopped_mirror_is_not_promoted_and_a_promoted_topic_is_not_stopped(cluster: Cluster) -> None:
+    cluster.follow(ORDERS)
+    cluster.change(lambda ground: changes.stop_mirror(ground.image, "orders", MirrorState.SOURCE_GONE))
+    with pytest.raises(ApiError, match="changed meanwhile"):
+        changes.promote_topic(cluster.image, "orders", [7, 8], {})
+    cluster.follow(ORDERS)
+    cluster.change(lambda ground: changes.promote_topic(ground.image, "orders", [7, 8], {}))
+    assert changes.stop_mirror(cluster.image, "orders", MirrorState.DIVERGED) == []
 
 
 def test_the_next_link_goes_on_with_the_copies_of_a_deleted_one(cluster: Cluster) -> None:
@@ -189,7 +236,7 @@ def test_a_promoted_topic_is_an_ordinary_one_in_a_new_epoch(cluster: Cluster) ->
         cluster.follow(ORDERS)
     target = ConfigTarget(ConfigKind.TOPIC, "orders")
     cluster.change(lambda ground: config_changes.replace_all(ground.image, BrokerConfig(), target, {}))
-    assert promoted_from(cluster.settings()) == ("old", [7, 8])
+    assert LinkedTopic.of(cluster.settings()) == LinkedTopic(MirrorState.PROMOTED, "old", ends=(7, 8))
     cluster.change(lambda ground: changes.delete_link(ground.image, "old"))
     assert cluster.settings() == {}
 
@@ -221,7 +268,7 @@ def test_a_topic_that_has_failed_over_is_marked_so(cluster: Cluster) -> None:
     cluster.follow(replace(ORDERS, id=UUID(int=8)))
     cluster.change(lambda ground: changes.promote_topic(ground.image, "orders", [7, 8], {}, lost=True))
     assert cluster.settings() == {"cleanup.policy": "compact", PROMOTED: "old:7,8:lost"}
-    assert promoted_from(cluster.settings()) == ("old", [7, 8])
+    assert LinkedTopic.of(cluster.settings()) == LinkedTopic(MirrorState.FAILED_OVER, "old", ends=(7, 8))
 
 
 def test_a_promoted_topic_keeps_a_retention_of_its_own(cluster: Cluster) -> None:

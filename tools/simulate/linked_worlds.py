@@ -270,7 +270,7 @@ _NO_MARGIN: Final = Mutant("", "sprawl.links.changes:_ahead_of", "+ EPOCHS_AHEAD
 """Each election at the source needs a new leader epoch at the copy. This is no bug."""
 _FORWARDER: Final = "sprawl.links.writes.forwarder:WriteForwarder"
 _UNCHECKED_END: Final = Mutant(
-    "", "sprawl.links.homes.promoting_leader:HomeChange._check_end", "if broker is not None and", "if 1 or"
+    "", "sprawl.links.homes.promoting_leader:PromotingLeader._check_end", "if broker is not None and", "if 1 or"
 )
 """Removes the second guard against records that only the source has."""
 _LOSES_RECORDS: Final = {"unclean": True, "low_epochs": False, "moves": False}
@@ -307,7 +307,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "held-records-appended-before-the-last-read",
-        "sprawl.links.homes.promoting_leader:HomeChange.prepare",
+        "sprawl.links.homes.promoting_leader:PromotingLeader.prepare",
         "last = await self._catch_up(key, mirror)",
         "last = partition.high_watermark",
         also=_UNCHECKED_END,
@@ -315,7 +315,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "home-changed-before-the-replicas-have-everything",
-        "sprawl.links.homes.promoting_leader:HomeChange._catch_up",
+        "sprawl.links.homes.promoting_leader:PromotingLeader._catch_up",
         "while partition.high_watermark < end",
         "while partition.log.log_end_offset < end",
         also=_UNCHECKED_END,
@@ -323,7 +323,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "unanswered-request-forgotten",
-        "sprawl.links.homes.promoting_leader:HomeChange.prepare",
+        "sprawl.links.homes.promoting_leader:PromotingLeader.prepare",
         "await self._forwarder.answered(partition)",
         "pass",
         world={**_MOVES, "ambush": "slow_source"},

@@ -18,12 +18,13 @@ from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _KEEP_ALL: Final = {"retention.ms": "-1", "retention.bytes": "-1"}
-"""The source does not tell any more what it kept."""
+"""Retention after a failover, because the lost source cannot tell its own."""
 
 
 async def plan_failover(image: MetadataImage, topics: Sequence[str], nodes: BrokerRequests) -> dict[str, str]:
     """Returns each topic with its open transactions. Raises `ApiError`."""
-    ends, stable = await ends_of(image, topics, nodes), await ends_of(image, topics, nodes, committed=True)
+    ends = await ends_of(image, topics, nodes)
+    stable = await ends_of(image, topics, nodes, committed=True)
     return {
         topic: ", ".join(
             f"partition {index}: the open transaction from offset {stable[topic][index]} on will be aborted"
@@ -40,7 +41,9 @@ async def fail_over(image: MetadataImage, topics: Sequence[str], controller: Con
 
     def decide(ground: Ground) -> list[MetadataRecord]:
         return [
-            record for each in topics for record in promote_topic(ground.image, each, ends[each], _KEEP_ALL, lost=True)
+            record
+            for topic in topics
+            for record in promote_topic(ground.image, topic, ends[topic], _KEEP_ALL, lost=True)
         ]
 
     await controller.commit(decide)
@@ -50,11 +53,15 @@ async def ends_of(
     image: MetadataImage, topics: Sequence[str], nodes: BrokerRequests, *, committed: bool = False
 ) -> dict[str, list[int]]:
     """Returns where the partitions of topics end. Raises `ApiError`."""
-    leaders = {(topic, each.index): Leader(each.leader) for topic in topics for each in image.topics[topic].partitions}
-    found = await offsets_of(nodes, leaders, LATEST, committed=committed, unless=(ClientError,))
+    leaders = {
+        (topic, partition.index): Leader(partition.leader)
+        for topic in topics
+        for partition in image.topics[topic].partitions
+    }
+    answers = await offsets_of(nodes, leaders, LATEST, committed=committed, unless=(ClientError,))
     ends: dict[str, list[int]] = {topic: [] for topic in topics}
-    for (topic, index), told in sorted(found.items()):
-        if told.error_code:
+    for (topic, index), latest in sorted(answers.items()):
+        if latest.error_code:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"The leader of {topic}-{index} does not answer.")
-        ends[topic].append(told.offset)
+        ends[topic].append(latest.offset)
     return ends

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from sprawl.links.changes import linked_topic
 from sprawl.links.producer_ids import may_be_own
-from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.mirrors import PROMOTED, promoted_from
+from sprawl.quorum.image import MetadataImage
 from sprawl.routing.topic_client import LATEST, BrokerRequests, Leader, offsets_of
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
@@ -33,42 +33,42 @@ async def abort_open(
 ) -> set[str]:
     """Writes abort markers to those of the topics that are promoted. Returns topics for which that failed."""
     until = clock.monotonic() + _SECONDS
-    promoted = [topic for topic in topics if PROMOTED in image().config(ConfigKind.TOPIC, topic)]
-    left = [(topic, each.index) for topic in promoted for each in image().topics[topic].partitions]
+    promoted = [topic for topic in topics if linked_topic(image(), topic).is_promoted]
+    left = [(topic, partition.index) for topic in promoted for partition in image().topics[topic].partitions]
     while left and clock.monotonic() < until:
-        asked, left = left[:_AT_ONCE], left[_AT_ONCE:]
-        done = await asyncio.gather(*(_abort(image(), *place, nodes) for place in asked))
+        places, left = left[:_AT_ONCE], left[_AT_ONCE:]
+        done = await asyncio.gather(*(_abort(image(), *place, nodes) for place in places))
         if not all(done):
-            left += [place for place, ended in zip(asked, done, strict=True) if not ended]
+            left += [place for place, ended in zip(places, done, strict=True) if not ended]
             await asyncio.sleep(_PAUSE)
     return {topic for topic, _ in left}
 
 
 async def _abort(image: MetadataImage, topic: str, index: int, nodes: BrokerRequests) -> bool:
     """Returns True if no transaction of the source is open in the partition any more."""
-    _, ends = promoted_from(image.config(ConfigKind.TOPIC, topic))
+    ends = linked_topic(image, topic).ends
     if index >= len(ends):
         return True  # the partition was added, or the topic was deleted, after the promotion
-    now = image.topics[topic].partitions[index]
+    partition = image.topics[topic].partitions[index]
     place = [TopicPartitionIndexes(name=topic, partition_indexes=[index])]
     try:
-        bounds = await offsets_of(nodes, {(topic, index): Leader(now.leader, now.leader_epoch)}, LATEST)
+        bounds = await offsets_of(nodes, {(topic, index): Leader(partition.leader, partition.leader_epoch)}, LATEST)
         if bounds[topic, index].error_code:
             return False  # in its former epoch, the leader may still copy the beginning of a transaction
-        answer = await nodes.ask(DescribeProducersRequest(topics=place), DescribeProducersResponse, now.leader)
-        (told,) = answer.topics[0].partitions
+        answer = await nodes.ask(DescribeProducersRequest(topics=place), DescribeProducersResponse, partition.leader)
+        (described,) = answer.topics[0].partitions
         markers = [
-            _marker(each, place)
-            for each in told.active_producers
-            if each.current_txn_start_offset >= 0
-            and (each.current_txn_start_offset < ends[index] or not may_be_own(image, each.producer_id))
+            _marker(producer, place)
+            for producer in described.active_producers
+            if producer.current_txn_start_offset >= 0
+            and (producer.current_txn_start_offset < ends[index] or not may_be_own(image, producer.producer_id))
         ]
-        if told.error_code or not markers:
-            return not told.error_code
-        written = await nodes.ask(WriteTxnMarkersRequest(markers=markers), WriteTxnMarkersResponse, now.leader)
+        if described.error_code or not markers:
+            return not described.error_code
+        written = await nodes.ask(WriteTxnMarkersRequest(markers=markers), WriteTxnMarkersResponse, partition.leader)
     except (ApiError, ClientError):
         return False
-    return not any(each.topics[0].partitions[0].error_code for each in written.markers)
+    return not any(marker.topics[0].partitions[0].error_code for marker in written.markers)
 
 
 def _marker(producer: ProducerState, place: Sequence[TopicPartitionIndexes]) -> WritableTxnMarker:

@@ -12,11 +12,11 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from sprawl.links.fetcher import MirrorPartition
 from sprawl.links.follower import LinkFollower, RaiseEpochs
+from sprawl.links.homes.messages import NotReady, PreparePartitions, ReadyToPromote
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
 from sprawl.links.writes.forwarder import WriteForwarder
@@ -34,21 +34,11 @@ HOLD_SECONDS: Final = 5.0
 _PAUSE: Final = 0.5
 
 
-@dataclass(frozen=True, slots=True)
-class Conditions:
-    """What an operator asks of a promotion."""
-
-    quiet_seconds: int
-    """Time for which no record may have reached the source without this link."""
-    force: bool
-    """True: open transactions are no obstacle, because they will be aborted."""
-
-
 class _NotReadyError(Exception):
     """The partition cannot be promoted now."""
 
 
-class HomeChange:
+class PromotingLeader:
     def __init__(
         self,
         source: SourceCluster,
@@ -64,40 +54,36 @@ class HomeChange:
         self._clock = clock
         self._watches: set[asyncio.Task[None]] = set()
 
-    async def prepare(self, key: TopicIdPartition, conditions: Conditions, *, hold: bool) -> dict[str, Any]:
-        """Returns where a partition ends, and the leader epoch here, or a `problem`.
-
-        With `hold`, new records of producers wait from then on."""
+    async def prepare(self, key: TopicIdPartition, question: PreparePartitions) -> ReadyToPromote | NotReady:
+        """Waits until all in-sync replicas have the source's records. Holds producers if the question says so."""
         mirror = self._follower.mirrors.get(key)
         if mirror is None or not mirror.partition.leading:
-            return {"problem": "its leader does not follow the source now"}
+            return NotReady("its leader does not follow the source now")
         partition = mirror.partition
+        leader_epoch = partition.leader_epoch
         try:
             async with asyncio.timeout(HOLD_SECONDS):
                 end = await self._catch_up(key, mirror)
             await self._forwarder.latest_answered(partition)
-            await self._check(mirror, conditions, end)
-            if hold:
+            await self._check(mirror, question, end)
+            if question.hold:
                 self.hold(key, partition)
+                leader_epoch = partition.leader_epoch
                 async with asyncio.timeout(HOLD_SECONDS):
                     await self._forwarder.answered(partition)
                     last = await self._catch_up(key, mirror)
-                    if self._source.settings.writes == FORWARD and not conditions.force:
+                    if self._source.settings.writes == FORWARD and not question.force:
                         await self._check_end(key, partition, last)
-                await self._check(mirror, conditions, end := last)
+                await self._check(mirror, question, end := last)
         except _NotReadyError as reason:
-            return {"problem": str(reason), "transactions": list(partition.log.producers.unstable.open)}
+            return NotReady(str(reason), tuple(partition.log.producers.unstable.open))
         except TimeoutError:
             lag = max(mirror.source_end - partition.high_watermark, 0)
             missing = f"{lag} records are still missing on in-sync replicas here" if lag else "the source is slow"
             why = mirror.problem or missing
-            return {"problem": f"not all records came within {HOLD_SECONDS:g} s: {why}"}
-        return {
-            "problem": "",
-            "end": end,
-            "leader_epoch": partition.leader_epoch,
-            "transactional": any(each.coordinator_epoch >= 0 for _, each in partition.log.producers.items()),
-        }
+            return NotReady(f"not all records came within {HOLD_SECONDS:g} s: {why}")
+        transactional = any(producer.coordinator_epoch >= 0 for _, producer in partition.log.producers.items())
+        return ReadyToPromote(leader_epoch, end, transactional)
 
     async def close(self) -> None:
         await cancel_all(self._watches)
@@ -119,7 +105,8 @@ class HomeChange:
 
     async def _catch_up(self, key: TopicIdPartition, mirror: MirrorPartition) -> int:
         """Waits until all in-sync replicas have what the source has now. Returns the high watermark."""
-        partition, end = mirror.partition, None
+        partition = mirror.partition
+        end = None
         while end is None:
             end = await self._source_end(key, partition)
             if end is None:
@@ -132,10 +119,11 @@ class HomeChange:
         return partition.high_watermark
 
     async def _source_end(self, key: TopicIdPartition, partition: Partition) -> int | None:
-        broker, place = self._follower.broker_of(key), (partition.topic, partition.index)
+        broker = self._follower.broker_of(key)
+        place = partition.topic, partition.index
         leaders = {place: Leader(-1 if broker is None else broker)}
-        told = (await offsets_of(self._source, leaders, LATEST, unless=(ClientError,)))[place]
-        return None if told.error_code else told.offset
+        latest = (await offsets_of(self._source, leaders, LATEST, unless=(ClientError,)))[place]
+        return None if latest.error_code else latest.offset
 
     async def _check_end(self, key: TopicIdPartition, partition: Partition, end: int) -> None:
         """Raises `_NotReadyError` if the source may commit more later, which would end the way back."""
@@ -148,10 +136,11 @@ class HomeChange:
             "there. Try again"
         )
 
-    async def _check(self, mirror: MirrorPartition, conditions: Conditions, end: int) -> None:
+    async def _check(self, mirror: MirrorPartition, question: PreparePartitions, end: int) -> None:
         """Raises `_NotReadyError`."""
-        partition, quiet = mirror.partition, conditions.quiet_seconds
-        if partition.last_stable_offset < partition.high_watermark and not conditions.force:
+        partition = mirror.partition
+        quiet = question.quiet
+        if partition.last_stable_offset < partition.high_watermark and not question.force:
             raise _NotReadyError(f"a transaction is open from offset {partition.last_stable_offset} on")
         if not quiet:
             return

@@ -1,20 +1,21 @@
-"""Asks the leaders of a topic to prepare a change of its home, and makes it, for promotions and returns.
+"""Asks the leaders of a topic to prepare a change of its home, and commits the change. For promotions and returns.
 
 The controller changes the home only if the partitions still have the leaders and epochs that have answered. Otherwise
-new leader epochs end the wait of producers, whose records go on as before.
+it begins new leader epochs. These end the wait of producers, whose records go on as before.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final, Generic
 
 from sprawl.links.changes import link_settings, raise_epochs
+from sprawl.links.homes.messages import AskLeader, HomeOrder, NotReady, PreparePartitions, Ready, parse_readiness
 from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import MetadataImage
+from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.quorum.records import MetadataRecord
 from sprawl.quorum.topic_changes import Ground
 from sprawl.runtime import Clock
@@ -26,34 +27,32 @@ _AT_ONCE: Final = 8
 _SECONDS: Final = 15.0
 """Time after which no further topic is begun, because the caller does not wait forever."""
 
-AskLeader = Callable[..., Awaitable[list[dict[str, Any]]]]
-"""Asks a node to prepare partitions that it leads (`LinkService.prepare_change`). Raises `ApiError`, `ClientError`."""
-
 
 @dataclass(frozen=True, slots=True)
-class PreparedTopic:
-    """A topic whose leaders were asked."""
+class PreparedTopic(Generic[Ready]):
+    """A topic whose leaders are all ready."""
 
-    problem: str
-    """Reason why its home cannot change now; empty if it can."""
-    places: Sequence[tuple[int, int]]
-    """The leader and the leader epoch of each partition."""
-    states: Sequence[Mapping[str, Any]]
-    """The leaders' answers for each partition."""
+    topic: TopicImage
+    partitions: Sequence[Ready]
+    """The leaders' answers, by partition index."""
 
 
 class TopicLeaders:
-    def __init__(self, link: str, controller: Controller, ask_leader: AskLeader, clock: Clock) -> None:
-        self._link = link
+    def __init__(
+        self, order: HomeOrder, controller: Controller, ask_leader: AskLeader, clock: Clock, *, returning: bool
+    ) -> None:
+        self._order = order
         self._controller = controller
         self._ask_leader = ask_leader
         self._clock = clock
+        self._returning = returning
         self._turns = asyncio.Semaphore(_AT_ONCE)
-        """Each question takes a connection to the leader."""
+        """Limits the topics that are prepared, because each question takes a connection to the leader."""
 
-    async def for_each(self, topics: Sequence[str], change: Callable[[str], Awaitable[str]]) -> dict[str, str]:
-        """Changes one topic after the other, a few at once. Returns each with the problem that `change` returns."""
-        until, turns = self._clock.monotonic() + _SECONDS, asyncio.Semaphore(_AT_ONCE)
+    async def change_all(self, topics: Sequence[str], change: Callable[[str], Awaitable[str]]) -> dict[str, str]:
+        """Calls `change` for a few topics at a time. Returns each topic with the problem that `change` returns."""
+        until = self._clock.monotonic() + _SECONDS
+        turns = asyncio.Semaphore(_AT_ONCE)
 
         async def in_turn(topic: str) -> str:
             async with turns:
@@ -63,70 +62,77 @@ class TopicLeaders:
 
         return dict(zip(topics, await asyncio.gather(*map(in_turn, topics)), strict=True))
 
-    async def prepare(self, image: MetadataImage, topic: str, **conditions: Any) -> PreparedTopic:
-        """Asks the leaders of all partitions."""
-        present = image.topics[topic]
+    async def prepare(self, topic: TopicImage, ready: type[Ready], *, hold: bool) -> PreparedTopic[Ready] | NotReady:
+        """Asks the leaders of all partitions. With `hold`, the caller must `commit` or `release` the topic."""
         led: defaultdict[int, list[int]] = defaultdict(list)
-        for each in present.partitions:
-            led[each.leader].append(each.index)
-
-        async def ask(leader: int, partitions: list[int]) -> dict[int, dict[str, Any]]:
-            given = {"link_name": self._link, "topic_id": str(present.id), "partitions": partitions}
-            try:
-                answer = await self._ask_leader(leader, **given, **conditions)
-            except (ApiError, ClientError) as problem:
-                return {index: {"problem": f"node {leader} does not answer: {problem}"} for index in partitions}
-            return dict(zip(partitions, answer, strict=True))
-
-        told: dict[int, dict[str, Any]] = {}
+        for partition in topic.partitions:
+            led[partition.leader].append(partition.index)
         until = self._clock.monotonic() + _SECONDS
+        answers: dict[int, Ready | NotReady] = {}
         async with self._turns:
             if self._clock.monotonic() > until:
-                return PreparedTopic(f"not checked within {_SECONDS:g} s: name fewer topics", (), ())
-            for answer in await asyncio.gather(*(ask(leader, partitions) for leader, partitions in led.items())):
-                told |= answer
-        states = [told[each.index] for each in present.partitions]
-        problems = (f"partition {index}: {each['problem']}" for index, each in enumerate(states) if each["problem"])
-        parts = zip(present.partitions, states, strict=True)
-        places = [(each.leader, int(state.get("leader_epoch", -1))) for each, state in parts]
-        return PreparedTopic(next(problems, ""), places, states)
+                return NotReady(f"not checked within {_SECONDS:g} s: name fewer topics")
+            asking = [self._ask(leader, topic, indexes, ready, hold=hold) for leader, indexes in led.items()]
+            for of_leader in await asyncio.gather(*asking):
+                answers |= of_leader
+        refusals = {index: answer for index, answer in answers.items() if isinstance(answer, NotReady)}
+        if refusals:
+            first = min(refusals)
+            producers = {producer for refusal in refusals.values() for producer in refusal.transactions}
+            return NotReady(f"partition {first}: {refusals[first].problem}", tuple(sorted(producers)))
+        in_order = (answers[partition.index] for partition in topic.partitions)
+        return PreparedTopic(topic, [answer for answer in in_order if not isinstance(answer, NotReady)])
 
-    async def change_home(
-        self,
-        image: MetadataImage,
-        topic: str,
-        state: PreparedTopic,
-        given: Mapping[str, str],
-        decide: Callable[[Ground], list[MetadataRecord]],
+    async def _ask(
+        self, leader: int, topic: TopicImage, indexes: Sequence[int], ready: type[Ready], *, hold: bool
+    ) -> dict[int, Ready | NotReady]:
+        order = self._order
+        question = PreparePartitions(
+            order.link_name, topic.id, tuple(indexes), hold, self._returning, order.quiet, order.force
+        )
+        try:
+            answers = await self._ask_leader(leader, question)
+            return {index: parse_readiness(answer, ready) for index, answer in zip(indexes, answers, strict=True)}
+        except (ApiError, ClientError) as problem:
+            return dict.fromkeys(indexes, NotReady(f"node {leader} does not answer: {problem}"))
+
+    async def commit(
+        self, before: MetadataImage, prepared: PreparedTopic[Ready], decide: Callable[[Ground], list[MetadataRecord]]
     ) -> str:
-        """Commits what `decide` returns. If that is not possible, lets producers go on as before, and returns the
-        reason. `given`: the settings of the link, as of the preparation."""
-        problem = state.problem
+        """Commits the records of `decide`. If that is refused, releases the topic and returns the reason.
+
+        `before`: the image in which the topic was prepared. Raises `ApiError`."""
+        link = self._order.link_name
+        answered = [
+            (partition.leader, answer.leader_epoch)
+            for partition, answer in zip(prepared.topic.partitions, prepared.partitions, strict=True)
+        ]
 
         def checked(ground: Ground) -> list[MetadataRecord]:
-            present = ground.image.topics.get(topic)
-            places = [(each.leader, each.leader_epoch) for each in present.partitions] if present is not None else []
-            if places != list(state.places) or link_settings(ground.image, self._link) != given:
+            topic = ground.image.topics_by_id.get(prepared.topic.id)
+            partitions = () if topic is None else topic.partitions
+            leaders = [(partition.leader, partition.leader_epoch) for partition in partitions]
+            if leaders != answered or link_settings(ground.image, link) != link_settings(before, link):
                 why = "a leader or the link has changed meanwhile: repeat the command"
                 raise ApiError(ErrorCode.POLICY_VIOLATION, why)
             return decide(ground)
 
-        if not problem:
-            try:
-                await self._controller.commit(checked)
-            except ApiError as refusal:
-                problem = refusal.message
-        if problem:
-            await self._give_up(image, topic)
-        return problem
+        try:
+            await self._controller.commit(checked)
+        except ApiError as refusal:
+            await self.release(prepared.topic)
+            return refusal.message
+        return ""
 
-    async def _give_up(self, image: MetadataImage, topic: str) -> None:
-        """Begins new leader epochs. Without an answer, the leaders ask for the same."""
-        topic_id = image.topics[topic].id
+    async def release(self, topic: TopicImage) -> None:
+        """Begins new leader epochs, so that held producers go on as before. Raises `ApiError`.
+
+        If this fails, the leaders ask for new epochs themselves."""
 
         def decide(ground: Ground) -> list[MetadataRecord]:
-            present = ground.image.topics_by_id.get(topic_id)
-            parts = () if present is None else present.partitions
-            return raise_epochs(ground.image, {(topic_id, each.index): each.leader_epoch + 1 for each in parts})
+            present = ground.image.topics_by_id.get(topic.id)
+            partitions = () if present is None else present.partitions
+            least = {(topic.id, partition.index): partition.leader_epoch + 1 for partition in partitions}
+            return raise_epochs(ground.image, least)
 
         await self._controller.commit(decide)
