@@ -1,4 +1,4 @@
-"""Links: topics that follow another Kafka cluster. Nodes of clusters without links import none of it."""
+"""Links: topics that follow another Kafka cluster. Nodes import the service when their cluster has a link."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ import msgspec
 
 from sprawl.config.identity import secret_in
 from sprawl.handlers.forwarder import ask_controller
+from sprawl.links.homes.messages import LeaderQuestion, ListWrittenEnds, WrittenEnd, parse
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
@@ -27,7 +28,6 @@ from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
-    from sprawl.links.homes.messages import LeaderQuestion
     from sprawl.links.orders import LinkOrders
     from sprawl.links.secrets import LinkSecrets
     from sprawl.links.service import LinkService
@@ -198,8 +198,6 @@ class LinksFeature(NodeFeature):
         return await self.service.answer(fields)
 
     async def _written(self, link: str) -> dict[tuple[str, int], int]:
-        from sprawl.links.homes.messages import ListWrittenEnds, WrittenEnd, parse
-
         ends: dict[tuple[str, int], int] = {}
         for node in [broker.id for broker in self._node.image().brokers.values() if not broker.fenced]:
             with suppress(ApiError, ClientError):  # offsets in its partitions wait for the next look

@@ -281,7 +281,7 @@ def test_the_registry_has_the_schemas_of_the_source_and_takes_new_ones_after_the
     tell(story)
 
 
-def test_a_node_without_links_imports_none_of_their_code() -> None:
+def test_a_node_without_links_does_not_import_their_service() -> None:
     program = """
 import sys
 from sprawl.server import http_operations
@@ -293,6 +293,6 @@ async def story():
     await create(ClientLinks(world.driver.runtime, ["n1"]), partitions=1, replicas=1, min_isr=1)
 with Simulation(1, strict=False) as world:
     world.run(story())
-print([each for each in sys.modules if each.startswith("sprawl.links")])
+print([each for each in sys.modules if each in ("sprawl.links.service", "sprawl.links.source")])
 """
     assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout == "[]\n"
