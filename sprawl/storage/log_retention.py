@@ -75,8 +75,8 @@ class LogRetention:
             self._retain_locally(log, now_ms)
             if not log.config.remote_log_copy_disable:
                 return  # records stay until they are in the tier
+        self.drop_below_start(log)  # needs no high watermark: the metadata log has none here
         if not log.config.deletes:
-            self.drop_below_start(log)
             return
         count = self._expired(log, now_ms, self._limits.high_watermark_of(log))
         if count:
