@@ -94,7 +94,7 @@ class TierService:
         self._present = present
         self.counters = TierCounters()
         self.catalogs = Catalogs()
-        self._topic = TierTopic(dependencies, self.catalogs)
+        self._topic = TierTopic(dependencies, self.catalogs, surely_leading)
         self._owned_partitions = OwnedPartitions(quorum, self._topic, self.catalogs, runtime.clock)
         self._contents = Catalogued(self.catalogs)
         self._readers = Readers()

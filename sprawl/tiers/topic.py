@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -54,7 +54,10 @@ class TierTopic:
     longest_wait: Final = 2 * _WAIT_MS / 1000
     """Seconds in which a healthy cluster reads the topic to its end once more."""
 
-    def __init__(self, dependencies: TopicDependencies, catalogs: Catalogs) -> None:
+    def __init__(self, dependencies: TopicDependencies, catalogs: Catalogs, surely_leading: Callable[[], bool]) -> None:
+        """`surely_leading`: see `Replica`. A leader that was replaced without noticing reads its own outdated log to
+        its end. It would take all newer segments and journals for orphans, and delete them."""
+        self._surely_leading = surely_leading
         self._dependencies = dependencies
         self._writer = TopicClient(NodeLane(dependencies, "tier writing", _TIMEOUT), TIER_TOPIC)
         """Has a connection of its own, because a write would wait for the answer to a fetch."""
@@ -139,14 +142,14 @@ class TierTopic:
         return partition_of(topic, topic_id, partition)
 
     def led_here(self, topic_id: UUID, partition: int) -> bool:
-        """Returns True if this node leads the partition of the topic that has the records about that partition."""
+        """Returns True if this node surely leads the topic's partition that has the records about that partition."""
         topic = self._quorum.image.topics.get(TIER_TOPIC)
         return topic is not None and self.leads(partition_of(topic, topic_id, partition))
 
     def leads(self, index: int) -> bool:
         """The same for a partition of the topic itself."""
         topic = self._quorum.image.topics.get(TIER_TOPIC)
-        return topic is not None and topic.partitions[index].leader == self._quorum.node_id
+        return topic is not None and topic.partitions[index].leader == self._quorum.node_id and self._surely_leading()
 
     def image_changed(self) -> None:
         self._changed.set()
@@ -249,7 +252,7 @@ class TierTopic:
         if self.position(index) >= data.high_watermark:
             if index in self._catching_up:
                 log.warning("%s-%d: waiting for the snapshot that replaces its deleted records", TIER_TOPIC, index)
-            elif self._established.get(index) == leader_epoch:
+            elif self._established.get(index) == leader_epoch and self._surely_leading():
                 self._read_to_end[index] = self._clock.monotonic()
 
     def _apply(self, index: int, offset: int, key: bytes, value: bytes) -> None:

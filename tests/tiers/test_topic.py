@@ -63,7 +63,7 @@ async def test_topic_is_not_read_to_its_end_before_new_leader_knows_high_waterma
         quorum: Any = SimpleNamespace(node_id=1, image=SimpleNamespace(topics={TIER_TOPIC: tier}))
         catalogs, clock = Catalogs(), SimpleNamespace(monotonic=lambda: 1.0)
         topic = TierTopic(
-            TopicDependencies(quorum, cast(Any, None), cast(Any, None), serve, cast(Any, clock)), catalogs
+            TopicDependencies(quorum, cast(Any, None), cast(Any, None), serve, cast(Any, clock)), catalogs, lambda: True
         )
         reading = asyncio.create_task(topic.run())
         try:
@@ -102,7 +102,7 @@ async def test_partition_that_cannot_be_read_does_not_hold_up_the_others() -> No
     tier = TopicImage(TIER_TOPIC, UUID(int=9), partitions, internal=True)
     quorum: Any = SimpleNamespace(node_id=1, image=SimpleNamespace(topics={TIER_TOPIC: tier}))
     catalogs, clock = Catalogs(), SimpleNamespace(monotonic=lambda: 1.0)
-    topic = TierTopic(dependencies(quorum, serve, clock), catalogs)
+    topic = TierTopic(dependencies(quorum, serve, clock), catalogs, lambda: True)
     read = asyncio.Event()
     catalogs.when_changed(lambda _: read.set())
     reading = asyncio.create_task(topic.run())
