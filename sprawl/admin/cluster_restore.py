@@ -75,6 +75,7 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
     ends = {(each.topic.name, one.index): one.end for each in plan.topics for one in each.partitions}
     groups = restore_groups(backup.groups, ends, now_ms)
     found = _summary(plan, groups, lost, 1 + len(request.others))
+    found["grown_topics"] = list(there.grown_topics)
     if request.execute:
         cluster_id = text_of(new_uuid(runtime.token_bytes))
         draft = f"{request.data_dir}/{_DRAFT}"

@@ -53,6 +53,12 @@ class Backup:
     extents_ms: Mapping[TopicIdPartition, int] = field(default_factory=dict)
     """Time of each extent. Records that were committed later may be behind its end, also before `time_ms`."""
 
+    def may_lack_topic_of(self, stored_ms: int) -> bool:
+        """Returns True if an object of an unknown topic belongs to a new topic, and not to a deleted one.
+
+        `stored_ms` is the object's time. Equal times count, because S3 has whole seconds only."""
+        return stored_ms >= self.topics_ms
+
 
 async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
     """Reads the backup of `cluster_id`, or of the cluster that uses the bucket now.

@@ -15,7 +15,6 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol
-from uuid import UUID
 
 from crc32c import crc32c
 
@@ -53,8 +52,10 @@ log = logging.getLogger(__name__)
 
 GroupRecords = Callable[[], Iterable[tuple[int, int, list[tuple[bytes, bytes]]]]]
 """Returns number, leader epoch and records of each partition of `__consumer_offsets` that this node leads."""
-_SOON_SECONDS: Final = 4.0
-"""Time until new topics are in the backup."""
+_SOON_SECONDS: Final = 1.0
+"""Time until new topics, added partitions and changed settings are in the backup."""
+_SOON_AGAIN_SECONDS: Final = 3.0
+"""Time after which further changes follow, because a list of many topics takes long to write."""
 _KEPT: Final = (ConfigKind.BROKER, ConfigKind.CLIENT_METRICS, ConfigKind.GROUP)
 """Kinds of settings that are kept, besides those of topics."""
 
@@ -91,6 +92,16 @@ def _same(one: object, other: object) -> bool:
     return one == other if isinstance(one, int) else one is other
 
 
+def _has_more_partitions(image: MetadataImage, before: MetadataImage) -> bool:
+    if image.topics is before.topics:
+        return False
+    known = before.topics_by_id
+    return any(
+        topic.id not in known or len(topic.partitions) > len(known[topic.id].partitions)
+        for topic in image.topics.values()
+    )
+
+
 class Backups:
     def __init__(
         self,
@@ -118,32 +129,43 @@ class Backups:
         self._sure_ms = self._runtime.clock.agreed_ms()
         """Time of the last round in which no successor could have committed records without this node."""
         self._put: dict[str, _Put] = {}
-        self._topics: frozenset[UUID] = frozenset()
-        """Topics that the last round has seen."""
+        self._seen: MetadataImage | None = None
+        """The last image without news for the backup."""
 
     async def run(self) -> None:
         """Ends with the node. Raises `ForeignBucket`."""
         while True:
             left = self._interval * (0.5 + self._runtime.rng.random() / 2)
+            pause = _SOON_SECONDS
             while left > 0:
-                pause = min(left, _SOON_SECONDS * (0.5 + self._runtime.rng.random() / 2))
-                await asyncio.sleep(pause)
+                await asyncio.sleep(min(left, pause))
                 left -= pause
-                if left > 0 and self._has_new_topics():
+                pause = _SOON_SECONDS
+                if left > 0 and self._has_news():
                     await self.round(topics_only=True)
+                    pause = _SOON_AGAIN_SECONDS
             await self.round()
 
-    def _has_new_topics(self) -> bool:
-        """Returns True if a restore would lack a topic, although the bucket may have its records."""
-        return self._quorum.leading and not self._topics.issuperset(self._quorum.image.topics_by_id)
+    def _has_news(self) -> bool:
+        """Returns True if a restore would lack a topic or a partition, although the bucket may have its records. Also
+        if it would have former settings: a shorter retention would delete records."""
+        if not self._quorum.leading:
+            self._seen = None  # the former controller may not have written its last changes
+            return False
+        seen, image = self._seen, self._quorum.image
+        if seen is None or seen.configs is not image.configs or _has_more_partitions(image, seen):
+            return True
+        self._seen = image
+        return False
 
     async def round(self, *, topics_only: bool = False) -> None:
         """Raises `ForeignBucket`."""
-        self._topics = frozenset(self._quorum.image.topics_by_id)
+        image = self._quorum.image
         try:
             await self._still_ours()
             there = await self._look_what_is_there()
             await self._write_all(there, topics_only=topics_only)
+            self._seen = image
             if not topics_only:
                 self._bucket.counters.last_backup = self._runtime.clock.monotonic()
         except ForeignBucket:

@@ -12,52 +12,68 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Collection
-from dataclasses import replace
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
 from crc32c import crc32c
 
+from sprawl.objects.contract import ListedObject
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.backup import BackedPartition, BackedSegment
 from sprawl.tiers.backup_reading import Backup
-from sprawl.tiers.manifest import BadSegment, Manifest
+from sprawl.tiers.manifest import BadSegment, Manifest, Origin
 from sprawl.tiers.segments import MANIFEST, parse_object_name
 
 _AT_ONCE: Final = 16
 
 
-async def with_later_segments(store: ObjectStore, backup: Backup, keys: Collection[str]) -> tuple[Backup, list[str]]:
-    """`keys`: of all objects below `topics/`. Also returns what is damaged. Raises `StoreError`."""
+@dataclass(frozen=True, slots=True)
+class LaterSegments:
+    backup: Backup
+    """With the segments at the ends of their partitions."""
+    origins: Sequence[Origin]
+    """From all manifests of the cluster that the backup does not name. They may know newer topics and partitions."""
+    damages: Sequence[str]
+
+
+async def find_later_segments(store: ObjectStore, backup: Backup, listed: Mapping[str, ListedObject]) -> LaterSegments:
+    """`listed`: all objects below `topics/`. Raises `StoreError`."""
     damages: list[str] = []
-    found: dict[TopicIdPartition, list[Manifest]] = defaultdict(list)
-    candidates = _candidates(backup, keys)
+    uploaded: dict[TopicIdPartition, list[Manifest]] = defaultdict(list)
+    candidates = _candidates(backup, listed)
     for at in range(0, len(candidates), _AT_ONCE):
-        for read in await asyncio.gather(*(_read(store, key) for key in candidates[at : at + _AT_ONCE])):
-            if isinstance(read, str):
+        keys = candidates[at : at + _AT_ONCE]
+        for key, read in zip(keys, await asyncio.gather(*(_read(store, key) for key in keys)), strict=True):
+            if isinstance(read, str) and _is_behind_backup(backup, key):
                 damages.append(read)
-            elif read is not None and read.origin.cluster_id == backup.cluster_id:
-                found[(read.origin.topic_id, read.origin.partition)].append(read)
+            elif isinstance(read, Manifest) and read.origin.cluster_id == backup.cluster_id:
+                uploaded[(read.origin.topic_id, read.origin.partition)].append(read)
+    topics = {topic.id for topic in backup.cluster.topics}
     tier = dict(backup.tier)
-    for partition, manifests in found.items():
-        extent = backup.extents.get(partition)
-        known = tier.get(partition) or BackedPartition(partition, -1, ())
-        tier[partition] = _extended(known, manifests, 0 if extent is None else extent.start)
-    return replace(backup, tier=tier), damages
+    for partition, manifests in uploaded.items():
+        if partition[0] in topics:
+            extent = backup.extents.get(partition)
+            known = tier.get(partition) or BackedPartition(partition, -1, ())
+            tier[partition] = _extended(known, manifests, 0 if extent is None else extent.start)
+    origins = [manifest.origin for manifests in uploaded.values() for manifest in manifests]
+    return LaterSegments(replace(backup, tier=tier), origins, damages)
 
 
-def _candidates(backup: Backup, keys: Collection[str]) -> list[str]:
-    """Returns the manifests of segments that may continue a partition of the backup."""
-    ends = {each.key: each.segments[-1].end_offset for each in backup.tier.values() if each.segments}
-    topics = {each.id for each in backup.cluster.topics}
-    found = []
-    for key in keys:
-        named = parse_object_name(key) if key.endswith(MANIFEST) else None
-        if named is not None and named[0] in topics and _base_offset(key) >= ends.get(named[:2], 0):
-            found.append(key)
-    return found
+def _candidates(backup: Backup, listed: Mapping[str, ListedObject]) -> list[str]:
+    """Returns the manifests that the backup does not name, but not those of topics that were deleted before it."""
+    named = {backed.segment.id for partition in backup.tier.values() for backed in partition.segments}
+    topics = {topic.id for topic in backup.cluster.topics}
+    keys = []
+    for key, stored in listed.items():
+        parsed = parse_object_name(key) if key.endswith(MANIFEST) else None
+        if parsed is None or parsed[2] in named:
+            continue
+        if parsed[0] in topics or backup.may_lack_topic_of(stored.modified_ms):
+            keys.append(key)
+    return keys
 
 
 async def _read(store: ObjectStore, key: str) -> Manifest | str | None:
@@ -72,19 +88,44 @@ async def _read(store: ObjectStore, key: str) -> Manifest | str | None:
     return replace(manifest, segment=replace(manifest.segment, manifest_crc32c=crc32c(raw)))
 
 
-def _base_offset(key: str) -> int:
-    return int(key.rpartition("/")[2].partition("-")[0])
+def _is_behind_backup(backup: Backup, key: str) -> bool:
+    """Returns False for a segment that begins within the backup's segments, such as a damaged one that was replaced."""
+    parsed = parse_object_name(key)
+    known = None if parsed is None else backup.tier.get(parsed[:2])
+    base_offset = int(key.rpartition("/")[2].partition("-")[0])
+    return known is None or not known.segments or base_offset >= known.segments[-1].end_offset
 
 
 def _extended(known: BackedPartition, manifests: Collection[Manifest], log_start: int) -> BackedPartition:
-    """Stops before a gap, because the upload between two others may not have been finished."""
+    """Stops before a gap, because the upload between two others may not have been finished.
+
+    A segment may also begin with the last ones of the chain. It has replaced them, and the later ones are gone."""
     chain = list(known.segments)
-    usable = [each for each in manifests if each.origin.leader_epoch >= known.leader_epoch]
+    usable = [manifest for manifest in manifests if manifest.origin.leader_epoch >= known.leader_epoch]
     while True:
         end = chain[-1].end_offset if chain else 0
         due = max(end, log_start)  # records below the log's start may have been deleted before their upload
-        following = [each for each in usable if end <= each.segment.base_offset <= due < each.segment.end_offset]
+        following = [
+            manifest
+            for manifest in usable
+            if manifest.segment.base_offset <= due < manifest.segment.end_offset
+            and _begins_between_segments(manifest.segment.base_offset, chain)
+        ]
         if not following:
             return replace(known, segments=tuple(chain))
-        newest = max(following, key=lambda each: (each.origin.leader_epoch, each.segment.end_offset))
+        newest = max(following, key=lambda manifest: (manifest.origin.leader_epoch, manifest.segment.end_offset))
+        usable = [manifest for manifest in usable if not _is_overruled(manifest, newest)]
+        while chain and chain[-1].segment.base_offset >= newest.segment.base_offset:
+            chain.pop()
         chain.append(BackedSegment(newest.segment, newest.segment.end_offset))
+
+
+def _is_overruled(manifest: Manifest, chosen: Manifest) -> bool:
+    """Returns True for a former leader's segment that begins before the end of the chosen one."""
+    is_former = manifest.origin.leader_epoch < chosen.origin.leader_epoch
+    return is_former and manifest.segment.base_offset < chosen.segment.end_offset
+
+
+def _begins_between_segments(offset: int, chain: Sequence[BackedSegment]) -> bool:
+    before = next((backed for backed in reversed(chain) if backed.segment.base_offset < offset), None)
+    return before is None or before.end_offset <= offset

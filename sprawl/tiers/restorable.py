@@ -6,16 +6,19 @@ them while the cluster runs. Writes nothing.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
+from uuid import UUID
 
 from sprawl.diskless.tails import LeftRecords, find_left_records
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, TopicIdPartition
+from sprawl.tiers.backup import BackedTopic
 from sprawl.tiers.backup_reading import Backup
-from sprawl.tiers.later_segments import with_later_segments
+from sprawl.tiers.later_segments import find_later_segments
+from sprawl.tiers.manifest import Origin
 from sprawl.tiers.restore import Loss, RestorePlan, plan_restore
 
 _OWN_TOPICS: Final = INTERNAL_TOPICS | {METADATA_TOPIC}
@@ -39,7 +42,9 @@ class Restorable:
     unreadable: tuple[str, ...]
     """Damaged or missing objects of journals, and damaged manifests that the backup does not know yet."""
     new_topics: tuple[str, ...]
-    """Topics whose records are in a journal, and that are too new for the backup."""
+    """Topics with records in the bucket that are too new for the backup."""
+    grown_topics: tuple[str, ...]
+    """Topics that got partitions after the backup was written. They have all of which the bucket knows."""
     has_journals: bool
     """False in a second region: only the first one has the newest records of diskless topics."""
 
@@ -49,8 +54,12 @@ async def read_restorable(
 ) -> Restorable:
     """`segments`: all objects below `topics/`. `deep`: reads all records of journals. Raises `StoreError`."""
     left, unreadable = await find_left_records(store, deep=deep)
-    backup, damaged = await with_later_segments(store, backup, segments)
-    plan = plan_restore(backup, {key: each.size for key, each in segments.items()}, left)
+    later = await find_later_segments(store, backup, segments)
+    last_partitions = [(origin.topic_id, origin.partitions - 1) for origin in later.origins]
+    grown = _grown_topics(backup, [*later.backup.tier, *backup.extents, *left, *last_partitions])
+    topics = tuple(grown.get(topic.id, topic) for topic in backup.cluster.topics)
+    completed = replace(later.backup, cluster=replace(backup.cluster, topics=topics))
+    plan = plan_restore(completed, {key: listed.size for key, listed in segments.items()}, left)
     gaps = tuple(
         RestoreGap(
             (topic.topic.id, partition.index), f"{topic.topic.name}-{partition.index}", loss, topic.topic.diskless
@@ -60,16 +69,37 @@ async def read_restorable(
         for loss in partition.losses
         if not loss.expected
     )
-    return Restorable(plan, gaps, (*unreadable, *damaged), _new_topics(backup, left), bool(left or unreadable))
+    return Restorable(
+        plan,
+        gaps,
+        unreadable=(*unreadable, *later.damages),
+        new_topics=_new_topics(backup, left, later.origins),
+        grown_topics=tuple(sorted(topic.name for topic in grown.values())),
+        has_journals=bool(left or unreadable),
+    )
 
 
-def _new_topics(backup: Backup, left: Mapping[TopicIdPartition, Sequence[LeftRecords]]) -> tuple[str, ...]:
+def _grown_topics(backup: Backup, partitions: Iterable[TopicIdPartition]) -> dict[UUID, BackedTopic]:
+    """Returns the topics of the backup that lack some of these partitions, with all partitions up to these."""
+    known = {topic.id: topic for topic in backup.cluster.topics if topic.name not in _OWN_TOPICS}
+    grown: dict[UUID, BackedTopic] = {}
+    for topic_id, index in partitions:
+        topic = grown.get(topic_id) or known.get(topic_id)
+        if topic is not None and (added := index + 1 - len(topic.leader_epochs)) > 0:
+            grown[topic_id] = replace(topic, leader_epochs=topic.leader_epochs + (0,) * added)
+    return grown
+
+
+def _new_topics(
+    backup: Backup, left: Mapping[TopicIdPartition, Sequence[LeftRecords]], origins: Iterable[Origin]
+) -> tuple[str, ...]:
     """A journal has records of deleted topics, too. Those are older than the backup's list of topics."""
-    known = {each.id for each in backup.cluster.topics}
-    newer = {
-        each.topic
+    known = {topic.id for topic in backup.cluster.topics}
+    in_journals = {
+        section.topic
         for (topic_id, _), sections in left.items()
-        for each in sections
-        if topic_id not in known and each.topic not in _OWN_TOPICS and each.stored_ms > backup.topics_ms
+        for section in sections
+        if topic_id not in known and backup.may_lack_topic_of(section.stored_ms)
     }
-    return tuple(sorted(newer))
+    in_segments = {origin.topic for origin in origins if origin.topic_id not in known}
+    return tuple(sorted((in_journals | in_segments) - _OWN_TOPICS))

@@ -87,7 +87,7 @@ class RestoredTopic:
 
     @property
     def tiered(self) -> bool:
-        return any(each.segments for each in self.partitions)
+        return any(partition.segments for partition in self.partitions)
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,40 +97,40 @@ class RestorePlan:
 
     @property
     def damages(self) -> list[Damage]:
-        return [each for topic in self.topics for partition in topic.partitions for each in partition.damages]
+        return [damage for topic in self.topics for partition in topic.partitions for damage in partition.damages]
 
 
 def plan_restore(
     backup: Backup, sizes: Mapping[str, int], left: Mapping[TopicIdPartition, Sequence[LeftRecords]] | None = None
 ) -> RestorePlan:
     """`sizes`: sizes of all objects below `topics/`, by their keys. `left`: what journals have of diskless topics."""
-    topics = sorted(
-        (each for each in backup.cluster.topics if each.name not in INTERNAL_TOPICS), key=lambda one: one.name
-    )
-    return RestorePlan(backup, tuple(_topic(backup, each, sizes, left or {}) for each in topics))
+    topics = [topic for topic in backup.cluster.topics if topic.name not in INTERNAL_TOPICS]
+    topics.sort(key=lambda topic: topic.name)
+    return RestorePlan(backup, tuple(_topic(backup, topic, sizes, left or {}) for topic in topics))
 
 
 def leave_out(plan: RestorePlan, damages: Iterable[Damage]) -> RestorePlan:
     """Returns the plan without the damaged segments. Consumers skip a gap between two others."""
-    lost = {(each.key, each.segment_id): each.what for each in damages}
-
-    def partition(key: TopicIdPartition, whole: RestoredPartition) -> RestoredPartition:
-        kept = tuple(each for each in whole.segments if (key, each.segment.id) not in lost)
-        gone = (each for each in whole.segments if (key, each.segment.id) in lost)
-        losses = [Loss(each.segment.base_offset, each.end_offset, lost[(key, each.segment.id)]) for each in gone]
-        if not losses:
-            return whole
-        left = whole.left
-        first = kept[0].segment.base_offset if kept else whole.end if left is None else left.base_offset
-        end = whole.end if left is not None or not kept else kept[-1].end_offset
-        every = tuple(sorted([*whole.losses, *losses], key=lambda one: one.start))
-        return replace(whole, segments=kept, start=max(whole.start, first), end=end, losses=every, damages=())
-
+    reasons = {damage.segment_id: damage.what for damage in damages}
     topics = tuple(
-        replace(each, partitions=tuple(partition((each.topic.id, one.index), one) for one in each.partitions))
-        for each in plan.topics
+        replace(topic, partitions=tuple(_without(partition, reasons) for partition in topic.partitions))
+        for topic in plan.topics
     )
     return replace(plan, topics=topics)
+
+
+def _without(whole: RestoredPartition, reasons: Mapping[str, str]) -> RestoredPartition:
+    """`reasons`: by the ids of damaged segments."""
+    kept = tuple(backed for backed in whole.segments if backed.segment.id not in reasons)
+    gone = [backed for backed in whole.segments if backed.segment.id in reasons]
+    if not gone:
+        return whole
+    left = whole.left
+    first = kept[0].segment.base_offset if kept else whole.end if left is None else left.base_offset
+    end = whole.end if left is not None or not kept else kept[-1].end_offset
+    losses = [Loss(backed.segment.base_offset, backed.end_offset, reasons[backed.segment.id]) for backed in gone]
+    losses = sorted([*whole.losses, *losses], key=lambda loss: loss.start)
+    return replace(whole, segments=kept, start=max(whole.start, first), end=end, losses=tuple(losses), damages=())
 
 
 def _topic(
@@ -139,61 +139,109 @@ def _topic(
     partitions = []
     for index, epoch in enumerate(topic.leader_epochs):
         key = (topic.id, index)
-        backed, extent = backup.tier.get(key), backup.extents.get(key)
-        partitions.append(_partition(key, epoch, backed, extent, sizes, left.get(key, ()), diskless=topic.diskless))
+        traces = _Traces(key, topic.diskless, backup.tier.get(key), backup.extents.get(key), _newest(left.get(key, ())))
+        partitions.append(_partition(traces, epoch, sizes))
     return RestoredTopic(topic, tuple(partitions))
 
 
-def _partition(
-    key: TopicIdPartition,
-    epoch: int,
-    backed: BackedPartition | None,
-    extent: LogExtent | None,
-    sizes: Mapping[str, int],
-    sections: Sequence[LeftRecords],
-    *,
-    diskless: bool,
-) -> RestoredPartition:
-    chain = () if backed is None else backed.segments
-    claimed = -1 if backed is None else backed.leader_epoch
-    newest = max([epoch, claimed, *(each for one in chain for each, _ in one.segment.epochs)])
-    known_start, committed = (0, 0) if extent is None else (extent.start, extent.committed)
-    newest = max(newest, -1 if extent is None else extent.leader_epoch)
-    kept = [each for each in chain if each.end_offset > known_start]
-    losses: list[Loss] = []
-    there = [_objects(key, each)[1] in sizes for each in kept]  # manifests are deleted first
-    if any(there):
-        for first in kept[: there.index(True)]:  # a cluster deletes no object that its backup names
-            since = max(first.segment.base_offset, known_start)
-            why = "deleted from the bucket by another program, such as a lifecycle rule"
-            losses.append(Loss(since, first.end_offset, why, expected=False))
-        kept = kept[there.index(True) :]
-    damages = [each for one in kept for each in _damages(key, one, sizes)]
-    left = _newest(sections)
-    newest = max(newest, -1 if left is None else left.leader_epoch)
-    tier_end = kept[-1].end_offset if kept else known_start
-    if left is not None and extent is None and backed is not None and not kept:
-        tier_end = left.base_offset  # its segments were deleted before the backup was written
-    if left is not None and left.end_offset > tier_end:
-        start, end = max(known_start, kept[0].segment.base_offset if kept else left.base_offset), left.end_offset
-        if tier_end < left.base_offset:
-            losses.append(Loss(tier_end, left.base_offset, "is in no segment and in no journal", expected=False))
-        losses += _undecided(left, start)
+@dataclass(frozen=True, slots=True)
+class _Traces:
+    """All that the backup and the journals say about one partition. Each of them may say nothing."""
+
+    key: TopicIdPartition
+    diskless: bool
+    backed: BackedPartition | None
+    extent: LogExtent | None
+    left: LeftRecords | None
+
+    @property
+    def chain(self) -> tuple[BackedSegment, ...]:
+        return () if self.backed is None else self.backed.segments
+
+    @property
+    def claimed_epoch(self) -> int:
+        return -1 if self.backed is None else self.backed.leader_epoch
+
+    @property
+    def log_start(self) -> int:
+        return 0 if self.extent is None else self.extent.start
+
+    @property
+    def committed(self) -> int:
+        return 0 if self.extent is None else self.extent.committed
+
+    @property
+    def newest_epoch(self) -> int:
+        of_segments = [epoch for backed in self.chain for epoch, _ in backed.segment.epochs]
+        of_leaders = [trace.leader_epoch for trace in (self.backed, self.extent, self.left) if trace is not None]
+        return max([*of_segments, *of_leaders], default=-1)
+
+
+def _partition(traces: _Traces, leader_epoch: int, sizes: Mapping[str, int]) -> RestoredPartition:
+    """Continues the log behind its journal section, or else behind its segments, or else leaves it empty."""
+    kept, losses = _kept_segments(traces, sizes)
+    tier_end = _tier_end(traces, kept)
+    left = traces.left if traces.left is not None and traces.left.end_offset > tier_end else None
+    if left is not None:
+        start = max(traces.log_start, kept[0].segment.base_offset if kept else left.base_offset)
+        end = left.end_offset
+        losses += _lost_in_journal(left, tier_end, start)
     elif kept:
-        start, end, left = max(known_start, kept[0].segment.base_offset), tier_end, None
+        start = max(traces.log_start, kept[0].segment.base_offset)
+        end = tier_end
     else:
-        end = max([committed, known_start, *(each.end_offset for each in chain)])
-        start, left = end, None
-        if known_start < end and not losses:
-            losses.append(Loss(known_start, end, "no record was in the tier", expected=not diskless))
-    if end < committed:
-        why = "is in no journal" if diskless else "was not uploaded yet"
-        losses.append(Loss(end, committed, why, expected=not diskless))
-    elif not diskless and (extent is None or end > committed):  # the newest segment is never in the tier
-        losses.append(Loss(end, UNKNOWN, "the backup does not tell how many records followed"))
+        start = end = max([traces.committed, traces.log_start, *(backed.end_offset for backed in traces.chain)])
+        if traces.log_start < end:
+            losses.append(Loss(traces.log_start, end, "no record was in the tier", expected=not traces.diskless))
     return RestoredPartition(
-        key[1], start, end, newest + _EPOCHS_SKIPPED, tuple(kept), claimed, tuple(losses), tuple(damages), left
+        index=traces.key[1],
+        start=start,
+        end=end,
+        leader_epoch=max(leader_epoch, traces.newest_epoch) + _EPOCHS_SKIPPED,
+        segments=tuple(kept),
+        claimed_epoch=traces.claimed_epoch,
+        losses=(*losses, *_lost_behind(traces, end)),
+        damages=tuple(damage for backed in kept for damage in _damages(traces.key, backed, sizes)),
+        left=left,
     )
+
+
+def _kept_segments(traces: _Traces, sizes: Mapping[str, int]) -> tuple[list[BackedSegment], list[Loss]]:
+    """Returns the segments above the log's start, and the loss of the first ones if the bucket lacks these.
+
+    A cluster deletes no object that its backup names, and deletes the manifest of a segment first."""
+    needed = [backed for backed in traces.chain if backed.end_offset > traces.log_start]
+    first = next((at for at, backed in enumerate(needed) if _objects(traces.key, backed)[1] in sizes), 0)
+    why = "deleted from the bucket by another program, such as a lifecycle rule"
+    losses = [
+        Loss(max(backed.segment.base_offset, traces.log_start), backed.end_offset, why, expected=False)
+        for backed in needed[:first]
+    ]
+    return needed[first:], losses
+
+
+def _tier_end(traces: _Traces, kept: Sequence[BackedSegment]) -> int:
+    """Returns the offset from which on a journal must have the records."""
+    if kept:
+        return kept[-1].end_offset
+    if traces.left is not None and traces.extent is None and traces.backed is not None:
+        return traces.left.base_offset  # its segments were deleted before the backup was written
+    return traces.log_start
+
+
+def _lost_in_journal(left: LeftRecords, tier_end: int, start: int) -> Iterable[Loss]:
+    if tier_end < left.base_offset:
+        yield Loss(tier_end, left.base_offset, "is in no segment and in no journal", expected=False)
+    yield from _undecided(left, start)
+
+
+def _lost_behind(traces: _Traces, end: int) -> Iterable[Loss]:
+    """Names the records behind the restored end. The newest segment of a log with a disk is never in the tier."""
+    if end < traces.committed:
+        why = "is in no journal" if traces.diskless else "was not uploaded yet"
+        yield Loss(end, traces.committed, why, expected=not traces.diskless)
+    elif not traces.diskless and (traces.extent is None or end > traces.committed):
+        yield Loss(end, UNKNOWN, "the backup does not tell how many records followed")
 
 
 def _undecided(left: LeftRecords, start: int) -> Iterable[Loss]:
@@ -215,7 +263,7 @@ def _newest(sections: Iterable[LeftRecords]) -> LeftRecords | None:
     The section that reaches farthest may be another. A former leader may have stored records after its successor had
     read the section, and has not acknowledged them. With equal epochs, each section has the beginning of the same
     records, because the last leader has copied the former section, or was about to."""
-    return max(sections, key=lambda each: (each.leader_epoch, each.end_offset, -each.base_offset), default=None)
+    return max(sections, key=lambda left: (left.leader_epoch, left.end_offset, -left.base_offset), default=None)
 
 
 def _objects(key: TopicIdPartition, backed: BackedSegment) -> tuple[str, str]:
@@ -248,16 +296,14 @@ def tier_records(
             kind, topic_id, partition.index, epoch, node_id, now_ms, token(), segment=segment, offset=offset
         )
 
-    found: list[TierRecord] = []
-    if not partition.segments and partition.start:
-        found.append(
-            record(RecordKind.START, offset=partition.start)
-        )  # the disk does not tell where a diskless log was
-    for each in partition.segments:
-        found += [record(RecordKind.COPY_STARTED, each.segment), record(RecordKind.COPY_FINISHED, each.segment)]
-        if each.end_offset < each.segment.end_offset:
-            found.append(record(RecordKind.CUT, offset=each.end_offset))
+    records: list[TierRecord] = []
+    if not partition.segments and partition.start:  # the disk does not tell where a diskless log was
+        records.append(record(RecordKind.START, offset=partition.start))
+    for backed in partition.segments:
+        records += [record(RecordKind.COPY_STARTED, backed.segment), record(RecordKind.COPY_FINISHED, backed.segment)]
+        if backed.end_offset < backed.segment.end_offset:
+            records.append(record(RecordKind.CUT, offset=backed.end_offset))
     if partition.left is not None:
         left = partition.left
-        found.append(replace(record(RecordKind.JOURNAL_RESTORED, offset=left.until), section=left.section))
-    return found
+        records.append(replace(record(RecordKind.JOURNAL_RESTORED, offset=left.until), section=left.section))
+    return records

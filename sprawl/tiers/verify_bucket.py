@@ -21,7 +21,7 @@ from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
 from sprawl.tiers.backup import NoBackup
 from sprawl.tiers.backup_reading import Backup, read_backup
-from sprawl.tiers.later_segments import with_later_segments
+from sprawl.tiers.later_segments import find_later_segments
 from sprawl.tiers.restorable import read_restorable
 from sprawl.tiers.segments import ROOT
 from sprawl.tiers.verify import TierFinding, Trouble, check_list, read_through, still_spoken_of
@@ -97,8 +97,7 @@ async def verify(
 async def _look(store: ObjectStore, backup: Backup) -> tuple[Backup, dict[str, ListedObject]]:
     """Returns the backup with later segments, and the objects. `_verify_journals` reports damaged manifests."""
     there = await list_segments(store)
-    extended, _ = await with_later_segments(store, backup, there)
-    return extended, there
+    return (await find_later_segments(store, backup, there)).backup, there
 
 
 async def _verify_journals(

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from sprawl.objects.store import ObjectStore
 from sprawl.tiers.backup import LogExtent
-from sprawl.tiers.later_segments import with_later_segments
+from sprawl.tiers.later_segments import find_later_segments
 from sprawl.tiers.manifest import Manifest, Origin
 from sprawl.tiers.segments import MANIFEST, TierSegment, object_name
+from sprawl.tiers.verify_bucket import list_segments
 from tests.tiers.test_catalog import segment
 from tests.tiers.test_restore import KEY, backup
 from tools.simulate.objects import Bucket, InMemory
@@ -21,10 +22,10 @@ def ends(chain: list[TierSegment], *uploaded: tuple[TierSegment, int, str], log_
             origin = Origin(cluster, "orders", KEY[0], KEY[1], 1, {}, epoch, 1, 0)
             packed = Manifest(origin, each, 0, 1000, (), None).pack()
             await store.put(object_name(*KEY, each) + MANIFEST, packed)
-        keys = [each.key for each in (await store.list()).objects]
-        found, damages = await with_later_segments(store, backup(chain, LogExtent(KEY, 4, log_start, 20)), keys)
-        assert damages == []
-        return [] if KEY not in found.tier else [each.segment.id for each in found.tier[KEY].segments]
+        known = backup(chain, LogExtent(KEY, 4, log_start, 20))
+        later = await find_later_segments(store, known, await list_segments(store))
+        assert later.damages == []
+        return [] if KEY not in later.backup.tier else [each.segment.id for each in later.backup.tier[KEY].segments]
 
     with Simulation(1) as world:
         runtime = world.driver.runtime
@@ -36,6 +37,13 @@ def test_segments_that_follow_the_last_one_are_found() -> None:
     assert ends([known], (segment(10, 20, "a"), 4, "c"), (segment(20, 30, "b"), 5, "c")) == ["known", "a", "b"]
     assert ends([], (segment(0, 20, "a"), 4, "c"), (segment(20, 30, "b"), 5, "c")) == ["a", "b"]
     assert ends([known], (segment(15, 30, "behind-deleted-records"), 4, "c"), log_start=17)[1:] != []
+
+
+def test_a_segment_that_has_replaced_the_last_ones_and_later_ones_is_found() -> None:
+    chain = [segment(0, 10, "first"), segment(10, 20, "replaced")]
+    joined, following = (segment(10, 40, "joined"), 4, "c"), (segment(40, 50, "following"), 4, "c")
+    assert ends(chain, joined, following) == ["first", "joined", "following"]
+    assert ends(chain, (segment(15, 40, "overlapping"), 4, "c")) == ["first", "replaced"]
 
 
 def test_segments_of_others_are_left_out() -> None:
@@ -51,9 +59,9 @@ def test_a_damaged_manifest_is_told() -> None:
     async def story(store: ObjectStore) -> None:
         key = object_name(*KEY, segment(0, 10)) + MANIFEST
         await store.put(key, b"{")
-        found, damages = await with_later_segments(store, backup([], None), [key])
-        assert not found.tier
-        assert [each.partition(" ")[0] for each in damages] == [key]
+        later = await find_later_segments(store, backup([], None), await list_segments(store))
+        assert not later.backup.tier
+        assert [each.partition(" ")[0] for each in later.damages] == [key]
 
     with Simulation(1) as world:
         runtime = world.driver.runtime

@@ -649,8 +649,8 @@ MUTANTS: Final = (
     Mutant(
         "restore-without-segments-that-are-newer-than-the-backup",
         "sprawl.tiers.restorable:read_restorable",
-        "await with_later_segments(store, backup, segments)",
-        "(backup, [])",
+        "find_later_segments(store, backup, segments)",
+        "find_later_segments(store, backup, {})",
         kinds=(FaultKind.KILL, FaultKind.ELECT, FaultKind.RESTORE),
         world=_DISKLESS,
     ),

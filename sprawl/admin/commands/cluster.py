@@ -131,6 +131,12 @@ def cluster_restore(
         if yes
         else "nothing was changed; --yes does it"
     )
+    if found["grown_topics"]:
+        typer.echo(
+            f"{', '.join(found['grown_topics'])}: got partitions after the backup was written. Compare their number "
+            "with the former one before producers start, because further partitions without records may be missing",
+            err=True,
+        )
     later = f"Records committed after {found['known_until']}" if found["known_until"] else "Records"
     typer.echo(f"{said}. {later} may be missing without being listed, and so may new topics", err=True)
 
@@ -149,4 +155,4 @@ def _for_people(found: dict[str, Any]) -> dict[str, Any]:
         for each in found["commits_drawn_back"]
     ]
     told = {**found, "commits_drawn_back": "; ".join(drawn) or "-", "damages": "; ".join(found["damages"]) or "-"}
-    return {name: value for name, value in told.items() if value is not None}
+    return {name: value for name, value in told.items() if value is not None and name != "grown_topics"}
