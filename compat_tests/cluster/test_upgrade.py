@@ -10,10 +10,18 @@ from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, Witness, in_sync
 from compat_tests.cluster.nodes import SPRAWL, Cluster
 from compat_tests.waiting import until
+from sprawl import __version__
+from sprawl.admin.session import Target, run
+from sprawl.operations.listings import list_broker_versions
 from tools.earlier_version import NoHistoryError, earlier_version
 
 PARTITIONS = 6
-RELEASED = ("f347bed", "ccb1db8", "aab9c99")
+RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6")
+
+
+def versions(cluster: Cluster) -> list[str]:
+    brokers = run(Target(tuple(cluster.bootstrap.split(",")), 30.0), list_broker_versions)
+    return [broker["version"] for broker in brokers]
 
 
 @pytest.mark.parametrize("commit", RELEASED)
@@ -35,5 +43,7 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Pa
                 node.program = SPRAWL
                 node.start()
                 until("all in sync", lambda: in_sync(cluster.bootstrap, "orders", 3), 60, pause=0.2)
+                upgraded = [other.program == SPRAWL for other in cluster.nodes]
+                assert versions(cluster) == [__version__ if is_new else "0.1.0" for is_new in upgraded]
             load.flows()
         assert load.check(witness) > 100

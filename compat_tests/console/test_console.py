@@ -222,7 +222,7 @@ def test_every_view_works_at_a_real_broker(page: Browser, node: str, ask: Ask) -
         ("topics/clicks/partitions", "Leader"),
         ("topics/clicks/settings", "retention.ms"),
         ("groups", "No groups yet"),
-        ("balancer", "Last look"),
+        ("balancer", "Last checked"),
         ("events", "Events"),
         ("acls", "User:guest"),
         ("alerts", "What to do"),

@@ -57,26 +57,26 @@ GRANT = obj(
 class AclRoutes(HttpRoutes):
     @route("GET", "/v1/acls", array(ACL), problems=(501,))
     async def list_acls(self, call: ApiCall) -> list[dict[str, str]]:
-        """All entries of the access control list."""
+        """All ACLs."""
         found = await entries(self._cluster.of(call.caller), [Rule(EVERYTHING)])
         return [_acl(each) async for each in in_turns(found)]
 
     @route("POST", "/v1/acls", ACL, status=201, body=ACL, problems=(501,))
     async def create_acl(self, call: ApiCall) -> dict[str, Any]:
-        """Add an entry."""
+        """Add an ACL."""
         await create_acls(self._cluster.of(call.caller), [_rule(call.body)])
         return dict(call.body)
 
     @route("POST", "/v1/acls/grant", array(ACL), status=201, body=GRANT, problems=(501,))
     async def grant_access(self, call: ApiCall) -> list[dict[str, str]]:
-        """Let a user read and write topics. Returns the entries that were added."""
+        """Let a user read and write topics. Returns the ACLs that were added."""
         rules = _grant(call.body).rules(call.body["principal"])
         await create_acls(self._cluster.of(call.caller), rules)
         return [_acl(rule.entry()) for rule in rules]
 
     @route("POST", "/v1/acls/delete", body=ACL, problems=(404, 501))
     async def delete_acl(self, call: ApiCall) -> None:
-        """Delete the entry that equals the body."""
+        """Delete the ACL that equals the body."""
         await delete_acls(self._cluster.of(call.caller), [_rule(call.body)], execute=True)
 
 
@@ -174,5 +174,5 @@ class QuotaRoutes(HttpRoutes):
 
     @route("DELETE", "/v1/users/{user}", problems=(404,))
     async def delete_user(self, call: ApiCall) -> None:
-        """Delete a user with all passwords. Entries of the access control list remain."""
+        """Delete a user with all passwords. The ACLs of the user remain."""
         await delete_users(self._cluster.of(call.caller), [call.path["user"]])

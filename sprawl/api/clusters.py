@@ -27,6 +27,7 @@ BROKER = obj(
         "leaders": integer("Number of partitions that the broker leads."),
         "leads": integer("The same as `leaders`.", deprecated=True),
         "replicas": integer("Number of partitions that the broker stores."),
+        "version": nullable("string"),
     }
 )
 CLUSTER = obj(
@@ -36,6 +37,8 @@ CLUSTER = obj(
         "brokers": integer("Number of registered brokers."),
         "topics": integer(),
         "partitions": integer(),
+        "internal_topics": integer("The part of `topics` that the cluster keeps for itself."),
+        "internal_partitions": integer("Partitions of the internal topics."),
         "leaderless_partitions": integer("Partitions without a leader."),
         "under_replicated_partitions": integer("Partitions with replicas out of sync."),
     }
@@ -53,14 +56,17 @@ class ClusterRoutes(HttpRoutes):
         """Overview of the cluster."""
         controller, brokers = await registered_brokers(self._cluster.of(call.caller))
         topics = await self._cluster.visible.all(call.caller)
+        internal = [health.topic for health in topics if health.topic.internal]
         return {
             "id": self._cluster.services.identity.cluster_id,
             "controller": controller,
             "brokers": len(brokers),
             "topics": len(topics),
-            "partitions": sum(len(each.topic.partitions) for each in topics),
-            "leaderless_partitions": sum(each.leaderless for each in topics),
-            "under_replicated_partitions": sum(each.under_replicated for each in topics),
+            "partitions": sum(len(health.topic.partitions) for health in topics),
+            "internal_topics": len(internal),
+            "internal_partitions": sum(len(topic.partitions) for topic in internal),
+            "leaderless_partitions": sum(health.leaderless for health in topics),
+            "under_replicated_partitions": sum(health.under_replicated for health in topics),
         }
 
     @route("GET", "/v1/brokers", array(BROKER))
@@ -68,28 +74,30 @@ class ClusterRoutes(HttpRoutes):
         """All registered brokers."""
         controller, brokers = await registered_brokers(self._cluster.of(call.caller))
         duties, silent = await self._cluster.visible.duties(), await self._cluster.silent()
+        versions = self._cluster.services.versions()
         return [
             {
-                "id": each.broker_id,
-                "host": each.host,
-                "port": each.port,
-                "rack": each.rack,
-                "state": "fenced" if each.is_fenced else "silent" if each.broker_id in silent else "active",
-                "fenced": each.is_fenced,
-                "controller": each.broker_id == controller,
-                "leaders": duties.leaders.get(each.broker_id, 0),
-                "leads": duties.leaders.get(each.broker_id, 0),
-                "replicas": duties.replicas.get(each.broker_id, 0),
+                "id": broker.broker_id,
+                "host": broker.host,
+                "port": broker.port,
+                "rack": broker.rack,
+                "state": "fenced" if broker.is_fenced else "silent" if broker.broker_id in silent else "active",
+                "fenced": broker.is_fenced,
+                "controller": broker.broker_id == controller,
+                "leaders": duties.leaders.get(broker.broker_id, 0),
+                "leads": duties.leaders.get(broker.broker_id, 0),
+                "replicas": duties.replicas.get(broker.broker_id, 0),
+                "version": versions.get(broker.broker_id),
             }
-            for each in brokers
+            for broker in brokers
         ]
 
     @route("GET", "/v1/brokers/{broker}", BROKER, problems=(404,))
     async def describe_broker(self, call: ApiCall) -> dict[str, Any]:
         """One broker."""
-        for each in await self.list_brokers(call):
-            if each["id"] == call.path["broker"]:
-                return each
+        for broker in await self.list_brokers(call):
+            if broker["id"] == call.path["broker"]:
+                return broker
         raise Problem(404, f"broker {call.path['broker']} does not exist")
 
     @route("POST", "/v1/brokers/{broker}/unregister", array(text()), body=obj({}, ONLY_PLAN), problems=(404, 409))
@@ -97,7 +105,7 @@ class ClusterRoutes(HttpRoutes):
         """Remove a broker that has stopped for good. Returns the partitions that need another replica for it."""
         execute = not call.body.get("plan", False)
         left = await unregister(self._cluster.of(call.caller), call.path["broker"], execute=execute)
-        return [each["id"] for each in left]
+        return [partition["id"] for partition in left]
 
     @route("GET", "/v1/features", array(FEATURE))
     async def list_features(self, call: ApiCall) -> list[dict[str, Any]]:

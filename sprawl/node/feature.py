@@ -51,6 +51,8 @@ class NodeParts:
     listeners: Listeners
     serve_here: ServeHere
     """Answers this node's requests to itself."""
+    versions: Callable[[], Mapping[int, str]]
+    """Returns the version of this node, and of each node that gossip knows."""
     digests: Callable[[], Mapping[int, Digest]]
     """Load of the nodes, from gossip."""
     cpu_seconds: Callable[[], float | None]

@@ -147,6 +147,11 @@ class Membership:
         """Returns all remembered members, this node first; empty while it does not gossip."""
         return [] if self._gossip is None else self._gossip.members()
 
+    def versions(self) -> dict[int, str]:
+        """Returns the version of Sprawl that each known node runs, or ran last."""
+        members = [self._me, *(member for member, _ in self.members())]
+        return {member.node_id: member.version for member in members if member.version}
+
     def digests(self) -> dict[int, Digest]:
         """Returns the known load of each present node, by node id."""
         return {} if self._gossip is None else self._gossip.digests()
@@ -258,7 +263,7 @@ class Membership:
             self._remember_clock()
             if not before and clock.past is not None and clock.past.doubted_ms:
                 log.warning(
-                    "the clock is %s later than at this node's last look. If it is wrong, set it within %s: "
+                    "the clock is %s later than when this node last checked it. If it is wrong, set it within %s: "
                     "the node then believes it, and deletes records by age",
                     rough_duration(clock.past.doubted_ms / 1000),
                     rough_duration(clock.past.doubt_seconds),

@@ -243,6 +243,7 @@ class BrokerNode:
             peers,
             self._listeners,
             self._serve_here(me),
+            lambda: {identity.node_id: __version__} if self.membership is None else self.membership.versions(),
             lambda: {} if self.membership is None else self.membership.digests(),
             self._cpu_seconds,
             self._open_store,

@@ -26,6 +26,9 @@ if TYPE_CHECKING:
 _BROKER: Final = 4
 """DescribeConfigs' number for brokers."""
 _VERSION: Final = "sprawl.version"
+_HOST: Final = "sprawl.host"
+"""A setting that every release has. The first releases lack `sprawl.version`."""
+_FIRST_VERSION: Final = "0.1.0"
 _START_COMMAND: Final = "sprawl.start.command"
 _TOPIC: Final = 2
 """DescribeConfigs' number for topics."""
@@ -106,7 +109,7 @@ async def list_broker_versions(cluster: ClusterQueries) -> list[dict[str, Any]]:
     for row in rows:
         is_active = row["state"] == "active"
         try:
-            row["version"] = await _setting_of(cluster, row["id"], _VERSION, row["id"]) if is_active else None
+            row["version"] = await _version_of(cluster, row["id"]) if is_active else None
         except ClusterRefusedError as problem:
             if problem.exit_code != NOT_FOUND:
                 raise
@@ -114,16 +117,24 @@ async def list_broker_versions(cluster: ClusterQueries) -> list[dict[str, Any]]:
     return rows
 
 
+async def _version_of(cluster: ClusterQueries, broker: int) -> str | None:
+    settings = await _broker_settings(cluster, broker, [_VERSION, _HOST], answered_by=broker)
+    return settings.get(_VERSION) or (_FIRST_VERSION if _HOST in settings else None)
+
+
 async def start_command(cluster: ClusterQueries, broker: int) -> str:
     """Returns the command that starts a stopped broker again; empty if it is not known."""
-    return await _setting_of(cluster, broker, _START_COMMAND, None) or ""
+    settings = await _broker_settings(cluster, broker, [_START_COMMAND])
+    return settings.get(_START_COMMAND) or ""
 
 
-async def _setting_of(cluster: ClusterQueries, broker: int, name: str, asked: int | None) -> str | None:
-    """`asked`: the broker that answers; None: any."""
-    wanted = DescribeConfigsResource(resource_type=_BROKER, resource_name=str(broker), configuration_keys=[name])
-    answer = await cluster.ask(DescribeConfigsRequest(resources=[wanted]), DescribeConfigsResponse, asked)
-    return next((each.value for each in answer.results[0].configs if each.name == name), None)
+async def _broker_settings(
+    cluster: ClusterQueries, broker: int, names: list[str], answered_by: int | None = None
+) -> dict[str, str | None]:
+    """Returns the settings among `names` that the broker has. Without `answered_by`, any broker answers."""
+    resource = DescribeConfigsResource(resource_type=_BROKER, resource_name=str(broker), configuration_keys=names)
+    answer = await cluster.ask(DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse, answered_by)
+    return {setting.name: setting.value for setting in answer.results[0].configs}
 
 
 async def registered_brokers(cluster: ClusterQueries) -> tuple[int, list[DescribeClusterBroker]]:

@@ -7,6 +7,7 @@ from typing import Any
 
 from typer.testing import CliRunner
 
+from sprawl import __version__
 from sprawl.admin import cli
 from sprawl.operations.errors import NOT_FOUND
 from sprawl.testing import Cluster
@@ -33,4 +34,4 @@ def test_levels_are_planned_changed_and_advised() -> None:
         ask("feature", "alter", "--yes")
         assert level() == 1
         assert "there are:" in ask("feature", "alter", "nothing=1", code=NOT_FOUND)
-        assert [each["version"] for each in ask("broker", "list")] == ["0.1.0"]
+        assert [each["version"] for each in ask("broker", "list")] == [__version__]

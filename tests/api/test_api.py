@@ -331,10 +331,12 @@ async def test_the_cluster_and_its_brokers(tmp_path: Path) -> None:
         await api.world.create("orders", partitions=2)
         cluster = await api.get("/v1/cluster")
         assert (cluster["controller"], cluster["brokers"], cluster["leaderless_partitions"]) == (1, 1, 0)
-        assert cluster["partitions"] >= 2
+        assert cluster["topics"] - cluster["internal_topics"] == 1
+        assert cluster["partitions"] - cluster["internal_partitions"] == 2
         [broker] = await api.get("/v1/brokers")
         assert (broker["id"], broker["controller"], broker["state"], broker["fenced"]) == (1, True, "active", False)
         assert broker["leaders"] == broker["leads"] >= 2
+        assert broker["version"] == __version__
         assert await api.get("/v1/brokers/1") == broker
         assert (await api.ask("GET", "/v1/brokers/9"))[0] == 404
         assert (await api.ask("GET", "/v1/brokers/9/configs"))[0] == 404

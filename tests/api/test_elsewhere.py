@@ -53,6 +53,8 @@ async def test_any_node_answers_for_the_others(tmp_path: Path) -> None:
         async with asyncio.timeout(60):
             while sum(not each["fenced"] for each in await api.get("/v1/brokers")) < 2:
                 await asyncio.sleep(0.05)
+            while [broker["version"] for broker in await api.get("/v1/brokers")] != [__version__] * 2:
+                await asyncio.sleep(0.05)
             assert (await api.ask("POST", "/v1/topics", {"name": "orders", "partitions": 8}))[0] == 201
             leaders = {each["id"]: each["leader"] for each in await api.get("/v1/topics/orders/partitions")}
             assert set(leaders.values()) == {1, 2}, "or there is nothing to pass on"

@@ -1,4 +1,4 @@
-"""`sprawl-admin acl ...`: lists, adds and removes access rights."""
+"""`sprawl-admin acl ...`: lists, adds and removes ACLs."""
 
 from __future__ import annotations
 

@@ -192,7 +192,7 @@ def topic_consume(
     begin: Annotated[
         str,
         typer.Option(
-            "--from", help="earliest, latest, an offset, or a time (local, or UTC with a Z).", metavar="PLACE"
+            "--from", help="earliest, latest, an offset, or a time (local, or UTC with a Z).", metavar="POSITION"
         ),
     ] = "earliest",
     tail: Annotated[int | None, typer.Option("--tail", help="Number of latest records per partition.", min=0)] = None,

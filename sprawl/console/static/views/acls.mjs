@@ -36,7 +36,7 @@ function Add({ close, changed }) {
     ${values.map((each) => html`<option value=${each}>${each}</option>`)}
   </select>`;
   const ready = entry.principal.length > 5 && (cluster || entry.resource !== "");
-  return html`<${FormDialog} title="Add an entry" verb="Add" act=${add} close=${close} ready=${ready}>
+  return html`<${FormDialog} title="Add an ACL" verb="Add" act=${add} close=${close} ready=${ready}>
     <div class="fields">
       <${Field} label="Effect">${choice("permission", ["allow", "deny"])}<//>
       <${Field} label="Operation">${choice("operation", OPERATIONS)}<//>
@@ -78,7 +78,7 @@ export function Acls() {
   const wanted = search.trim().toLowerCase();
   return html`<${Heading} title="Access control">
       ${!off &&
-      html`<button ...${allowed} onClick=${() => setAdding("entry")}>Add an entry</button>
+      html`<button ...${allowed} onClick=${() => setAdding("entry")}>Add an ACL</button>
         <button class="primary" ...${allowed} onClick=${() => setAdding("grant")}>Let a user read or write</button>`}
     <//>
     <${AccessTabs} active="rules" />
@@ -87,20 +87,20 @@ export function Acls() {
           Every client may do everything. To change that, set authorizer.class.name=StandardAuthorizer and super.users on all
           nodes.
         <//>`
-      : html`<div class="bar-of-tools"><${Search} label="Search entries" value=${search} onInput=${setSearch} /></div>
-          <${Loaded} live=${live} what="entries">
+      : html`<div class="bar-of-tools"><${Search} label="Search ACLs" value=${search} onInput=${setSearch} /></div>
+          <${Loaded} live=${live} what="ACLs">
             ${(entries) => {
               const rows = entries.filter((row) => Object.values(row).join(" ").toLowerCase().includes(wanted));
-              if (!rows.length) return html`<${Empty} title="No entries">Without an entry, only super users may use a resource.<//>`;
-              return html`<${Panel} title=${plural(rows.length, "entry", "entries")}>
-                <${Table} columns=${columns} rows=${rows} label="Entries" />
+              if (!rows.length) return html`<${Empty} title="No ACLs">Without an ACL, only super users may use a resource.<//>`;
+              return html`<${Panel} title=${plural(rows.length, "ACL", "ACLs")}>
+                <${Table} columns=${columns} rows=${rows} label="ACLs" />
               <//>`;
             }}
           <//>`}
     ${adding === "entry" && html`<${Add} close=${() => setAdding("")} changed=${live.refresh} />`}
     ${adding === "grant" && html`<${Grant} close=${() => setAdding("")} changed=${live.refresh} />`}
     ${doomed &&
-    html`<${FormDialog} title="Delete this entry?" verb="Delete the entry" tone="danger" act=${remove} close=${() => setDoomed(null)}>
+    html`<${FormDialog} title="Delete this ACL?" verb="Delete the ACL" tone="danger" act=${remove} close=${() => setDoomed(null)}>
       <p>${doomed.permission} <${Name}>${doomed.principal}<//> ${doomed.operation} on <${Resource} row=${doomed} /></p>
       <p class="muted">Clients feel it at once.</p>
     <//>`}`;
@@ -109,4 +109,4 @@ export function Acls() {
 const PARTS = { users: Users, quotas: Quotas };
 
 export const AccessPart = ({ at: [, part] }) =>
-  Object.hasOwn(PARTS, part) ? html`<${PARTS[part]} />` : html`<${Empty} title="There is no such view"><a href="#/acls">Go to the rules</a><//>`;
+  Object.hasOwn(PARTS, part) ? html`<${PARTS[part]} />` : html`<${Empty} title="There is no such view"><a href="#/acls">Go to the ACLs</a><//>`;

@@ -99,16 +99,16 @@ export function Balancer() {
     <${Loaded} live=${live} what="the balancer">
       ${() => html`<${Facts}>
           <${Fact} label="Mode">${state.paused ? "paused" : state.mode}<//>
-          <${Fact} label="Fullest broker soon" tone=${state.worst > 0.85 ? "bad" : ""}>${percent(state.worst)}<//>
+          <${Fact} label="Forecast peak load" tone=${state.worst > 0.85 ? "bad" : ""}>${percent(state.worst)}<//>
           <${Fact} label="Forecast by">${state.foreseen_by ?? "–"}<//>
-          <${Fact} label="Last look">${state.looked_at === null ? "–" : time(state.looked_at)}<//>
+          <${Fact} label="Last checked">${state.looked_at === null ? "–" : time(state.looked_at)}<//>
         <//>
         <${Panel} title="Plan" note=${plan ? plural(plan.moves.length, "move") : ""}>
           ${plan
             ? html`<${Table} columns=${MOVES} rows=${plan.moves} label="Planned moves" />
                 <p class="below"><button class="primary" ...${allowed} onClick=${() => setDialog("approve")}>Carry out the plan</button></p>`
             : state.looked_at === null
-              ? html`<${Empty} title="Not looked yet">${visible(state.held) || "The controller first measures loads for some minutes."}<//>`
+              ? html`<${Empty} title="Not checked yet">${visible(state.held) || "The controller first measures loads for some minutes."}<//>`
               : html`<${Empty} title="Nothing needs to move">${visible(state.held) || "Loads are spread well enough, now and in the next half hour."}<//>`}
         <//>
         ${state.nodes.length > 0 && html`<${Nodes} nodes=${state.nodes} />`}

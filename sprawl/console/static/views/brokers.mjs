@@ -21,6 +21,7 @@ const COLUMNS = [
   { title: "State", by: (row) => Object.keys(STATES).indexOf(row.state), of: (row) => html`<${State} broker=${row} />` },
   { title: "Address", by: (row) => row.host, kind: "wide", of: (row) => html`<${Name}>${row.host}:${row.port}<//>` },
   { title: "Rack", by: (row) => row.rack ?? "", kind: "wide", of: (row) => (row.rack === null ? "–" : html`<${Name}>${row.rack}<//>`) },
+  { title: "Version", by: (row) => row.version ?? "", kind: "wide", of: (row) => html`<${Name}>${row.version ?? "unknown"}<//>` },
   { title: "Leaders", by: (row) => row.leaders, kind: "number", of: (row) => count(row.leaders) },
   { title: "Replicas", by: (row) => row.replicas, kind: "number wide", of: (row) => count(row.replicas) },
 ];
@@ -89,6 +90,7 @@ export function Broker({ at: [, id] }) {
       ${(broker) => html`<${Facts}>
           <${Fact} label="State"><${State} broker=${broker} /><//>
           <${Fact} label="Address"><${Name}>${broker.host}:${broker.port}<//><//>
+          <${Fact} label="Version"><${Name}>${broker.version ?? "unknown"}<//><//>
           <${Fact} label="Leaders">${count(broker.leaders)}<//>
           <${Fact} label="Replicas">${count(broker.replicas)}<//>
         <//>

@@ -156,7 +156,7 @@ export function Link({ at }) {
           <${Fact} label="Source">${visible(link.settings["bootstrap.servers"])}<//>
           <${Fact} label="Topics that follow">${count(link.topics.filter((row) => !row.stopped).length)}<//>
           <${Fact} label="Promoted">${count(link.promoted.length)}<//>
-          <${Fact} label="Last look">${ago(link.looked_at)}<//>
+          <${Fact} label="Last checked">${ago(link.looked_at)}<//>
         <//>
         <${Panel} title="Next step">
           ${[link.problem, ...link.warnings].filter(Boolean).map((text) => html`<p class="error">${visible(text)}</p>`)}

@@ -365,7 +365,7 @@ export function Messages({ topic, may }) {
     ${found.rows.length > 0 &&
     html`<${Panel}>
       <div class="titles" aria-hidden="true">
-        <span>Time</span><span>Place</span><span class="key">Key</span><span class="what">Value</span>
+        <span>Time</span><span>Partition · offset</span><span class="key">Key</span><span class="what">Value</span>
       </div>
       <ul class="records" aria-label="Messages">
         ${found.rows.map((each) => html`<${Row} key=${`${each.partition}-${each.offset}`} topic=${topic} record=${each}

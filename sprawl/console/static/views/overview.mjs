@@ -74,8 +74,8 @@ export function Overview() {
             <${Fact} label="Brokers" href="#/brokers" tone=${brokers.data && up < of.brokers ? "bad" : ""}>
               ${brokers.data ? up : "–"}<small> of ${of.brokers}</small>
             <//>
-            <${Fact} label="Topics" href="#/topics">${count(of.topics)}<//>
-            <${Fact} label="Partitions">${count(of.partitions)}<//>
+            <${Fact} label="Topics" href="#/topics">${count(of.topics - of.internal_topics)}<//>
+            <${Fact} label="Partitions">${count(of.partitions - of.internal_partitions)}<//>
             <${Fact} label="Without leader" tone=${of.leaderless_partitions ? "bad" : ""} href="#/unhealthy">
               ${count(of.leaderless_partitions)}
             <//>

@@ -24,7 +24,7 @@ export const AccessTabs = ({ active }) => html`<${Tabs}
   active=${active}
   label="Parts of access"
   tabs=${[
-    ["rules", "Rules", "#/acls"],
+    ["rules", "ACLs", "#/acls"],
     ["users", "Users", "#/acls/users"],
     ["quotas", "Quotas", "#/acls/quotas"],
   ]}
@@ -161,5 +161,5 @@ export function Users() {
           : html`<${Empty} title="No users with a password">Clients may also log in with a certificate or a token.<//>`}
     <//>
     ${changing && html`<${Password} user=${changing.user} close=${() => setChanging(null)} changed=${live.refresh} />`}
-    ${doomed && html`<${DeleteDialog} what="the user" name=${doomed} act=${remove} close=${() => setDoomed(null)}>Rules for this user remain.<//>`}`;
+    ${doomed && html`<${DeleteDialog} what="the user" name=${doomed} act=${remove} close=${() => setDoomed(null)}>The ACLs of this user remain.<//>`}`;
 }
