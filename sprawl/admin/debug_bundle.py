@@ -10,6 +10,7 @@ import io
 import json
 import platform
 import zipfile
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import asdict
 from functools import partial
@@ -134,7 +135,7 @@ class BundleContents:
             try:
                 return await read()
             except NoAnswerError:
-                await asyncio.sleep(_PAUSE)
+                await sleep(_PAUSE)
         return await read()
 
     async def _file(self, name: str, read: Callable[[], Awaitable[Any]]) -> Any:

@@ -7,6 +7,7 @@ Commits happen with each heartbeat, whenever partitions change hands, and at the
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
@@ -159,7 +160,7 @@ class GroupReader:
         request = HeartbeatRequest(group_id=self._group, generation_id=place.generation, member_id=self._member)
         try:
             while True:
-                await asyncio.sleep(_BEAT_EVERY)
+                await sleep(_BEAT_EVERY)
                 answer = await self._session.ask(request, HeartbeatResponse, place.coordinator)
                 if answer.error_code:
                     return

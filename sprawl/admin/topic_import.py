@@ -8,7 +8,7 @@ the last imported batch has been compared.
 
 from __future__ import annotations
 
-import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -208,14 +208,14 @@ class _Import:
             if found.error_code not in _FOR_A_MOMENT or not tries_left:
                 break
             if client.leaders:
-                await asyncio.sleep(_AGAIN_AFTER)
+                await sleep(_AGAIN_AFTER)
             try:
                 await client.find()
                 asked = found.error_code != ErrorCode.LEADER_NOT_AVAILABLE
                 if asked and (await offsets_at(self._session, [part], LATEST))[part] == due:
                     return  # it was appended, and the answer said that this was not known
             except ClusterRefusedError:
-                await asyncio.sleep(_AGAIN_AFTER)  # a topic just made is not known everywhere yet
+                await sleep(_AGAIN_AFTER)  # a topic just made is not known everywhere yet
         must_succeed(f"{part[0]}-{part[1]}", found)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 from uuid import UUID
@@ -268,7 +269,7 @@ class CallerQueries:
         self, message: Request, answer: type[R], broker: int | None = None, *, version: int | None = None
     ) -> R:
         """Raises `ClusterRefusedError`."""
-        await asyncio.sleep(0)  # this node answers at once, and an operation may ask about thousands of partitions
+        await sleep(0)  # this node answers at once, and an operation may ask about thousands of partitions
         try:
             if broker is None:
                 return await self._cluster.ask(self._caller, message, answer)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+from asyncio.tasks import sleep
 from collections import Counter
 from typing import Any, Final
 
@@ -56,7 +56,7 @@ class DelayRoutes(HttpRoutes):
             counted = sum(each["records"] is not None for each in found.values())
             if counted == count or silent or cluster.runtime.clock.monotonic() >= until:
                 break
-            await asyncio.sleep(_PAUSE)
+            await sleep(_PAUSE)
         if now:
             found, silent = await self._ask(call, most, now=True)
         call.silent.update(silent)

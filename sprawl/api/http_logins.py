@@ -9,11 +9,11 @@ them, also after a restart.
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import hashlib
 import hmac
 import json
+from asyncio.tasks import sleep
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
@@ -171,7 +171,7 @@ class HttpLogins:
     async def _check(self, user: str, password: str, client_host: str, challenge: str = _CHALLENGE) -> None:
         """Raises `Problem` with status 401, after a delay."""
         if not await self._is_right(user, password):
-            await asyncio.sleep(self._delays.after_failure(client_host, self._runtime.clock.monotonic()))
+            await sleep(self._delays.after_failure(client_host, self._runtime.clock.monotonic()))
             raise _refusal("wrong user name or password", challenge)
 
     def _by_certificate(self, request: HttpRequest, principal_of: PrincipalOf) -> Principal:

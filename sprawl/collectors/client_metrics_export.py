@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import importlib
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
@@ -52,7 +53,7 @@ class ClientMetricsExport:
         """Forwards metrics until the node stops."""
         while True:
             await self._arrived.wait()
-            await asyncio.sleep(_GATHERING_SECONDS)
+            await sleep(_GATHERING_SECONDS)
             await self.export()
 
     async def export(self) -> None:

@@ -7,10 +7,10 @@ the same names as for Prometheus, also after a collector has passed them on to i
 
 from __future__ import annotations
 
-import asyncio
 import importlib
 import logging
 import re
+from asyncio.tasks import sleep
 from collections.abc import Iterable, Mapping
 from itertools import pairwise
 from typing import Any, Final
@@ -87,7 +87,7 @@ class OtelExport:
     async def run(self) -> None:
         """Exports metrics until the node stops."""
         while True:
-            await asyncio.sleep(self._seconds)
+            await sleep(self._seconds)
             try:
                 await self.export()
             except Exception as problem:  # noqa: BLE001 - a failing exporter must not stop the node

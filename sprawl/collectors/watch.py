@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections import Counter as Counts
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -140,7 +141,7 @@ class Watch:
 
     async def _look_at_start(self, step: Callable[[], str]) -> None:
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
+            await sleep(LOOK_SECONDS)
             self._report(self.alerts.evaluate(Readings(self._runtime.clock.monotonic(), start_step=step())))
 
     def start(self, otel: OtelExport | None = None) -> None:
@@ -277,7 +278,7 @@ class Watch:
         """Waits for ten seconds, or until the disk is full, because that alert must not wait."""
         logs = self._services.logs
         if logs.full:
-            await asyncio.sleep(LOOK_SECONDS)
+            await sleep(LOOK_SECONDS)
             return
         with suppress(TimeoutError):
             async with asyncio.timeout(LOOK_SECONDS):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
@@ -108,7 +109,7 @@ class LedPartitions(Generic[ShardT]):
             except Exception:
                 # A bug in one group or transaction must not end the service of all others in the partition.
                 log.exception("%s: coordinator failed, reloading its state from the log", led.name)
-            await asyncio.sleep(self._settings.load_retry_ms / 1000)
+            await sleep(self._settings.load_retry_ms / 1000)
 
     # Shards
 
@@ -149,7 +150,7 @@ class LedPartitions(Generic[ShardT]):
 
     async def _repeat(self, sweep: Sweep[ShardT]) -> None:
         while True:
-            await asyncio.sleep(sweep.interval_ms / 1000)
+            await sleep(sweep.interval_ms / 1000)
             if sweep.forgets and self._clock_in_doubt():
                 continue
             for led, shard in self.loaded():
@@ -270,11 +271,11 @@ class LedPartition(Generic[ShardT]):
                     work += length + _RECORD_COST
                     if work > _STEP_BYTES:
                         work = 0
-                        await asyncio.sleep(0)
+                        await sleep(0)
             except ApiError as refusal:
                 retry_ms = self._settings.load_retry_ms
                 log.warning("%s: loading failed, retrying in %d ms: %s", self.name, retry_ms, refusal.message)
-                await asyncio.sleep(retry_ms / 1000)
+                await sleep(retry_ms / 1000)
                 continue
             if unknown:
                 log.warning("%s: skipped %d damaged or unknown records", self.name, unknown)

@@ -6,8 +6,8 @@ anything fails, it begins a new transaction, which tells whether the last one wa
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
@@ -112,7 +112,7 @@ class DelayCopier:
             if plan is not None and plan.early_until < until:
                 plan.early_until = until
                 self._find().waiting.wake_fetches()
-            await asyncio.sleep(_PACE)
+            await sleep(_PACE)
 
     def forget(self) -> None:
         """Frees the space of the index. `run` has ended. Raises `OSError`."""
@@ -139,7 +139,7 @@ class DelayCopier:
                 elif is_news or failures == len(_PAUSES):
                     level = logging.INFO if failures < len(_PAUSES) else logging.WARNING  # a leader may just have moved
                     log.log(level, "%s: delayed records not delivered, retrying: %s", name, problem)
-                await asyncio.sleep(pause)
+                await sleep(pause)
 
     async def _begin(self, partition: Partition) -> None:
         """Finds out what is copied. Raises `ApiError`, `ClientError`."""
@@ -179,7 +179,7 @@ class DelayCopier:
                 self._caught_up = began
             yield
             if is_busy:
-                await asyncio.sleep(max(began + _PACE - clock.monotonic(), 0))
+                await sleep(max(began + _PACE - clock.monotonic(), 0))
             else:
                 wait_ms = inf if self._due_ms is None else max(self._due_ms - clock.agreed_ms(), 1)
                 await more.within(min(wait_ms / 1000, _LOOK_AGAIN))
@@ -214,7 +214,7 @@ class DelayCopier:
             last = max(len(records) - 1, 0) // TURN * TURN
             for at in range(0, last, TURN):
                 plan.learn(records[at : at + TURN], records[at + TURN].offset)
-                await asyncio.sleep(0)
+                await sleep(0)
             plan.learn(records[last:], read.next_offset)
         self._is_read, self._due_ms = plan.read_until >= until, plan.next_due_ms()
 

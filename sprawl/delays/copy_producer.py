@@ -7,6 +7,7 @@ Each transaction has copies for the target topic and the progress of the copier:
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
@@ -88,7 +89,7 @@ class CopyProducer:
             except ApiError as refusal:
                 if refusal.code not in _PASSING:
                     raise
-                await asyncio.sleep(_BUSY_SECONDS)
+                await sleep(_BUSY_SECONDS)
 
     async def _fence(self) -> None:
         """Raises `ApiError`, `ClientError`."""

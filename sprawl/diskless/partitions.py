@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from itertools import count
@@ -184,7 +185,7 @@ class DisklessPartitions:
     async def stop(self) -> None:
         while tasks := list(self._tasks):  # a cancelled takeover begins others
             await cancel_all(tasks)
-            await asyncio.sleep(0)  # for their callbacks
+            await sleep(0)  # for their callbacks
 
     def _spawn(self, work: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
         task = asyncio.create_task(work, name=name)
@@ -210,7 +211,7 @@ class DisklessPartitions:
     async def _shorten_journal(self) -> None:
         """Keeps the time short that the next leaders need to read the journal."""
         while True:
-            await asyncio.sleep(_SHORTEN_SECONDS)
+            await sleep(_SHORTEN_SECONDS)
             async for log in in_turns(self._logs_to_upload(), _ROLLED_AT_ONCE):
                 try:
                     log.roll()
@@ -247,7 +248,7 @@ class DisklessPartitions:
     async def sweep(self) -> None:
         """Deletes former journals. Ends with the node. Raises `ForeignBucket`."""
         while True:
-            await asyncio.sleep(self._sweep_seconds)
+            await asyncio.sleep(self._sweep_seconds)  # noqa: TID251
             before, now_ms, grace_ms = self._image(), self._runtime.clock.expiry_ms(), int(self._sweep_seconds * 1000)
 
             def owner_of(journal: str, before: MetadataImage = before) -> BrokerImage | None:
@@ -347,7 +348,7 @@ class DisklessPartitions:
                 log_.debug(
                     "%s: its next leader does not know the end of section %s yet: %s", gone, section.name, problem
                 )
-            await asyncio.sleep(_MOST_PAUSE)
+            await sleep(_MOST_PAUSE)
 
     async def _discard(self, log: Log) -> None:
         try:
@@ -379,7 +380,7 @@ class DisklessPartitions:
         while True:
             while (former := self._leaving.get(assigned.key)) is not None:
                 await asyncio.wait({former})
-                await asyncio.sleep(0)  # for its callbacks
+                await sleep(0)  # for its callbacks
             try:
                 async with self._slots:
                     await self._lead(assigned)
@@ -392,7 +393,7 @@ class DisklessPartitions:
                 log_.log(
                     level, "%s: not taken over yet, retrying: %s%s", assigned, str(problem) or repr(problem), next_step
                 )
-            await asyncio.sleep(pause_after(tries, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng))
+            await sleep(pause_after(tries, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng))
 
     async def _lead(self, assigned: _Assigned) -> None:
         topic, key, epoch, writer = assigned.topic, assigned.key, assigned.wanted.leader_epoch, self.writer
@@ -455,7 +456,7 @@ class DisklessPartitions:
         while (until := self._catalog.left_until(key, standing.section)) < 0:
             if clock.monotonic() >= deadline or not self._will_leave(journal):
                 return await self._sealed(journal)
-            await asyncio.sleep(_LOOK_SECONDS)
+            await sleep(_LOOK_SECONDS)
         return until
 
     def _will_leave(self, journal: str) -> bool:

@@ -21,6 +21,7 @@ import json
 import logging
 import posixpath
 import tarfile
+from asyncio.tasks import sleep
 from collections.abc import Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
@@ -237,7 +238,7 @@ class StoredNode:
                 for part, data in loaded:
                     log = await logs.open(part.topic_id, part.topic, part.partition, _CACHED)
                     batches += _append_new(log, part, data)
-                await asyncio.sleep(0)
+                await sleep(0)
             epoch = max((log.epochs.latest for log in logs.logs if log.topic == METADATA_TOPIC), default=0)
         with closing(open_kept_twice(self._runtime, self._directory)) as state:
             known = state_in(state)
@@ -272,7 +273,7 @@ class StoredNode:
                 await self._read_own()
             except StoreError as problem:
                 log_.warning("%s not read, retrying: %s", _CURRENT, problem)
-            await asyncio.sleep(_RETRY_SECONDS)
+            await sleep(_RETRY_SECONDS)
         return (
             f"another node began to take over the state in {self._store.url}, and did not finish: this one "
             "must start again to write"
@@ -280,7 +281,7 @@ class StoredNode:
 
     async def _copy_for_ever(self, state: SmallState) -> None:
         while True:
-            await asyncio.sleep(_LOOK_SECONDS)
+            await sleep(_LOOK_SECONDS)
             try:
                 # Without new records, this node would not meet the seal, and go on answering consumers.
                 if (await self._store.head(_CURRENT)).etag != self._etag:
@@ -383,7 +384,7 @@ async def restored_node(
             return node, store
         except StoreUnavailable as problem:
             log_.error("the node's state cannot be read, retrying: %s", problem)
-            await asyncio.sleep(_RETRY_SECONDS)
+            await sleep(_RETRY_SECONDS)
         except ConfigError:
             await store.close()
             raise

@@ -5,7 +5,7 @@ In: the partition's standing, and the parts of its section in order. Out: a log 
 
 from __future__ import annotations
 
-import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
@@ -88,7 +88,7 @@ class TailCopy:
         if self._replica.section is None:
             await self._begin(min(self._first, batches[0][1].base_offset))
         write_now(self._replica.log, held, batches)
-        await asyncio.sleep(0)
+        await sleep(0)
 
     async def _begin(self, offset: int) -> None:
         """Lets the log begin at `offset`."""

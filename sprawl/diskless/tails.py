@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -214,7 +215,7 @@ class _Pass:
         problem: Exception | None = StoreUnavailable(f"reading journal {self._journal} was given up")
         try:
             try:
-                await asyncio.sleep(_COLLECT_SECONDS)
+                await sleep(_COLLECT_SECONDS)
             finally:
                 closed()
             async for loaded in parts_of(self._store, self._journal, self._until, self._readers):

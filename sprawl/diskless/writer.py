@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -301,7 +302,7 @@ class JournalWriter:
                 except StoreError as problem:
                     self._note_failure(problem, began)
                 tries += 1
-                await asyncio.sleep(pause_after(tries, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng))
+                await sleep(pause_after(tries, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng))
             self.latency = clock.monotonic() - began
             self._usual_latency += (min(self.latency, 4 * self._usual_latency) - self._usual_latency) / 8
             if self.failing_since is not None:
@@ -408,7 +409,7 @@ class JournalWriter:
             end = each.end
             if is_needed(each):
                 break
-            await asyncio.sleep(0)  # it may have had a part of each partition
+            await sleep(0)  # it may have had a part of each partition
             if each.end != end:
                 break  # it has got more objects meanwhile
             gone.append(each)

@@ -17,6 +17,7 @@ import asyncio
 import contextlib
 import logging
 import math
+from asyncio.tasks import sleep
 from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import replace
@@ -319,7 +320,7 @@ class Gossip:
                         mine.add((host, port))
                 await self._flush(exchanges)
             pause = _ALONE_PAUSE if alone else _SEED_PAUSE
-            await asyncio.sleep(pause * (0.5 + self._rng.random()))
+            await sleep(pause * (0.5 + self._rng.random()))
 
     def _now(self) -> float:
         return self._runtime.clock.monotonic()

@@ -12,6 +12,7 @@ request may reach a node with fewer records.
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
@@ -84,7 +85,7 @@ class AnyNodeFetch:
                 add_answers(response, session, answers, is_full=is_full)
                 return response
             if size:
-                await asyncio.sleep(min(left, _SHARE_WAIT_MS / 1000))  # partitions with records do not wait for more
+                await sleep(min(left, _SHARE_WAIT_MS / 1000))  # partitions with records do not wait for more
 
     async def _round(
         self,

@@ -10,6 +10,7 @@ The message stays declared in one place: the parts are cut out of encoded respon
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol, cast
@@ -136,7 +137,7 @@ class EncodedTopics:
         parts = []
         for start in range(0, len(topic.partitions), _ENCODED_AT_ONCE):
             if start:
-                await asyncio.sleep(0)
+                await sleep(0)
             some = topic.partitions[start : start + _ENCODED_AT_ONCE]
             parts.append(self.layout.partitions([shown.partition(each) for each in some]))
         encoded = self.layout.with_partitions(self.layout.topic(bare), parts, len(topic.partitions))
@@ -168,7 +169,7 @@ class EncodedTopics:
                     encoded.append(known[1])
             if fresh >= _ENCODED_AT_ONCE or number % _LOOKED_AT == 0:
                 fresh = 0
-                await asyncio.sleep(0)
+                await sleep(0)
         if len(self._known) > 2 * len(image.topics) + _LOOKED_AT:
             self._known = {key: each for key, each in self._known.items() if image.topics.get(key[0]) is each[0]}
         return _TopicList(image, b"".join(encoded), len(encoded))

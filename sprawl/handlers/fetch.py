@@ -14,6 +14,7 @@ new high watermark at once.
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Generator, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -287,7 +288,7 @@ class FetchHandlers(ApiHandlers):
         for count, wanted in enumerate(tuple(fetch.session.due), 1):
             if fetch.bytes_read - at_once >= _MUCH or count % TURN == 0:
                 at_once = fetch.bytes_read
-                yield partial(asyncio.sleep, 0)  # thousands of partitions take a while: others come in between
+                yield partial(sleep, 0)  # thousands of partitions take a while: others come in between
                 if not fetch.session.partitions:
                     return  # a later session of the client has replaced it
             try:

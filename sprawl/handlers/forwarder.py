@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import struct
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, Generic, TypeVar
@@ -338,7 +339,7 @@ class SplitRequest(Generic[P, A]):
             await self._round(waiting, answers)
             if not waiting or self.clock.monotonic() + _RETRY_PAUSE >= deadline:
                 return [answers[number] for number in range(len(parts))]
-            await asyncio.sleep(_RETRY_PAUSE)
+            await sleep(_RETRY_PAUSE)
 
     async def _round(self, waiting: dict[int, P], answers: dict[int, A]) -> None:
         """Sends everything in `waiting` once, and removes the parts that have their final answer."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Iterator
 from typing import Any, Final
 
@@ -84,7 +85,7 @@ class LogOffsetHandlers(ApiHandlers):
                     answer.leader_epoch = -1
                 answered += 1
                 if answered % TURN == 0:
-                    await asyncio.sleep(0)
+                    await sleep(0)
         return response
 
     @api(

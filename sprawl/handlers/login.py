@@ -10,6 +10,7 @@ import asyncio
 import base64
 import logging
 import math
+from asyncio.tasks import sleep
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, Protocol
@@ -168,7 +169,7 @@ class LoginHandlers(ApiHandlers):
     ) -> Hangup:
         """Waits, so that passwords cannot be guessed quickly. Returns what ends the connection after the answer."""
         self._log(context.client_host, reason)
-        await asyncio.sleep(self._delays.after_failure(context.client_host, self._clock.monotonic()))
+        await sleep(self._delays.after_failure(context.client_host, self._clock.monotonic()))
         return Hangup("failed to log in", answer)
 
     def _log(self, host: str, reason: str) -> None:

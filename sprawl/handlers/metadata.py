@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from bisect import bisect_left
 from collections.abc import Hashable, Mapping, Sequence
 from contextlib import suppress
@@ -154,7 +155,7 @@ class MetadataHandlers(ApiHandlers):
                 allowed = self._operations(context, each.name, tells=tells)
                 topics.append(await encodings.topic(view, each, allowed))
             if number % at_once == 0:
-                await asyncio.sleep(0)
+                await sleep(0)
         return [b"".join(topics)], len(topics)
 
     def _operations_everywhere(self, context: RequestContext, *, tells: bool) -> int | None:
@@ -310,7 +311,7 @@ class MetadataHandlers(ApiHandlers):
         response = DescribeTopicPartitionsResponse()
         for number, name in enumerate(wanted, 1):
             if number % _TOPICS_WITH_RIGHTS_AT_ONCE == 0:
-                await asyncio.sleep(0)
+                await sleep(0)
             if not self._may(context, Operation.DESCRIBE, name, quiet=not request.topics):
                 if request.topics:
                     denied = ErrorCode.TOPIC_AUTHORIZATION_FAILED

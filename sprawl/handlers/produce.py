@@ -14,6 +14,7 @@ A request with one plain record takes a shorter way (`plain_produce.py`).
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
@@ -415,7 +416,7 @@ class AppendQueue:
         while self._waiting:
             if at_once == _AT_ONCE:
                 at_once = 0
-                await asyncio.sleep(0)
+                await sleep(0)
             at_once += 1
             waiting = self._waiting.popleft()
             try:

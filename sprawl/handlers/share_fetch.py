@@ -7,6 +7,7 @@ waits for both. A fetch that finds nothing waits for new records, and for those 
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, cast
 from uuid import UUID
@@ -166,7 +167,7 @@ class ShareFetchHandlers(ApiHandlers):
         try:
             session = sessions.open(member, asked, context.connection_id)
         except ApiError:
-            await asyncio.sleep(request.max_wait_ms / 1000)  # clients try again at once
+            await sleep(request.max_wait_ms / 1000)  # clients try again at once
             raise
         if not watched:
             context.when_closed(lambda: self._shares.disconnected(context.connection_id))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import copy
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -354,7 +355,7 @@ class TransactionMarkerHandlers(ApiHandlers):
                 ended.topics.append(TopicErrorCodes(name=each.name, partitions=results))
                 for result in results:
                     if len(commits) % _APPENDED_AT_ONCE == _APPENDED_AT_ONCE - 1:
-                        await asyncio.sleep(0)
+                        await sleep(0)
                     try:
                         commits.append((result, self._append(each.name, result.partition_index, marker)))
                     except ApiError as refusal:

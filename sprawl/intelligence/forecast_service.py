@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable
 from typing import Final
 
@@ -75,7 +76,7 @@ class Forecasting:
             except (OSError, TimeoutError) as problem:
                 pause = self.backoff.after(self._runtime.clock.monotonic() - began)
                 log.warning("forecaster: %s; restarting it in %g s", str(problem) or "no answer", pause)
-                await asyncio.sleep(pause)
+                await sleep(pause)
 
     async def _keep(self, wanted: Callable[[], bool]) -> None:
         """Raises `OSError`, `TimeoutError`."""
@@ -94,7 +95,7 @@ class Forecasting:
                     log.debug("load topic not readable, retrying: %s", problem)
                     if isinstance(problem, ApiError) and problem.code is ErrorCode.OFFSET_OUT_OF_RANGE:
                         self._offset = None  # the offset has expired
-                    await asyncio.sleep(_PAUSE)
+                    await sleep(_PAUSE)
         finally:
             await worker.stop()
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
@@ -125,9 +126,9 @@ class LoadMonitor:
 
     async def _report_load(self) -> None:
         """Measures at full ten seconds, so that minutes are the same on all nodes."""
-        await asyncio.sleep(max(0.0, self._until_look() - _LAGS_SECONDS))
+        await sleep(max(0.0, self._until_look() - _LAGS_SECONDS))
         lags = await self._lags()
-        await asyncio.sleep(self._until_look())
+        await sleep(self._until_look())
         watched = (each for each in self._partitions() if each.topic != LOAD_TOPIC)
         now, now_ms, cpu_seconds = self._clock.monotonic(), self._clock.wall_ms(), self._cpu_seconds()
         latest = await finish_in_turns(self._reporter.looking(now, now_ms, watched, cpu_seconds, lags))
@@ -202,7 +203,7 @@ class LoadMonitor:
             async for data in self._local_reports.read(self._since_ms):
                 await self._take(data)
         if self._cluster_load is None or not self._topic.exists:
-            await asyncio.sleep(_PAUSE)
+            await sleep(_PAUSE)
             return
         try:
             if self._offset is None:
@@ -218,7 +219,7 @@ class LoadMonitor:
 
     async def _forecast(self) -> None:
         await self._quorum.until_leading()
-        await asyncio.sleep(_PAUSE)
+        await sleep(_PAUSE)
         if self._can_forecast():
             await import_in_thread(self._runtime.in_thread, "sprawl.intelligence.forecast_service")
             from sprawl.intelligence.forecast_service import Forecasting  # with NumPy, which takes 250 ms
@@ -248,7 +249,7 @@ async def _forever(work: Callable[[], Awaitable[None]]) -> None:
             await work()
         except (ApiError, ClientError) as problem:
             log.debug("loads: %s", problem)
-            await asyncio.sleep(_PAUSE)
+            await sleep(_PAUSE)
         except Exception:
             log.exception("load reports failed, retrying in %.0f s; this is a bug", _REQUEST_TIMEOUT)
-            await asyncio.sleep(_REQUEST_TIMEOUT)
+            await sleep(_REQUEST_TIMEOUT)

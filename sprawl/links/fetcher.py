@@ -6,8 +6,8 @@ as the source has them. High watermark, followers and consumers work as for reco
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final
@@ -171,11 +171,11 @@ class MirrorFetcher:
                 for key, mirror in list(self._followed.all.items()):
                     mirror.problem = str(problem)
                     self._events.moved(key)
-                await asyncio.sleep(_BACKOFF)
+                await sleep(_BACKOFF)
                 continue
             if answer.error_code:  # the session is lost
                 requests.forget()
-                await asyncio.sleep(0 if answer.error_code in SESSION_LOST else _BACKOFF)
+                await sleep(0 if answer.error_code in SESSION_LOST else _BACKOFF)
                 continue
             await self._take(answer)
             self._follow_starts()
@@ -183,7 +183,7 @@ class MirrorFetcher:
             copied = sum(len(data.records or b"") for topic in answer.responses for data in topic.partitions)
             pause = max(self._rate.spend(copied, self._clock.monotonic()), answer.throttle_time_ms / 1000)
             if pause:
-                await asyncio.sleep(pause)
+                await sleep(pause)
 
     def _with_names(self, request: FetchRequest) -> FetchRequest:
         """Adds the names of topics, which Kafka before 3.1 needs."""
@@ -209,7 +209,7 @@ class MirrorFetcher:
                 topic.topic_id = self._ids[topic.topic]
         for key, mirror, place, data in self._followed.answered(answer):
             if len(data.records or b"") > _LARGE:
-                await asyncio.sleep(0)
+                await sleep(0)
             partition = mirror.partition
             try:
                 step, bounds = next_step(_end_of(mirror), data), None

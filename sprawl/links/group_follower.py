@@ -7,8 +7,8 @@ date before (`bring_up_to_date`), so that a consumer that changes sides reads no
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -167,7 +167,7 @@ class GroupFollower:
             ends = await self._ends(told)
             if all(each.offset <= ends.get((at.topic, at.partition), -1) for at, each in told.items()):
                 break
-            await asyncio.sleep(_WAIT)
+            await sleep(_WAIT)
         self._asked_again.add(group)
         await self._exchange(group, told, sends=False)
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -428,6 +429,6 @@ def _started(work: Callable[[], Coroutine[Any, Any, None]], name: str) -> asynci
                 await work()
             except Exception:
                 log.exception("%s broke, and begins again; this is a bug", name)
-            await asyncio.sleep(_AFTER_BUG_SECONDS)
+            await sleep(_AFTER_BUG_SECONDS)
 
     return asyncio.create_task(run(), name=name)

@@ -13,6 +13,7 @@ import asyncio
 import logging
 import math
 import ssl
+from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -88,7 +89,7 @@ async def keep_looking(observer: SourceObserver, pause: float, consequence: str)
             if observer.problem != str(problem):
                 log.warning("%s, retrying: %s", consequence, problem)
             observer.problem = str(problem)
-        await asyncio.sleep(pause)
+        await sleep(pause)
 
 
 class WrongClusterError(NotConnectedError):

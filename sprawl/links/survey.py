@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
@@ -126,7 +126,7 @@ async def until_room(
         if not known:
             log.warning("link %s waits: %s. To change it: sprawl-admin link alter %s", link, plan["problem"], link)
         tell(known := plan["problem"])
-        await asyncio.sleep(_EVERY)
+        await sleep(_EVERY)
 
 
 async def _sizes(source: SourceCluster, brokers: list[int]) -> Mapping[str, int] | None:

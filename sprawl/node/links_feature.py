@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from functools import partial
@@ -139,7 +140,7 @@ class LinksFeature(NodeFeature):
                     log.error("cannot follow %s: %s", addresses, problem)
                     return
                 log.warning("cannot follow %s yet, retrying: %s", addresses, problem)
-                await asyncio.sleep(_PAUSE)
+                await sleep(_PAUSE)
             else:
                 return
         if not node.image().config(ConfigKind.LINK, FIRST_LINK):

@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -177,7 +178,7 @@ class Membership:
                     _BIND_AGAIN,
                 )
                 warned = True
-                await asyncio.sleep(_BIND_AGAIN)
+                await sleep(_BIND_AGAIN)
                 continue
             if warned:
                 log.info("UDP port %d of %s is available again, gossip is on", port, host)
@@ -217,7 +218,7 @@ class Membership:
     async def _tell_load(self, gossip: Gossip) -> None:
         while True:
             gossip.set_digest(replace(await self._load(), wall_ms=self._runtime.clock.wall_ms()))
-            await asyncio.sleep(DIGEST_SECONDS)
+            await sleep(DIGEST_SECONDS)
 
     # -- clocks -----------------------------------------------------------------------------------------------------
 
@@ -232,7 +233,7 @@ class Membership:
         paused, pause = -math.inf, _FIRST_NEWS_PAUSE
         known: dict[int, int] = {}
         while True:
-            await asyncio.sleep(pause)
+            await sleep(pause)
             now = clock.monotonic()
             before, offset = offset, clock.offset_ms
             if now - looked > 3 * _COMPARE_SECONDS or abs(offset - before) > AGREEMENT_MS:

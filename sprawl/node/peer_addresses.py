@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
+from asyncio.tasks import sleep
 from typing import Final
 
 from sprawl.quorum.addresses import AddressBook, peer_address
@@ -50,7 +50,7 @@ def know_peers(addresses: AddressBook, quorum: MetadataQuorum, state: SmallState
 async def meet_seeds(peers: PeerConnections, addresses: AddressBook) -> None:
     """Asks the seeds for their node ids until it is cancelled, because saved addresses may be outdated."""
     while True:
-        await asyncio.sleep(_SEED_SECONDS)
+        await sleep(_SEED_SECONDS)
         for seed in addresses.seeds:
             with contextlib.suppress(ClientError):
                 addresses.met((await peers.identity_at(seed.host, seed.port)).node_id, seed)

@@ -13,6 +13,7 @@ import contextlib
 import errno
 import posixpath
 import struct
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeVar
@@ -218,7 +219,7 @@ class Directory:
         pieces = []
         for at in range(start, start + size, _PIECE):
             pieces.append(await file.read(at, min(_PIECE, start + size - at)))
-            await asyncio.sleep(0)
+            await sleep(0)
         return b"".join(pieces)
 
     async def _info(self, key: str, file: File) -> ObjectInfo:
@@ -257,7 +258,7 @@ class Directory:
                     await self._runtime.in_thread(locked)
                     if done:
                         return done[0]
-                    await asyncio.sleep(_LOCK_PAUSE * (0.5 + self._runtime.rng.random()))
+                    await sleep(_LOCK_PAUSE * (0.5 + self._runtime.rng.random()))
 
     def _check(self, key: str, condition: Condition) -> None:
         """Called in a thread, under the lock."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -310,7 +311,7 @@ class ObjectStore:
                 ) from error
             self.retries += 1
             self._warn(what, error, deadline - (end - clock.monotonic()))
-            await asyncio.sleep(pause)
+            await sleep(pause)
 
     async def _attempt(self, attempt: Callable[[], Awaitable[R]], seconds: float, learnt: AdaptiveTimeout | None) -> R:
         """Raises `TimeoutError`, and as `attempt`."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+from asyncio.tasks import sleep
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable
 from functools import partial
 from typing import Final
@@ -32,7 +33,7 @@ async def take(source: AsyncIterable[Buffer], size: int) -> AsyncGenerator[bytes
     """Yields the same bytes in pieces of `size`, the last one smaller or absent. Copies them once at most."""
     gathered = io.BytesIO()  # gives its bytes away without a copy
     async for buffer in source:
-        await asyncio.sleep(0)  # a source that never waits must not keep all others waiting
+        await sleep(0)  # a source that never waits must not keep all others waiting
         if not gathered.tell() and len(buffer) == size and isinstance(buffer, bytes):
             yield buffer
             continue
@@ -45,7 +46,7 @@ async def take(source: AsyncIterable[Buffer], size: int) -> AsyncGenerator[bytes
                 yield gathered.getvalue()
                 gathered = io.BytesIO()
             if left:
-                await asyncio.sleep(0)
+                await sleep(0)
     if gathered.tell():
         yield gathered.getvalue()
 

@@ -6,7 +6,7 @@ not. Setting the weight back ends the drain.
 
 from __future__ import annotations
 
-import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -75,7 +75,7 @@ async def drain(cluster: ClusterQueries, broker: int, watch: Callable[[int, int,
         watch(left, led, obstacle)
         if not left:
             return
-        await asyncio.sleep(_LOOK_EVERY)
+        await sleep(_LOOK_EVERY)
         placed = await cluster.patiently(lambda: layout(cluster), only_reads=True)
 
 

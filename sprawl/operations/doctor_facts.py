@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -51,7 +52,7 @@ async def examine(
         else:
             if is_well(findings, bad, checks) or loop.time() >= deadline:
                 return findings
-        await asyncio.sleep(_AGAIN_SECONDS)
+        await sleep(_AGAIN_SECONDS)
 
 
 async def facts_of(

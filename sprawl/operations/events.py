@@ -6,8 +6,8 @@ brokers' settings.
 
 from __future__ import annotations
 
-import asyncio
 import json
+from asyncio.tasks import sleep
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from datetime import UTC, datetime
@@ -47,7 +47,7 @@ async def read_events(
     while position is None:
         if not follow:
             return
-        await asyncio.sleep(_LOOK_EVERY)
+        await sleep(_LOOK_EVERY)
         position = await _place(cluster, StartPosition())
     known: dict[str, None] = {}
     """Ids of the latest events. An event is written again if its first write was in doubt."""

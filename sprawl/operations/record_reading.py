@@ -7,6 +7,7 @@ asked for, so are records of transactions that were aborted or are still open.
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -108,7 +109,7 @@ class Reader:
                     yield part, record
             if stuck:
                 self._check_timeout(moved)
-                await asyncio.sleep(_AGAIN_AFTER)
+                await sleep(_AGAIN_AFTER)
                 leaders = await self._leaders()
             else:
                 self._failing_since = None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
@@ -35,4 +36,4 @@ async def patiently(work: Callable[[], Awaitable[T]], seconds: float, *, only_re
         except ClusterRefusedError as problem:
             if not problem.passing or clock.time() > until:
                 raise
-        await asyncio.sleep(_AGAIN_AFTER)
+        await sleep(_AGAIN_AFTER)

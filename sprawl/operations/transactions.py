@@ -7,7 +7,7 @@ a marker written there ends it.
 
 from __future__ import annotations
 
-import asyncio
+from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from typing import Any, Final
@@ -97,7 +97,7 @@ async def abort(cluster: ClusterQueries, name: str, *, execute: bool) -> dict[st
             return found
         if answer.error_code != ErrorCode.CONCURRENT_TRANSACTIONS or tries <= 0:
             raise ClusterRefusedError.of(f"transaction {name}", answer.error_code, None)
-        await asyncio.sleep(_AGAIN_AFTER)  # the markers are being written
+        await sleep(_AGAIN_AFTER)  # the markers are being written
 
 
 async def list_producers(cluster: ClusterQueries, topic: str, partition: int) -> list[dict[str, Any]]:

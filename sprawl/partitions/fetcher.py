@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -350,7 +351,7 @@ async def append_fetched(partition: Partition, records: Buffer, *, fills_gaps: b
             partition.log.append_replicated(held[begin:position], found, write_later=False)
             partition.log.end_turn()
         if position < len(held):
-            await asyncio.sleep(0)
+            await sleep(0)
 
 
 def fill_gap(partition: Partition, offset: int) -> None:

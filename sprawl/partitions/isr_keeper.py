@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 from uuid import UUID
@@ -127,7 +128,7 @@ class IsrKeeper:
                         break  # the controller does not answer
             self._unanswered.update(dict.fromkeys(found))
             if self._unanswered:
-                await asyncio.sleep(_RETRY)
+                await sleep(_RETRY)
                 self._news.set()
 
     def _note_incomplete(self, replica: Replica) -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator
 from typing import Final
 from uuid import UUID
@@ -249,7 +250,7 @@ class SegmentRepair:
                 for _, header in found:
                     new.pass_by(header, log.index, log.config.index_interval_bytes)
                 new.segment.file.append([data[at : at + header.size] for at, header in found])
-                await asyncio.sleep(0)  # others have their turn
+                await sleep(0)  # others have their turn
             await new.segment.file.sync()
             _check_markers(log, segment, new.markers)
         except BaseException:

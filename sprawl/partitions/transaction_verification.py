@@ -14,7 +14,7 @@ from before the marker opens no transaction behind it.
 
 from __future__ import annotations
 
-import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -202,7 +202,7 @@ class TransactionGuard:
             busy = add and ErrorCode.CONCURRENT_TRANSACTIONS in refused.values()
             if not busy or self._clock.monotonic() >= deadline:
                 return refused
-            await asyncio.sleep(settings.add_partitions_to_txn_retry_backoff_ms / 1000)
+            await sleep(settings.add_partitions_to_txn_retry_backoff_ms / 1000)
 
 
 def _refusal(code: ErrorCode, support: TransactionSupport, partition: Partition) -> ApiError:

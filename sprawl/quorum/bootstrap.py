@@ -11,8 +11,8 @@ whether there is a cluster, and a pre-vote in epoch 0 asks for agreement.
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Sequence
 from typing import Final, TypeVar
 
@@ -76,7 +76,7 @@ class Bootstrap:
                 self._choice = min([self._key, *(_key_of(each) for each in met.values())])
                 if self._choice == self._key and await self._all_agree(met):
                     return True
-            await asyncio.sleep(_PAUSE)
+            await sleep(_PAUSE)
 
     async def _has_cluster(self, seed: Address) -> bool:
         probe = requests.fetch_request(

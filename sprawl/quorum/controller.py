@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
@@ -133,7 +134,7 @@ class Controller:
         image, records = self._quorum.proposed, list[MetadataRecord]()
         for number, request in enumerate(requests):
             if number % _DECISIONS_PER_TURN == _DECISIONS_PER_TURN - 1:
-                await asyncio.sleep(0)
+                await sleep(0)
             with suppress(ApiError):
                 records += decide(image, request)
         await hand_over(image, records, self._step_down)
@@ -196,7 +197,7 @@ class Controller:
     async def remove_expired_tokens(self, interval: float) -> None:
         """Checks every `interval` seconds until the node stops. Logins do not depend on it: they look at the time."""
         while True:
-            await asyncio.sleep(interval)
+            await sleep(interval)
             try:
                 while self._quorum.in_charge and (records := self._expired_tokens()):
                     await self._quorum.propose(records)
@@ -301,7 +302,7 @@ class Controller:
         under_way: dict[int, asyncio.Future[MetadataImage]] = {}
         for number, request in enumerate(requests):
             if number % _DECISIONS_PER_TURN == _DECISIONS_PER_TURN - 1:
-                await asyncio.sleep(0)
+                await sleep(0)
             before = self._quorum.proposed
             try:
                 records = decide(before, request)
@@ -368,7 +369,7 @@ class PeriodicTasks:
         while True:
             await self._in_charge.wait()
             self._brokers.note_awake()
-            await asyncio.sleep(self._brokers.check_interval)
+            await sleep(self._brokers.check_interval)
 
     async def _keep_order(self) -> None:
         while True:
@@ -376,7 +377,7 @@ class PeriodicTasks:
             await self._bring_in_line()
             await self._brokers.fence_stale()
             await self._voters.tend()  # at once, so that a young cluster survives its first failure
-            await asyncio.sleep(self._brokers.check_interval)
+            await sleep(self._brokers.check_interval)
 
     async def _place_leaders(self) -> None:
         """Runs beside `_keep_order`, because it waits for the present leaders, which may be silent."""
@@ -384,7 +385,7 @@ class PeriodicTasks:
             await self._in_charge.wait()
             await self._relieve_wrong_clocks()
             await self._return_leaders()
-            await asyncio.sleep(self._brokers.check_interval)
+            await sleep(self._brokers.check_interval)
 
     async def _bring_in_line(self) -> None:
         if self._in_line:

@@ -6,7 +6,7 @@ there was no leader, or the node asked was not the controller.
 
 from __future__ import annotations
 
-import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, TypeVar, cast
 
@@ -85,7 +85,7 @@ class ControllerClient:
                 if not problem.not_done:
                     raise
                 why = str(problem)
-            await asyncio.sleep(min(max(_LEAST_PAUSE, _PAUSE_OF_SEARCH * passed), left))
+            await sleep(min(max(_LEAST_PAUSE, _PAUSE_OF_SEARCH * passed), left))
         raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"No controller within {search_timeout:g} s: {why}.")
 
     async def alter_partition(self, request: AlterPartitionRequest) -> AlterPartitionResponse:

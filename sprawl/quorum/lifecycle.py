@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from asyncio.tasks import sleep
 from contextlib import suppress
 from typing import Final, Protocol
 
@@ -125,7 +126,7 @@ class BrokerLifecycle:
             ):
                 raise ApiError(error, _REASONS.get(error, why).format(id=self._registration.id))
             log.info("broker not registered yet, retrying: %s", why)
-            await asyncio.sleep(self._times.interval)
+            await sleep(self._times.interval)
         await self._quorum.until(lambda image: self._in(image) is not None)
 
     @property
@@ -190,7 +191,7 @@ class BrokerLifecycle:
     async def _hold_without_controller(self) -> None:
         while True:
             late = self._confirmed + _LATE * self._times.interval
-            await asyncio.sleep(max(self._times.lease / 8, late - self._clock.monotonic()))
+            await sleep(max(self._times.lease / 8, late - self._clock.monotonic()))
             asked = self._clock.monotonic()
             if not _LATE * self._times.interval < asked - self._confirmed <= self._times.death:
                 continue

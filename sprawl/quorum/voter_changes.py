@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Final
@@ -56,7 +57,7 @@ class VoterChanges:
             if self._clock.monotonic() >= deadline:
                 told = f"{key} has not caught up with the metadata in {timeout:g} s."
                 raise ApiError(ErrorCode.REQUEST_TIMED_OUT, told)
-            await asyncio.sleep(_LOOK_AGAIN)
+            await sleep(_LOOK_AGAIN)
             self._check_leading()
         if self._quorum.voters.key_of(key.node_id) is not None:
             raise ApiError(ErrorCode.DUPLICATE_VOTER, f"{key} has become a voter in the meantime.")
@@ -70,7 +71,7 @@ class VoterChanges:
         else:
             task = asyncio.create_task(changing, name="add a voter")
             task.add_done_callback(_report)
-            await asyncio.sleep(0)
+            await sleep(0)
 
     async def remove(self, key: ReplicaKey) -> None:
         """Returns once committed. Raises `ApiError`."""
@@ -144,7 +145,7 @@ class VoterChanges:
                     awaited = self._clock.monotonic() < patient_until and self._next(lambda _: True) is not None
                     if quorum.voters_settled and quorum.voters == before and not awaited:
                         return
-                    await asyncio.sleep(_LOOK_AGAIN)
+                    await sleep(_LOOK_AGAIN)
 
     def forget(self) -> None:
         """Another controller begins."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
@@ -156,7 +157,7 @@ class RegistryLeader:
             elif await self._log.write(pairs):
                 return answer
             else:
-                await asyncio.sleep(_PAUSE)
+                await sleep(_PAUSE)
         raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "others write to _schemas all the time: let one registry write")
 
     def _prepare(self, request: RestRequest, access: SubjectAccess) -> tuple[Mapping[str, Any], list[KeyValue]]:

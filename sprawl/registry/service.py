@@ -7,6 +7,7 @@ authorizer checks the access. A node imports the registry's code with the first 
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
@@ -90,7 +91,7 @@ class RegistryService:
                 problem = lost
             if self._clock.monotonic() >= until:
                 raise problem
-            await asyncio.sleep(_PAUSE)
+            await sleep(_PAUSE)
 
     async def serve(self, requester: Requester, request: Mapping[str, Any]) -> Mapping[str, Any]:
         """Answers on the node that leads `_schemas`, or on any node while the topic does not exist. Raises

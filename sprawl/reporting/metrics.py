@@ -6,7 +6,7 @@ number of series is bounded. Series beyond `max_series` are summed up under `oth
 
 from __future__ import annotations
 
-import asyncio
+from asyncio.tasks import sleep
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
@@ -216,7 +216,7 @@ class Registry:
             if line is not None:
                 lines.append(line)
             if line is None or len(lines) % _SLICE == 0:
-                await asyncio.sleep(0)
+                await sleep(0)
         return "\n".join(lines) + "\n"
 
     def _lines(self) -> Iterator[str | None]:

@@ -10,6 +10,7 @@ import asyncio
 import base64
 import json
 import logging
+from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -85,7 +86,7 @@ class Webhook:
                 if self._waiting and self._waiting[0] is first:
                     self._waiting.popleft()
             else:
-                await asyncio.sleep(_PAUSE)
+                await sleep(_PAUSE)
 
 
 class _RefusedError(ValueError):

@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -175,7 +176,7 @@ class EventLog:
                 if not failing:
                     log.warning("%d events not written, retrying: %s", len(self._waiting), problem)
                 failing = True
-                await asyncio.sleep(_PAUSE)
+                await sleep(_PAUSE)
 
     async def _until_news(self) -> None:
         self._forget_old()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -58,7 +59,7 @@ class HealingService:
         """Runs until the node stops."""
         healing: Healing | None = None
         while True:
-            await asyncio.sleep(_INTERVAL)
+            await sleep(_INTERVAL)
             if not self._quorum.leading:
                 healing = None
                 await self._quorum.until_leading()

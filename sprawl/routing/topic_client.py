@@ -7,6 +7,7 @@ Batches stay as they are; `sprawl_protocol.records` reads and builds them.
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final, NamedTuple, Protocol, TypeVar
@@ -197,7 +198,7 @@ class TopicClient:
             except UnansweredError as problem:
                 if not problem.not_done or clock.time() >= until:
                     raise
-            await asyncio.sleep(AGAIN_AFTER)
+            await sleep(AGAIN_AFTER)
             await self.find()
 
     def _places(self, partitions: Iterable[int]) -> dict[Place, Leader]:

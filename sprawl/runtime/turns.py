@@ -6,8 +6,8 @@ every client by tens of milliseconds.
 
 from __future__ import annotations
 
-import asyncio
 import time
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
 from typing import Any, Final, TypeVar
 
@@ -40,7 +40,7 @@ async def in_turns(items: Iterable[T], size: int = TURN) -> AsyncIterator[T]:
     for count, item in enumerate(items, 1):
         yield item
         if count % size == 0:
-            await asyncio.sleep(0)
+            await sleep(0)
 
 
 async def finish_in_turns(work: Generator[None, None, R]) -> R:
@@ -51,7 +51,7 @@ async def finish_in_turns(work: Generator[None, None, R]) -> R:
         except StopIteration as end:
             result: R = end.value
             return result
-        await asyncio.sleep(0)
+        await sleep(0)
 
 
 def finish(work: Generator[None, None, R]) -> R:

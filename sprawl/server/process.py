@@ -15,6 +15,7 @@ import os
 import resource
 import signal
 import sys
+from asyncio.tasks import sleep
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
@@ -276,7 +277,7 @@ async def tell_long_start(step: Callable[[], str], clock: Clock) -> None:
     """Logs what a start waits for, because it may wait for other nodes without end."""
     began, told = clock.monotonic(), ""
     while True:
-        await asyncio.sleep(_LONG_START)
+        await sleep(_LONG_START)
         if (present := step()) != told:
             told = present
             log.info("starting for %.0f s now: %s", clock.monotonic() - began, present)
@@ -285,7 +286,7 @@ async def tell_long_start(step: Callable[[], str], clock: Clock) -> None:
 async def _room(config: BrokerConfig, runtime: Runtime) -> None:
     """Returns once the disk has enough space for writes."""
     while True:
-        await asyncio.sleep(_ROOM_PAUSE)
+        await sleep(_ROOM_PAUSE)
         if runtime.files.free_bytes(config.data_dir) > config.sprawl_disk_reserve_bytes:
             return
 

@@ -6,8 +6,8 @@ the group can continue. `lost` counts them.
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
@@ -136,7 +136,7 @@ class DeadLetterQueue:
                         code, f"{name} did not accept them in {len(_PAUSES) + 1} attempts: {problem}"
                     ) from None
                 log.warning("dead-letter queue %s: attempt failed, retrying in %g s: %s", name, pause, problem)
-                await asyncio.sleep(pause)
+                await sleep(pause)
             else:
                 return
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from array import array
+from asyncio.tasks import sleep
 from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
@@ -156,7 +157,7 @@ class QueueReader:
         segments = self._share.partition.log.segments
         before = tuple(segments)
         while (records := self._share.queued()) is not None and records.queue.pauses:
-            await asyncio.sleep(_COMPACTED_SECONDS)
+            await sleep(_COMPACTED_SECONDS)
             present = set(map(id, segments))
             if all(id(each) in present for each in before):
                 continue
@@ -208,7 +209,7 @@ class QueueReader:
                     records.learn((run for batch in opened for run in batch.runs), read.next_offset)
                     self._keep(opened, records.start_offset)
                     share.arm()
-                await asyncio.sleep(0)  # other requests must not wait for many pieces
+                await sleep(0)  # other requests must not wait for many pieces
         return records
 
     def _readable_until(self, records: QueuedSharePartition) -> int:

@@ -7,6 +7,7 @@ example because it moves to another node, are asked again for some seconds.
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from typing import Any, Final, Protocol, TypeVar
 from uuid import UUID
@@ -150,7 +151,7 @@ class ShareStateClient:
         left = dict(asked)
         for pause in (0.0, *_PAUSES):
             if pause:
-                await asyncio.sleep(pause)
+                await sleep(pause)
             by_leader: dict[int, dict[TopicIdPartition, Any]] = {}
             for (topic_id, index), data in left.items():
                 leader = self._topic.leader_of(str(SharePartitionKey(group_id, topic_id, index)))

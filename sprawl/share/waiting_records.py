@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -95,7 +95,7 @@ async def _with_contents(partition: Partition, found: Sequence[WaitingRecord]) -
 
 async def _keys_at(partition: Partition, offset: int) -> dict[int, tuple[bytes | None, int]]:
     """Returns the keys and timestamps of the records in the batch at this offset. Raises `ApiError`."""
-    await asyncio.sleep(0)
+    await sleep(0)
     if offset < partition.log.log_start_offset:
         return {}
     read = await partition.read(offset, 1, partition.high_watermark, minimum_one=True)

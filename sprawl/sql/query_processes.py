@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
@@ -72,7 +73,7 @@ class QueryProcesses:
         await self._end_idle()
 
     async def _end_later(self) -> None:
-        await asyncio.sleep(_IDLE_SECONDS)
+        await sleep(_IDLE_SECONDS)
         await self._end_idle()
 
     async def _end_idle(self) -> None:

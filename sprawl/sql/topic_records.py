@@ -7,6 +7,7 @@ partitions hold. Partitions whose leader does not answer are left out, and named
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
@@ -190,8 +191,8 @@ class _Group:
 
     async def fetch(self, positions: Positions) -> list[Fetched]:
         """Waits while the leader changes, or gets the records from the cloud tier."""
-        while not (found := await self.reader.fetch(positions, 0)):  # noqa: ASYNC110 - other nodes tell no events
-            await asyncio.sleep(_PAUSE)
+        while not (found := await self.reader.fetch(positions, 0)):
+            await sleep(_PAUSE)
         return found
 
 

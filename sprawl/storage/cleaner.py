@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Self
@@ -206,7 +207,7 @@ class Cleaner:
             left = began + max(self._settings().backoff, _LEAST_PAUSE) - self._clock.monotonic()
             if left <= 0:
                 return
-            await asyncio.sleep(min(left, _LONGEST_PAUSE))
+            await sleep(min(left, _LONGEST_PAUSE))
 
     async def _filthiest(self) -> Due | None:
         found = [one async for log in in_turns(self._logs()) if not log.closed and (one := self._due(log)) is not None]

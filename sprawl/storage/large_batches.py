@@ -5,8 +5,8 @@ Looks at once if the batch is small, in a thread otherwise.
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -45,7 +45,7 @@ async def look_inside(
             pass
         else:
             if header.codec_number and len(content) > _LONG:
-                await asyncio.sleep(0)
+                await sleep(0)
             return look(content)
     found: T = await in_thread(lambda: look(content_of(batch, 0, header)))
     return found

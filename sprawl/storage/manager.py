@@ -15,6 +15,7 @@ import errno
 import json
 import logging
 import posixpath
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -346,7 +347,7 @@ class LogManager:
         next_checkpoint = clock.monotonic() + _CHECKPOINT_SECONDS
         next_slow_tick = 0.0
         while True:
-            await asyncio.sleep(_TICK_SECONDS)
+            await sleep(_TICK_SECONDS)
             now_ms, now = clock.wall_ms(), clock.monotonic()
             expiry_ms = clock.expiry_ms()
             try:
@@ -385,7 +386,7 @@ class LogManager:
                 continue  # meanwhile
             yield log
             if clock.monotonic() - began > _TURN_SECONDS:
-                await asyncio.sleep(0)
+                await sleep(0)
                 began = clock.monotonic()
 
     def _tick(self, log: Log, now_ms: int) -> None:

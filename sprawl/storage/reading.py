@@ -5,8 +5,8 @@ A reader that continues where it stopped needs no index, because the last places
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
@@ -308,7 +308,7 @@ class LogFiles:
         if wrong := [(pos, header) for pos, header in found if _may_misstate_time(header)]:
             await self._in_thread(lambda: _correct_times(data, wrong))
         if len(found) == _AT_ONCE:
-            await asyncio.sleep(0)
+            await sleep(0)
         return data, found
 
     def _whole(self, segment: Segment, data: memoryview, position: int, due: int) -> list[tuple[int, BatchHeader]]:

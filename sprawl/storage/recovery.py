@@ -24,9 +24,9 @@ checksum.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import posixpath
+from asyncio.tasks import sleep
 from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Final
@@ -148,7 +148,7 @@ async def _known_aborted(index: LogIndex, until: int) -> AbortedTransactions:
         for each in some:
             found.add(each)
         start = some[-1].last_offset + 1
-        await asyncio.sleep(0)
+        await sleep(0)
     return found
 
 
@@ -376,7 +376,7 @@ class _Recovery:
             used = 0
             while more := self._read_chunk(segment, data[used:], position + used, following, more=True):
                 used += more
-                await asyncio.sleep(0)
+                await sleep(0)
             if used == 0:
                 # The first batch is large, or the one behind it must be seen.
                 wanted = size_at(data, 0)

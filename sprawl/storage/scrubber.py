@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -49,7 +50,7 @@ class Scrubber:
         if interval_ms < 0:
             await asyncio.Event().wait()
         while True:
-            await asyncio.sleep(min(_LOOK_SECONDS, interval_ms / 1000))
+            await sleep(min(_LOOK_SECONDS, interval_ms / 1000))
             async for log in in_turns(self._logs(), _AT_ONCE):
                 if self._clock.wall_ms() - log.index.scrubbed_ms() >= interval_ms:
                     await self.scrub(log)

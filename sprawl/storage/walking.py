@@ -5,7 +5,7 @@ For background work: compaction and the scrubber.
 
 from __future__ import annotations
 
-import asyncio
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Callable
 from typing import Final
 
@@ -34,7 +34,7 @@ class Pace:
         while self._debt >= _LEAST_PAUSE * (rate := self._bytes_per_second()):
             pause = min(self._debt / rate, _LONGEST_PAUSE)
             self._debt -= pause * rate
-            await asyncio.sleep(pause)
+            await sleep(pause)
 
 
 async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple[memoryview, BatchHeader]]:
@@ -51,5 +51,5 @@ async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple
             position, due, step = position + header.size, header.next_offset, step + cost_of(header)
             if step >= _STEP:
                 step = 0
-                await asyncio.sleep(0)
+                await sleep(0)
         await pace.keep(len(data))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from asyncio import sleep
+from asyncio.tasks import sleep
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Final, TypeVar
@@ -229,7 +230,7 @@ class NodeTables:
         self._paused.add(topic)
         self._note_begun()
         try:
-            await asyncio.sleep(_AGAIN_AFTER)
+            await sleep(_AGAIN_AFTER)
         finally:
             self._paused.remove(topic)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Final
 from uuid import UUID
@@ -71,7 +72,7 @@ class TableDeletions:
 
     async def _run(self, number: UUID, topic: str, pause: float) -> None:
         while True:
-            await asyncio.sleep(pause)
+            await sleep(pause)
             try:
                 await self._delete(topic, number)
                 break

@@ -6,9 +6,9 @@ their files: each ends with a trailer.
 
 from __future__ import annotations
 
-import asyncio
 import posixpath
 import re
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
@@ -157,7 +157,7 @@ class TableDirectory:
             try:
                 release = await self._runtime.in_thread(lambda: self._files.lock(f"{self._root}/{_LOCK}"))
             except BlockingIOError:
-                await asyncio.sleep(_LOCK_PAUSE * (0.5 + self._runtime.rng.random()))
+                await sleep(_LOCK_PAUSE * (0.5 + self._runtime.rng.random()))
                 continue
             try:
                 return await self._runtime.in_thread(change)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from asyncio.tasks import sleep
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
@@ -189,7 +190,7 @@ class TableWriter:
                 is_usual = isinstance(problem, ApiError) and problem.code.retriable and pause < _LONG_PAUSE
                 level = logging.INFO if is_usual else logging.WARNING
                 log.log(level, "table of %s: %s; retrying in %.1f s", self._reader.topic, problem, pause)
-                await asyncio.sleep(pause)
+                await sleep(pause)
 
     async def _write(self, *, once: bool) -> bool:
         """Returns False if it must begin again, because another writer has changed the table, for example."""
@@ -293,7 +294,7 @@ class TableWriter:
                 self._registry_problem = str(problem)
                 log.warning("table of %s waits for a schema: %s", self._reader.topic, problem)
             batch.began = -math.inf  # the records before it need not wait
-            await asyncio.sleep(_REGISTRY_PAUSE)
+            await sleep(_REGISTRY_PAUSE)
 
     async def _take(self, batch: UnwrittenBatch, fetched: Fetched, schema: int | None) -> None:
         partition, before = fetched.partition, batch.positions[fetched.partition]
@@ -414,7 +415,7 @@ class TableWriter:
                 if pause is None or not isinstance(problem, ApiError) or problem.code not in _NO_COORDINATOR_YET:
                     log.warning("table of %s: its lag cannot be shown: %s", self._reader.topic, problem)
                     return
-            await asyncio.sleep(pause)
+            await sleep(pause)
 
     async def _ask(self, message: Message, answer: type[M]) -> M:
         converter = self._apart if self._fatal.is_searching else self._converter

@@ -6,7 +6,7 @@ removed records that it has read.
 
 from __future__ import annotations
 
-import asyncio
+from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -139,7 +139,7 @@ class TopicReader:
         """
         await self.check(positions)
         found, others = self._in_files(positions)
-        await asyncio.sleep(0)  # lets requests of producers go before the work on these records
+        await sleep(0)  # lets requests of producers go before the work on these records
         answers = await self._client.fetch(
             {each: positions[each].offset for each in others}, wait_ms=wait_ms, partition_bytes=self._partition_bytes
         )
@@ -156,7 +156,7 @@ class TopicReader:
                     aborted = [(each.first_offset, each.producer_id) for each in data.aborted_transactions or ()]
                     found.append(Fetched(data.partition_index, at, aborted, data.records))
         if moved:
-            await asyncio.sleep(0.1)
+            await sleep(0.1)
             await self.refresh()
         return found
 

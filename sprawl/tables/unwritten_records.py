@@ -5,8 +5,8 @@ Each node asks for the offsets that table writers commit for their groups. Offse
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from typing import Final
 from uuid import UUID
 
@@ -42,7 +42,7 @@ class UnwrittenRecords:
                     log_.debug("table of %s: its offsets are not known: %s", topic.name, problem)
                     found.update({place: each for place, each in self._next.items() if place[0] == topic.id})
             self._next = found
-            await asyncio.sleep(_LOOK_SECONDS)
+            await sleep(_LOOK_SECONDS)
 
 
 async def _committed(cluster: NodeRequests, topic: TopicImage) -> dict[tuple[UUID, int], int]:

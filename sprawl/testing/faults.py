@@ -7,8 +7,8 @@ The threads of the nodes and of the test share this object.
 
 from __future__ import annotations
 
-import asyncio
 import threading
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from enum import Enum
@@ -274,7 +274,7 @@ def _apply(fault: Fault, context: RequestContext, request: Any, proceed: Proceed
 
 async def _delayed(seconds: float, result: Outcome) -> Response | None:
     answer = await answer_of(result)
-    await asyncio.sleep(seconds)
+    await sleep(seconds)
     return answer
 
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -413,7 +414,7 @@ class Archivers:
         try:
             while True:
                 self.look()
-                await asyncio.sleep(self._interval)
+                await sleep(self._interval)
         finally:
             await cancel_all(self._rounds.values())
 

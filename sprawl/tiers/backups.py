@@ -9,8 +9,8 @@ the next round.
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass, replace
@@ -138,7 +138,7 @@ class Backups:
             left = self._interval * (0.5 + self._runtime.rng.random() / 2)
             pause = _SOON_SECONDS
             while left > 0:
-                await asyncio.sleep(min(left, pause))
+                await sleep(min(left, pause))
                 left -= pause
                 pause = _SOON_SECONDS
                 if left > 0 and self._has_news():

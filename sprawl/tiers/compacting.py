@@ -19,8 +19,8 @@ holds for the markers of transactions, and the records of aborted ones.
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
@@ -291,7 +291,7 @@ class TierCompaction:
                 at, step = at + size, step + cost_of(header)
                 if step >= _STEP:
                     step = 0
-                    await asyncio.sleep(0)
+                    await sleep(0)
             left = bytes(data[at:])
         if left:
             raise BadSegment(f"{name} ends within a batch")

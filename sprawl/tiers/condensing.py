@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from typing import Final
 
 from sprawl.routing.keyed_log import KeyedLog
@@ -48,7 +49,7 @@ class Condensing:
     async def run(self) -> None:
         """Ends with the node."""
         while True:
-            await asyncio.sleep(self._interval * (0.5 + self._runtime.rng.random()))
+            await sleep(self._interval * (0.5 + self._runtime.rng.random()))
             for owned in self._owned_partitions.now():
                 if not self._is_due(owned):
                     continue

@@ -9,8 +9,8 @@ the whole grace time.
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable
 from typing import Final
 from uuid import UUID
@@ -47,7 +47,7 @@ class DeletedTopics:
         """Ends with the node."""
         looks = 0
         while True:
-            await asyncio.sleep(self._grace_ms / 1000 / _LOOKS)
+            await sleep(self._grace_ms / 1000 / _LOOKS)
             looks += 1
             try:
                 await self._collect_topics()

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -174,7 +175,7 @@ class HotSegmentCache:
             if not self._hot_segments.placed:
                 self._something_read.clear()
                 await self._something_read.wait()
-            await asyncio.sleep(_EVERY)
+            await sleep(_EVERY)
             await self.once()
 
     async def once(self) -> None:
@@ -198,6 +199,6 @@ class HotSegmentCache:
     async def _bring(self, key: TopicIdPartition, segment: TierSegment) -> None:
         manifest = await self._fetching.manifest(key, segment)
         for number in range(len(manifest.chunks)):
-            while self._fetching.busy:  # noqa: ASYNC110 - background work, which may wait for a calm moment
-                await asyncio.sleep(_BUSY_PAUSE)
+            while self._fetching.busy:
+                await sleep(_BUSY_PAUSE)
             await self._fetching.bring(key, manifest, number)

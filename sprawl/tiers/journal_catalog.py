@@ -6,6 +6,7 @@ In: claims and sections. Out: records of `__sprawl_tier`, and the standing of a 
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable
 from typing import Any
 from uuid import UUID
@@ -71,7 +72,7 @@ class JournalCatalog:
         if not self._topic.leads(0):
             return None
         began = self._runtime.clock.monotonic()
-        await asyncio.sleep(self._topic.longest_wait)
+        await sleep(self._topic.longest_wait)
         if not all(self._topic.read_since(index, began) for index in range(PARTITIONS)):
             return None
         present = (key for key in self._catalogs.keys() if exists(key))  # noqa: SIM118 - not a mapping

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterator
 from typing import Final
 
@@ -77,9 +78,7 @@ class Mirroring:
                 failures += 1
                 self._bucket.counters.copy_errors += 1
                 log.warning("second region: bucket not listed, retrying: %s", problem)
-            await asyncio.sleep(
-                pause_after(failures, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng) if failures else _IDLE
-            )
+            await sleep(pause_after(failures, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng) if failures else _IDLE)
 
     async def _listed(self, key: TopicIdPartition) -> set[str]:
         """Returns the segments whose objects are both in the second bucket's list."""
@@ -109,7 +108,7 @@ class Mirroring:
         while True:
             due = self._mirror.next_due(self._runtime.clock.monotonic())
             if due is None:
-                await asyncio.sleep(_IDLE * (0.5 + self._runtime.rng.random()))
+                await sleep(_IDLE * (0.5 + self._runtime.rng.random()))
                 continue
             due.under_way = True
             try:

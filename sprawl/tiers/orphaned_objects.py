@@ -10,8 +10,8 @@ records after it was listed, and the backup in the bucket must not name it.
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from uuid import UUID
 
 from sprawl.objects.probe import TRIALS
@@ -51,7 +51,7 @@ class OrphanedObjects:
 
     async def _delete_unknown(self, keys: list[str], listed: float) -> None:
         """Waits first until this node has read every record that existed when the objects were listed."""
-        await asyncio.sleep(self._bucket.topic.longest_wait)
+        await sleep(self._bucket.topic.longest_wait)
         deletable = []
         for key in keys:
             found = parse_object_name(key)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -54,7 +55,7 @@ class TierScrubber:
         clock = self._bucket.runtime.clock
         since, missed = clock.wall_ms(), set[str]()
         while True:
-            await asyncio.sleep(min(_LOOK_SECONDS, self._interval_ms / 1000 / _LOOKS))
+            await sleep(min(_LOOK_SECONDS, self._interval_ms / 1000 / _LOOKS))
             now, before, missed = clock.wall_ms(), missed, set()
             for key in self._led():
                 for entry in self._bucket.catalogs[key].chain:

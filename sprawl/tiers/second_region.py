@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable
 from typing import Final
 
@@ -78,7 +79,7 @@ class SecondRegion:
     async def _follow_ownership(self) -> None:
         while True:
             self._mirror.answer_for(key for owned in self._owned_partitions.now() for key in owned.keys)
-            await asyncio.sleep(_OWNERSHIP_PAUSE)
+            await sleep(_OWNERSHIP_PAUSE)
 
     async def _probed(self) -> None:
         """Returns when the store is usable. Takes it over from a cluster that this one was restored from."""
@@ -98,7 +99,7 @@ class SecondRegion:
                 return
             except StoreError as problem:
                 log.error("second region: the store is not usable, retrying: %s", problem)
-                await asyncio.sleep(_PROBE_PAUSE * (0.5 + self._runtime.rng.random()))
+                await sleep(_PROBE_PAUSE * (0.5 + self._runtime.rng.random()))
 
     async def _work(self) -> None:
         """Returns if the bucket has become another cluster's."""
@@ -114,7 +115,7 @@ class SecondRegion:
     async def _check_regularly(self) -> None:
         """From time to time looks for objects that were lost there, and deletes those that no record names."""
         while True:
-            await asyncio.sleep(self._config.sprawl_tier_orphan_grace_ms / 1000)
+            await sleep(self._config.sprawl_tier_orphan_grace_ms / 1000)
             try:
                 await self._mirroring.check()
                 await self._orphaned_objects.clean_up()

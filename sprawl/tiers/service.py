@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 from uuid import UUID
@@ -288,7 +289,7 @@ class TierService:
             except StoreError as problem:
                 log.error("cloud tier: the store is not usable, retrying: %s", problem)
                 pause = _SHORT_PROBE_PAUSE if isinstance(problem, StoreUnavailable) else _PROBE_PAUSE
-                await asyncio.sleep(pause * (0.5 + self._runtime.rng.random()))
+                await sleep(pause * (0.5 + self._runtime.rng.random()))
 
     def _condensing(self) -> Condensing:
         interval = self._config.log_retention_check_interval_ms / 1000

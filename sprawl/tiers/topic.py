@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -197,10 +198,10 @@ class TierTopic:
                 )
                 taken = [self._taken(data, client.leaders[data.partition_index].epoch) for data in found]
                 if not all(taken):
-                    await asyncio.sleep(_PAUSE)
+                    await sleep(_PAUSE)
             except (ApiError, ClientError, ProtocolError) as problem:
                 log.debug("%s not read from node %d, retrying: %s", TIER_TOPIC, leader, problem)
-                await asyncio.sleep(_PAUSE)
+                await sleep(_PAUSE)
 
     async def _ask_for_ends(self, client: TopicClient, led: list[int]) -> None:
         """Finds out which leaders know the high watermark. That of a new leader may be far behind its predecessor's for

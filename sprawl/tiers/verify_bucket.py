@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
@@ -133,7 +134,7 @@ async def _first_backup(store: ObjectStore, runtime: Runtime, orphans_before_ms:
             if old or runtime.clock.monotonic() >= deadline:
                 raise
         log.warning("%s has no backup yet; waiting for the first one of a new cluster", store.url)
-        await asyncio.sleep(_LOOK_SECONDS)
+        await sleep(_LOOK_SECONDS)
 
 
 async def list_segments(store: ObjectStore) -> dict[str, ListedObject]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
@@ -213,7 +214,7 @@ class TransactionShard:
         writes: list[asyncio.Future[None]] = []
         for number, transactional_id in enumerate(tuple(self._open)):
             if number % _SCANNED_AT_ONCE == 0:
-                await asyncio.sleep(0)
+                await sleep(0)
             machine = self._machines.get(transactional_id)
             if machine is None or not machine.is_overdue(self._now_ms()):
                 continue
@@ -233,12 +234,12 @@ class TransactionShard:
         writes: list[asyncio.Future[None]] = []
         for number, (transactional_id, machine) in enumerate(tuple(self._machines.items())):
             if number % _SCANNED_AT_ONCE == 0:
-                await asyncio.sleep(0)
+                await sleep(0)
             if machine.expire(self._now_ms() - expiration_ms):
                 log.info("%s: transactional id expired, not used for %d ms", transactional_id, expiration_ms)
                 writes.append(self._write(transactional_id, machine, None))
                 if len(writes) % _WRITTEN_AT_ONCE == 0:
-                    await asyncio.sleep(0)
+                    await sleep(0)
         await asyncio.gather(*writes)
 
     # Writes

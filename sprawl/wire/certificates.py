@@ -5,8 +5,8 @@ A new certificate that cannot be used changes nothing: the listener keeps the pr
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from typing import Final
@@ -52,7 +52,7 @@ class Certificates:
         while True:
             seen = self.present()
             for _ in range(_LOOKS):
-                await asyncio.sleep(LOOK_SECONDS / _LOOKS)
+                await sleep(LOOK_SECONDS / _LOOKS)
                 if self.present() is not seen:
                     break
             await self.renew()

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
+from asyncio.tasks import sleep
 from typing import TYPE_CHECKING
 
 from sprawl.reporting.logs import LogLimiter
@@ -166,12 +167,12 @@ class KafkaListener:
 
     async def _sweep(self) -> None:
         while True:
-            await asyncio.sleep(_SWEEP_SECONDS)
+            await sleep(_SWEEP_SECONDS)
             self._admission.let_in()  # the limit may have risen
             connections = list(self._connections)
             for start in range(0, len(connections), _SWEPT_TOGETHER):
                 if start:
-                    await asyncio.sleep(0)
+                    await sleep(0)
                 now = self._clock.monotonic()
                 for connection in connections[start : start + _SWEPT_TOGETHER]:
                     if connection in self._connections:

@@ -7,6 +7,7 @@ harmless.
 
 from __future__ import annotations
 
+import asyncio
 import importlib
 import inspect
 import linecache
@@ -52,6 +53,7 @@ def planted(mutant: Mutant) -> Iterator[None]:
         file = f"<mutant {mutant.name} of {mutant.where}>"
         linecache.cache[file] = (len(changed), None, changed.splitlines(keepends=True), file)  # for a second change
         code = compile(changed, file, "exec")
+        function.__globals__.setdefault("asyncio", asyncio)  # changes use it, also in modules that do not
         exec(code, dict(function.__globals__), namespace)
         original, function.__code__ = function.__code__, _plain(namespace[function.__name__]).__code__
         try:

@@ -8,6 +8,7 @@ partitions opens at once, and the history of throughput continues from screen to
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
@@ -78,7 +79,7 @@ class Kept(Generic[T]):
 
     async def _renew(self, session: Session, delay: float) -> ClusterRefusedError | None:
         """Fetches new data. Reports a failure to the waiting screens, or else to the next one."""
-        await asyncio.sleep(delay)
+        await sleep(delay)
         loop = asyncio.get_running_loop()
         begun = loop.time()
         try:

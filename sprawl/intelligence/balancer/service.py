@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
@@ -101,7 +102,7 @@ class BalancerService:
         """Runs until the node stops."""
         interval = self._settings.static.sprawl_balancer_interval_ms / 1000
         while True:
-            await asyncio.sleep(min(_TICK, interval))
+            await sleep(min(_TICK, interval))
             now = self._runtime.clock.monotonic()
             if not self._quorum.leading:
                 self._balancer = self.last = None

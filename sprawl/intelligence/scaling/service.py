@@ -8,10 +8,10 @@ the empty node that may be stopped.
 
 from __future__ import annotations
 
-import asyncio
 import json
 import logging
 import shlex
+from asyncio.tasks import sleep
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -101,7 +101,7 @@ class ScalingService:
     async def run(self) -> None:
         """Runs until the node stops."""
         while True:
-            await asyncio.sleep(_TICK)
+            await sleep(_TICK)
             if not self._quorum.leading:
                 self._sizing = self._steps = self._advice = None
                 await self._quorum.until_leading()
@@ -112,7 +112,7 @@ class ScalingService:
                     log.warning("scaling: step failed, retrying: %s", problem)
                 except Exception:
                     log.exception("scaling: step failed, retrying in %.0f s; this is a bug", _PAUSE)
-                    await asyncio.sleep(_PAUSE)
+                    await sleep(_PAUSE)
 
     async def _follow(self, advice: Advice) -> None:
         if self._steps is None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -40,7 +41,7 @@ async def abort_open(
         done = await asyncio.gather(*(_abort(image(), *place, nodes) for place in places))
         if not all(done):
             left += [place for place, ended in zip(places, done, strict=True) if not ended]
-            await asyncio.sleep(_PAUSE)
+            await sleep(_PAUSE)
     return {topic for topic, _ in left}
 
 

@@ -11,6 +11,7 @@ time, this node asks for a new epoch, and may then pass the records on again.
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from contextlib import suppress
 from typing import Final
 
@@ -97,11 +98,11 @@ class PromotingLeader:
 
     async def _end_hold(self, key: TopicIdPartition, partition: Partition) -> None:
         """Begins a new leader epoch if the controller has not done so in time."""
-        await asyncio.sleep(HOLD_SECONDS)
+        await sleep(HOLD_SECONDS)
         while self._forwarder.holds(partition):
             with suppress(ApiError, ClientError):  # the controller changes; producers repeat their requests meanwhile
                 await self._raise_epochs({key: partition.leader_epoch + 1})
-            await asyncio.sleep(_PAUSE)
+            await sleep(_PAUSE)
 
     async def _catch_up(self, key: TopicIdPartition, mirror: MirrorPartition) -> int:
         """Waits until all in-sync replicas have what the source has now. Returns the high watermark."""
@@ -111,7 +112,7 @@ class PromotingLeader:
             end = await self._source_end(key, partition)
             if end is None:
                 self._follower.locate_again(key)
-                await asyncio.sleep(_PAUSE)
+                await sleep(_PAUSE)
         mirror.arrivals.note_end(end, self._clock.monotonic())
         with FetchWait([partition.waiting]) as more:
             while partition.high_watermark < end:

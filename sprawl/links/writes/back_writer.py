@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
@@ -165,7 +166,7 @@ class BackWriter:
                     for each in self.partitions.values():
                         each.problem = str(problem)
                     self._due.set()
-                await asyncio.sleep(_PAUSE)
+                await sleep(_PAUSE)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(_EVERY):
                         await self._due.wait()
@@ -329,7 +330,7 @@ class BackWriter:
                     await self._send(broker, chosen)
                     pause = self._rate.spend(size, self._clock.monotonic())
                     if pause:
-                        await asyncio.sleep(pause)
+                        await sleep(pause)
         finally:
             del self._sending[broker]
 

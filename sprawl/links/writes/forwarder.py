@@ -20,6 +20,7 @@ this ended: they are appended here, or passed on as before.
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -246,7 +247,7 @@ class WriteForwarder:
                 while True:
                     self._due.clear()
                     if self._append_held():
-                        await asyncio.sleep(0)
+                        await sleep(0)
                         continue
                     for broker, chosen in self._choose().items():
                         self._busy.add(broker)

@@ -12,6 +12,7 @@ import logging
 import os
 import socket
 import ssl
+from asyncio.tasks import sleep
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, TypeVar
 
@@ -156,7 +157,7 @@ class Acceptor:
 
     async def wait_closed(self) -> None:
         """Waits for the turn after `close`, in which the loop forgets the sockets."""
-        await asyncio.sleep(0)
+        await sleep(0)
 
     def _resume(self) -> None:
         self._resuming = None
