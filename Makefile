@@ -67,12 +67,15 @@ hello: $(BROKER) ## write a record to this broker, and read it
 	$(BIN)/sprawl-admin topic produce hello --value "Hello from $$(hostname)"
 	$(BIN)/sprawl-admin topic consume hello
 
+test: export REPEATED_TESTS := $(CURDIR)/$(VENV)/repeated-tests.txt
 test: ## run all checks: lint, unit and simulation tests, real clients
 	@# MinIO is built while .venv is made, and Kafka fetched while the code is looked at: none of them fills all cores.
 	@$(MAKE) --no-print-directory --jobs=3 minio kafka lint
+	@: > "$$REPEATED_TESTS"
 	@$(MAKE) --no-print-directory unit
 	@$(MAKE) --no-print-directory oldest
 	@$(MAKE) --no-print-directory compat
+	@cat "$$REPEATED_TESTS"
 
 lint: export MYPY_NUM_WORKERS := $(CORES)
 lint: $(TOOLS) ## check style, types and imports

@@ -57,8 +57,13 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Keeps the tests of a group in one process with `--dist loadgroup`, and begins with the longest groups."""
+    """Keeps the tests of a group in one process with `--dist loadgroup`, and begins with the longest groups.
+
+    Marks all tests here as starting real processes.
+    """
     for item in items:
+        if HERE in item.path.parents:
+            item.add_marker(pytest.mark.real_processes)
         if HERE in item.path.parents and item.get_closest_marker("xdist_group") is None:
             item.add_marker(pytest.mark.xdist_group(_group_of(item.path.relative_to(HERE).as_posix())))
     items.sort(key=_place)

@@ -16,6 +16,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.real_processes
+
 TOP = Path(__file__).parents[1]
 TIMEOUT = 110
 

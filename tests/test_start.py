@@ -18,6 +18,8 @@ from typer.testing import CliRunner
 from sprawl.admin import cli
 from tools.ports import free_port
 
+pytestmark = pytest.mark.real_processes
+
 BIN = Path(sys.executable).parent
 START_SECONDS = STOP_SECONDS = 60.0
 """For machines with much else to do."""

@@ -23,6 +23,7 @@ STATEFUL_SETS = "/apis/apps/v1/namespaces/default/statefulsets"
 SECRETS = "/api/v1/namespaces/default/secrets"
 
 pytestmark = [
+    pytest.mark.real_processes,
     pytest.mark.skipif(
         not all(map(shutil.which, ("etcd", "kube-apiserver", "helm"))),
         reason="needs etcd, kube-apiserver and helm, as conda-forge has them",

@@ -18,6 +18,8 @@ import pytest
 from tests.docs.exceptions import NOT_RUN, PATH, why_not
 from tests.docs.steps import steps
 
+pytestmark = pytest.mark.real_processes
+
 TOP = Path(__file__).parents[2]
 PAGES = [path.relative_to(TOP).as_posix() for path in (TOP / "README.md", *sorted((TOP / "docs").rglob("*.md")))]
 TO_RUN = [page for page in PAGES if any(why_not(page, step) is None for step in steps((TOP / page).read_text("utf-8")))]

@@ -22,6 +22,8 @@ from sprawl.server.supervisor import Supervisor, cores, nodes_for_cores, ports_i
 from tests.test_start import BIN, START_SECONDS, STOP_SECONDS, Process, run
 from tools.ports import free_ports
 
+pytestmark = pytest.mark.real_processes
+
 STAND_IN = """
 import json, os, signal, sys
 name, directory = sys.argv[1:]

@@ -34,7 +34,7 @@ def test_the_pieces_of_code_in_the_documentation_pass(tmp_path: Path) -> None:
     for number, piece in enumerate(pieces):
         (tmp_path / f"test_{number}.py").write_text(piece)
     done = suite(tmp_path, *ALONE)
-    assert "6 passed" in done.stdout, done.stdout
+    assert "7 passed" in done.stdout, done.stdout
 
 
 def test_the_documentation_has_every_setting_that_differs() -> None:
@@ -111,4 +111,4 @@ def test_the_fixtures_are_told_of(tmp_path: Path) -> None:
         assert name in fixtures
 
 
-pytestmark = pytest.mark.timeout(110)
+pytestmark = [pytest.mark.real_processes, pytest.mark.timeout(110)]

@@ -15,6 +15,7 @@ FAILS_ONCE = """
 from pathlib import Path
 import pytest
 
+@pytest.mark.real_processes
 @pytest.mark.parametrize("name", ["a@b"])
 def test_unstable(name):
     mark = Path(__file__).with_suffix(".mark")
@@ -26,9 +27,9 @@ def test_unstable(name):
 
 def outcome(path: Path, tests: str) -> tuple[int, str]:
     (path / "test_some.py").write_text(tests)
-    (path / "pytest.ini").write_text("[pytest]\n")
+    (path / "pytest.ini").write_text("[pytest]\nmarkers = real_processes\n")
     command = [sys.executable, "-m", "tools.run_tests", "-p", "no:cacheprovider"]
-    root = {"PYTHONPATH": str(Path(run_tests.__file__).parent.parent)}
+    root = {"PYTHONPATH": str(Path(run_tests.__file__).parent.parent), "REPEATED_TESTS": str(path / "repeated")}
     found = subprocess.run(command, capture_output=True, text=True, check=False, cwd=path, env=os.environ | root)
     return found.returncode, found.stdout
 
@@ -38,10 +39,19 @@ def test_a_test_that_passes_alone_is_named_and_does_not_fail_the_run(tmp_path: P
     assert code == 0, said
     assert "UNSTABLE: failed, then passed alone: " in said
     assert "test_unstable[a@b]" in said.splitlines()[-1]
+    assert (tmp_path / "repeated").read_text().splitlines() == said.splitlines()[-1:]
+
+
+def test_a_test_without_real_processes_is_not_repeated(tmp_path: Path) -> None:
+    code, output = outcome(tmp_path, FAILS_ONCE.replace("@pytest.mark.real_processes\n", ""))
+    assert code == 1, output
+    assert "once more" not in output
 
 
 def test_a_test_that_fails_twice_fails_the_run(tmp_path: Path) -> None:
-    code, said = outcome(tmp_path, FAILS_ONCE + "\ndef test_broken():\n    assert 1 == 2\n")
+    code, said = outcome(
+        tmp_path, FAILS_ONCE + "\n@pytest.mark.real_processes\ndef test_broken():\n    assert 1 == 2\n"
+    )
     assert code == 1, said
     assert said.splitlines()[-1].startswith("FAILED TWICE: ")
 
