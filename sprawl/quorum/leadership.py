@@ -55,6 +55,17 @@ class LeadershipRules:
 RulesOf = Callable[[TopicImage], LeadershipRules]
 
 
+@dataclass(frozen=True, slots=True)
+class _LeaderChoice:
+    """The leader of a partition, and the sets that go with this leader."""
+
+    leader: int
+    in_sync: tuple[int, ...]
+    eligible: tuple[int, ...]
+    recovering: bool = False
+    """True after an unclean election."""
+
+
 def changed(
     topic: TopicImage,
     partition: PartitionImage,
@@ -67,43 +78,59 @@ def changed(
     prefer_first: bool = False,
     unclean: bool | None = None,
 ) -> PartitionChangeRecord | None:
-    """The record that brings a partition in line; None if nothing changes.
+    """Returns the record that brings a partition in line with the rules, or None if nothing changes.
 
-    `isr`: as the leader wants it. `move`: other replicas. `without`: replicas that lost what they had. `prefer_first`:
-    let the first replica lead if it may. `unclean`: overrides the topic's rule.
+    `isr`: the set that the leader asks for. `move`: new replicas. `without`: replicas that lost their records.
+    `prefer_first`: let the first replica lead if it may. `unclean`: overrides the topic's rule.
     """
     move = move or Move.of(partition)
     if rules.diskless_hosts is not None:
         return _changed_candidates(topic, partition, move, rules.diskless_hosts, active, prefer_first=prefer_first)
-    wanted = partition.isr if isr is None else tuple(isr)
-    caught_up = () if isr is None else wanted
-    without = {*without, *(each for each in partition.lost if each not in caught_up)}
+    caught_up = () if isr is None else tuple(isr)
+    without = {*without, *set(partition.lost).difference(caught_up)}
     if offline := set(partition.offline).difference(caught_up):
         active = _active_without(offline, active)
-    in_sync = tuple(each for each in wanted if each in move.replicas and active(each) and each not in without)
-    move = move.settled(in_sync, active, rules.min_insync_replicas)
-    members = move.replicas
-    in_sync = tuple(each for each in in_sync if each in members)
-    eligible = _eligible(partition, rules, in_sync, members, without)
-    leader, recovering = _leader(partition, members, in_sync, eligible, active, prefer_first=prefer_first), False
-    if leader == NO_LEADER and (rules.unclean_elections if unclean is None else unclean):
-        leader = next((each for each in members if active(each) and each not in without), NO_LEADER)
-        recovering = leader != NO_LEADER
-    if leader != NO_LEADER and leader not in in_sync:
-        in_sync = (leader,)
-        enough = recovering or len(in_sync) >= rules.min_isr(members)
-        eligible = () if enough else tuple(each for each in eligible if each != leader)
+    usable = _active_without(without, active)
+    in_sync = tuple(filter(usable, partition.isr if isr is None else caught_up))
+    move = move.settled(_among(in_sync, move.replicas), active, rules.min_insync_replicas)
+    in_sync = _among(in_sync, move.replicas)
+    eligible = _eligible(partition, rules, in_sync, move.replicas, without)
+    leader = _leader(partition, move.replicas, in_sync, eligible, active, prefer_first=prefer_first)
+    if leader != NO_LEADER:
+        election = _clean_election(leader, in_sync, eligible, rules.min_isr(move.replicas))
+    elif (rules.unclean_elections if unclean is None else unclean) and any(map(usable, move.replicas)):
+        leader = next(filter(usable, move.replicas))
+        election = _LeaderChoice(leader, (leader,), (), recovering=True)
+    else:
+        election = _LeaderChoice(NO_LEADER, in_sync, eligible)
+    return _named(_differences(partition, election, move), topic, partition)
+
+
+def _among(brokers: Iterable[int], replicas: Collection[int]) -> tuple[int, ...]:
+    return tuple(broker for broker in brokers if broker in replicas)
+
+
+def _clean_election(leader: int, in_sync: tuple[int, ...], eligible: tuple[int, ...], min_isr: int) -> _LeaderChoice:
+    """A leader from the eligible replicas begins a new in-sync set."""
+    if leader in in_sync:
+        return _LeaderChoice(leader, in_sync, eligible)
+    others = tuple(replica for replica in eligible if replica != leader)
+    return _LeaderChoice(leader, (leader,), others if min_isr > 1 else ())
+
+
+def _differences(partition: PartitionImage, election: _LeaderChoice, move: Move) -> PartitionChangeRecord:
+    """Returns a record with the fields that the election and the move change."""
     record = PartitionChangeRecord()
-    if leader != partition.leader or not set(partition.replicas) <= set(members):
-        record.leader = leader
-    if in_sync != partition.isr:
-        record.isr = list(in_sync)
-    if eligible != partition.eligible_leader_replicas:
-        record.eligible_leader_replicas = list(eligible)
+    if election.leader != partition.leader or not set(partition.replicas) <= set(move.replicas):
+        record.leader = election.leader
+    if election.in_sync != partition.isr:
+        record.isr = list(election.in_sync)
+    if election.eligible != partition.eligible_leader_replicas:
+        record.eligible_leader_replicas = list(election.eligible)
     _add_move(record, partition, move)
-    if recovering != partition.recovering and (recovering or leader == partition.leader):
-        record.leader_recovery_state = int(recovering)
-    return _named(record, topic, partition)
+    if election.recovering != partition.recovering and (election.recovering or election.leader == partition.leader):
+        record.leader_recovery_state = int(election.recovering)
+    return record
 
 
 def _changed_candidates(
@@ -115,12 +142,12 @@ def _changed_candidates(
     *,
     prefer_first: bool,
 ) -> PartitionChangeRecord | None:
-    """Does what `changed` does, for a diskless topic."""
-    alive = [each for each in hosts if active(each)]
+    """Returns the result of `changed` for a diskless topic."""
+    alive = [replica for replica in hosts if active(replica)]
     members = move.target
     if alive and not set(members) & set(alive):
         members = (alive[partition.index % len(alive)], *members[1:])
-    in_sync = tuple(each for each in members if each in alive)
+    in_sync = tuple(replica for replica in members if replica in alive)
     leader = partition.leader if partition.leader in in_sync and not prefer_first else next(iter(in_sync), NO_LEADER)
     record = PartitionChangeRecord()
     if leader != partition.leader:
@@ -145,7 +172,7 @@ def _add_move(record: PartitionChangeRecord, partition: PartitionImage, move: Mo
     if move.replicas != partition.replicas:
         record.replicas = list(move.replicas)
         known = dict(zip(partition.replicas, partition.directories, strict=False))
-        record.directories = [known.get(each, NO_ID) for each in move.replicas]
+        record.directories = [known.get(replica, NO_ID) for replica in move.replicas]
     if move.adding != partition.adding_replicas:
         record.adding_replicas = list(move.adding)
     if move.removing != partition.removing_replicas:
@@ -163,7 +190,11 @@ def _eligible(
         return ()
     candidates = (*partition.eligible_leader_replicas, *partition.isr)
     return tuple(
-        dict.fromkeys(each for each in candidates if each in members and each not in in_sync and each not in without)
+        dict.fromkeys(
+            replica
+            for replica in candidates
+            if replica in members and replica not in in_sync and replica not in without
+        )
     )
 
 
@@ -179,14 +210,14 @@ def _leader(
     if partition.leader in in_sync and not prefer_first:
         return partition.leader
     for candidates in (in_sync, eligible):
-        for each in members:
-            if each in candidates and active(each):
-                return each
+        for replica in members:
+            if replica in candidates and active(replica):
+                return replica
     return NO_LEADER
 
 
-def _active_without(offline: Collection[int], active: Active) -> Active:
-    return lambda broker_id: broker_id not in offline and active(broker_id)
+def _active_without(excluded: Collection[int], active: Active) -> Active:
+    return lambda broker_id: broker_id not in excluded and active(broker_id)
 
 
 def all_partitions(image: MetadataImage) -> Iterable[tuple[TopicImage, PartitionImage]]:
@@ -258,7 +289,7 @@ def broker_back(
 
 
 def rules_changed(image: MetadataImage, before: RulesOf, now: RulesOf) -> list[MetadataRecord]:
-    """Other settings decide on leaders from now on."""
+    """Brings the partitions of topics whose rules have changed in line."""
     return in_line(image, (topic for topic in image.topics.values() if now(topic) != before(topic)), now)
 
 
@@ -280,4 +311,6 @@ def in_line(image: MetadataImage, topics: Iterable[TopicImage], rules_of: RulesO
 
 def leads_what_others_could(image: MetadataImage, broker_id: int) -> bool:
     other = is_active(image, but=broker_id)
-    return any(each.leader == broker_id and any(map(other, each.isr)) for _, each in all_partitions(image))
+    return any(
+        partition.leader == broker_id and any(map(other, partition.isr)) for _, partition in all_partitions(image)
+    )
