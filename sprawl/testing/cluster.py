@@ -269,6 +269,19 @@ class Cluster:
         """Returns type, state, members and lag of a group; None if no running node coordinates it."""
         return next((each for each in self.groups() if each.name == name), None)
 
+    def wait_until_read(self, group: str, timeout: float = 30.0) -> None:
+        """Waits until a group exists, has partitions, and has no lag in them. Raises `NotReadyError`."""
+
+        def lacking() -> str:
+            view = self.group(group)
+            if view is None:
+                return "no consumer has joined the group"
+            if view.lag is None:
+                return "the group has no partitions yet, or their lag is not known"
+            return f"lag {view.lag}" if view.lag else ""
+
+        _wait(lacking, f"for group {group!r} to read all records", _CLOCK.monotonic() + timeout)
+
     def drop_connections(self) -> int:
         """Closes all client connections of all nodes. Returns their number."""
         return sum(node.drop_connections() for node in self.nodes)

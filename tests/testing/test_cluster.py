@@ -17,7 +17,7 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.structs import OffsetAndMetadata
 
 from sprawl.config.definitions import ConfigError
-from sprawl.testing import Cluster, ClusterError, NodeFailedError, RefusedError
+from sprawl.testing import Cluster, ClusterError, NodeFailedError, NotReadyError, RefusedError
 from sprawl.testing.killable import SystemClock
 from sprawl.testing.settings import ReservedPort
 
@@ -66,6 +66,21 @@ def test_groups_have_a_state_and_a_lag() -> None:
         assert found is not None
         assert (found.type, found.state, found.members, found.lag) == ("classic", "Empty", 0, 1)
         assert cluster.groups() == [found]
+
+
+def test_waiting_for_a_group_names_what_it_lacks() -> None:
+    with Cluster() as cluster:
+        cluster.create_topic("words", partitions=1)
+        send(cluster, "words", b"one", b"two")
+        with pytest.raises(NotReadyError, match="no consumer has joined"):
+            cluster.wait_until_read("billing", timeout=0)
+        consumer = KafkaConsumer(bootstrap_servers=cluster.bootstrap_servers, group_id="billing")
+        consumer.commit({TopicPartition("words", 0): OffsetAndMetadata(1, "", -1)})
+        with pytest.raises(NotReadyError, match="lag 1"):
+            cluster.wait_until_read("billing", timeout=0)
+        consumer.commit({TopicPartition("words", 0): OffsetAndMetadata(2, "", -1)})
+        consumer.close(autocommit=False)
+        cluster.wait_until_read("billing")
 
 
 def test_a_client_writes_and_reads_in_one_node() -> None:
