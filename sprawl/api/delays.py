@@ -27,7 +27,7 @@ DUE_RECORDS = obj(
         "later": integer("Records that are due after these hours."),
         "late_seconds": nullable("number", "Longest wait of a record that is due; null: unknown."),
         "problems": array(
-            obj({"partition": integer(), "problem": text()}), "Partitions that are not counted, or deliver nothing."
+            obj({"partition": integer(), "problem": text()}), "Partitions that are not counted, or keep due records."
         ),
     }
 )
@@ -52,37 +52,39 @@ class DelayRoutes(HttpRoutes):
             raise Problem(409, f"{name} is no delay topic: it has no setting {DELIVER_TO}")
         until = cluster.runtime.clock.monotonic() + _SECONDS
         while True:  # a new topic or a new leader needs a moment
-            found, silent = await self._ask(call, most, now=False)
-            counted = sum(each["records"] is not None for each in found.values())
+            partitions, silent = await self._ask(call, most, now=False)
+            counted = sum(row["records"] is not None for row in partitions.values())
             if counted == count or silent or cluster.runtime.clock.monotonic() >= until:
                 break
             await sleep(_PAUSE)
         if now:
-            found, silent = await self._ask(call, most, now=True)
+            partitions, silent = await self._ask(call, most, now=True)
         call.silent.update(silent)
-        return {"target": target, **summed(found, count, most)}
+        return {"target": target, **summed(partitions, count, most)}
 
     async def _ask(self, call: ApiCall, most: int, *, now: bool) -> tuple[dict[int, dict[str, Any]], list[int]]:
         """Returns what the leaders tell, by partition, and the nodes that did not answer. Raises `ApiError`."""
-        given = {"topic": call.path["topic"], "most": most, "now": now}
-        answers, silent = await self._cluster.every_node(call.caller, DUE, timeout=_SECONDS, **given)
-        return {each["id"]: each for some in answers for each in some}, silent
+        fields = {"topic": call.path["topic"], "most": most, "now": now}
+        answers, silent = await self._cluster.every_node(call.caller, DUE, timeout=_SECONDS, **fields)
+        return {row["id"]: row for some in answers for row in some}, silent
 
 
-def summed(found: dict[int, dict[str, Any]], count: int, most: int) -> dict[str, Any]:
+def summed(partitions: dict[int, dict[str, Any]], count: int, most: int) -> dict[str, Any]:
     """Joins what leaders have told about partitions. The topic has `count` of them."""
-    hours, problems = Counter[int](), []
-    counted = [each for each in found.values() if each["records"] is not None]
-    for each in counted:
-        hours.update(dict(each["hours"]))
+    hours = Counter[int]()
+    problems = []
+    counted = [row for row in partitions.values() if row["records"] is not None]
+    for row in counted:
+        hours.update(dict(row["hours"]))
     for index in range(count):
-        one = found.get(index, {"problem": "its leader does not answer", "records": None})
-        if one["records"] is None:
-            problems.append({"partition": index, "problem": f"not counted: {one['problem'] or 'still being read'}"})
-        elif one["problem"]:
-            problems.append({"partition": index, "problem": one["problem"]})
-    first, records = sorted(hours.items())[:most], sum(each["records"] for each in counted)
-    late = [each["late_seconds"] for each in found.values() if each["late_seconds"] is not None]
+        row = partitions.get(index, {"problem": "its leader does not answer", "records": None})
+        if row["records"] is None:
+            problems.append({"partition": index, "problem": f"not counted: {row['problem'] or 'still being read'}"})
+        elif problem := row["problem"] or row.get("refused"):  # older nodes postpone no records
+            problems.append({"partition": index, "problem": problem})
+    first = sorted(hours.items())[:most]
+    records = sum(row["records"] for row in counted)
+    late = [row["late_seconds"] for row in partitions.values() if row["late_seconds"] is not None]
     return {
         "records": records,
         "hours": [{"from": hour, "records": number} for hour, number in first],

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from sprawl.delays.delay_index import DelayedRecord, DuePlace
-from sprawl.partitions.delayed_records import delayed_records
+from sprawl.partitions.delayed_records import MOVED, POSTPONEMENT_BYTES, delayed_records, headers_start, postponement
 from sprawl.storage.reading import LogRead
 from sprawl.storage.transactions import AbortedBatches
 from sprawl_protocol.batches import TRANSACTIONAL, BatchHeader, pack_batch
@@ -14,15 +14,15 @@ from sprawl_protocol.compression import Codec, compress
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record, build_batch, content_of, headers, read_varint, records_of, varint
 
-_ORDER: Final = "sprawl.delayed.offset"
-"""Header of a record that was moved to the end of the log: the offset that it had first."""
-_MOVED: Final = varint(len(_ORDER)) + _ORDER.encode()
+_MOVED: Final = varint(len(MOVED)) + MOVED.encode()
 _ORDER_DIGITS: Final = 18
+_SHORTEST_RETRY_MS: Final = 5_000
+_LONGEST_RETRY_MS: Final = 600_000
 
 
 def delayed_in(read: LogRead, offset: int, after_ms: int) -> list[DelayedRecord]:
     """Returns the committed records from `offset` on. Raises `ProtocolError`."""
-    found = []
+    records = []
     for buffer, position, header in _committed(read):
         content = bytes(content_of(buffer, position, header))
         was_moved = _MOVED in content
@@ -30,8 +30,8 @@ def delayed_in(read: LogRead, offset: int, after_ms: int) -> list[DelayedRecord]
             if at >= offset:
                 order, rest = _original(rest) if was_moved else (None, rest)
                 place = DuePlace(due_ms, at if order is None else order)
-                found.append(DelayedRecord(place, at, header.codec_number, rest))
-    return found
+                records.append(DelayedRecord(place, at, header.codec_number, rest))
+    return records
 
 
 def _committed(read: LogRead) -> Iterator[tuple[Buffer, int, BatchHeader]]:
@@ -42,21 +42,52 @@ def _committed(read: LogRead) -> Iterator[tuple[Buffer, int, BatchHeader]]:
                 yield buffer, position, header
 
 
-def early_copies_of(records: Sequence[DelayedRecord], now_ms: int, producer_id: int, epoch: int) -> bytearray:
-    """Returns a batch of copies with the present time, because topics refuse timestamps far in the future."""
-    return copies_of([each._replace(place=DuePlace(now_ms, 0)) for each in records], producer_id, epoch)
+def copies_of(records: Sequence[DelayedRecord], now_ms: int, oldest_ms: int, producer_id: int, epoch: int) -> bytearray:
+    """Returns a batch of copies. Their timestamps are their due times, if these lie between `oldest_ms` and now.
+
+    Other copies get the present time, because the target would refuse them, or its retention would delete them unread.
+    """
+    copies = [
+        (record.place.due_ms if oldest_ms <= record.place.due_ms <= now_ms else now_ms, _as_sent(record))
+        for record in records
+    ]
+    return _batch_of(copies, max(record.codec for record in records), producer_id, epoch)
 
 
-def copies_of(records: Sequence[DelayedRecord], producer_id: int, epoch: int) -> bytearray:
-    """Returns a batch of copies. Their timestamps are their due times."""
-    base, codec = records[0].place.due_ms, max(each.codec for each in records)
+def postponed_batch(records: Sequence[DelayedRecord], now_ms: int, producer_id: int, epoch: int) -> bytearray:
+    """Returns records that the target has refused, to be appended again. Each pause is twice as long as the last."""
+    postponed = []
+    for record in records:
+        refused_ms = record.first_refusal_ms or now_ms
+        pause_ms = min(max(now_ms - refused_ms, _SHORTEST_RETRY_MS), _LONGEST_RETRY_MS)
+        rest = _with_header_count(_as_sent(record), +2) + postponement(refused_ms, now_ms + pause_ms)
+        postponed.append((now_ms, rest))
+    return _batch_of(postponed, max(record.codec for record in records), producer_id, epoch)
+
+
+def _as_sent(record: DelayedRecord) -> bytes:
+    """Returns key, value and headers as the producer has sent them."""
+    if record.first_refusal_ms is None:
+        return record.rest
+    return _with_header_count(record.rest[:-POSTPONEMENT_BYTES], -2)
+
+
+def _with_header_count(rest: bytes, change: int) -> bytes:
+    at = headers_start(rest)
+    count, first_header = read_varint(rest, at)
+    return rest[:at] + varint(count + change) + rest[first_header:]
+
+
+def _batch_of(records: Sequence[tuple[int, bytes]], codec: int, producer_id: int, epoch: int) -> bytearray:
+    """`records`: the timestamp of each record, and its key, value and headers."""
+    base = records[0][0]
     content = bytearray()
-    for number, record in enumerate(records):
-        times = varint(record.place.due_ms - base) + varint(number)
-        content += varint(1 + len(times) + len(record.rest))
+    for number, (timestamp, rest) in enumerate(records):
+        times = varint(timestamp - base) + varint(number)
+        content += varint(1 + len(times) + len(rest))
         content += b"\0"
         content += times
-        content += record.rest
+        content += rest
     return pack_batch(
         compress(Codec(codec), content) if codec else content,
         base_offset=0,
@@ -64,7 +95,7 @@ def copies_of(records: Sequence[DelayedRecord], producer_id: int, epoch: int) ->
         attributes=codec | TRANSACTIONAL,
         last_offset_delta=len(records) - 1,
         base_timestamp=base,
-        max_timestamp=records[-1].place.due_ms,
+        max_timestamp=max(timestamp for timestamp, _ in records),
         producer_id=producer_id,
         producer_epoch=epoch,
         base_sequence=0,
@@ -74,10 +105,7 @@ def copies_of(records: Sequence[DelayedRecord], producer_id: int, epoch: int) ->
 
 def _original(rest: bytes) -> tuple[int | None, bytes]:
     """Returns the first offset of a moved record, and the record as it was before; None for all others."""
-    at = 0
-    for _ in ("key", "value"):
-        size, at = read_varint(rest, at)
-        at += max(size, 0)
+    at = headers_start(rest)
     count, name_at = read_varint(rest, at)
     if not count or not rest.startswith(_MOVED, name_at):
         return None, rest
@@ -90,17 +118,19 @@ def _original(rest: bytes) -> tuple[int | None, bytes]:
 
 def waiting_in(read: LogRead, offset: int, after_ms: int, copied_until: DuePlace) -> list[tuple[DelayedRecord, Record]]:
     """Returns the records from `offset` on that were not copied, also as they are to be appended again."""
-    waiting = {each.offset: each for each in delayed_in(read, offset, after_ms) if each.place > copied_until}
-    found = []
+    waiting = {
+        delayed.offset: delayed for delayed in delayed_in(read, offset, after_ms) if delayed.place > copied_until
+    }
+    pairs = []
     for buffer, position, _ in _committed(read) if waiting else ():
         for record in records_of(buffer, position):
             if record.offset in waiting:
-                one = waiting[record.offset]
-                header = _ORDER, str(one.place.order).encode()
+                delayed = waiting[record.offset]
+                header = MOVED, str(delayed.place.order).encode()
                 if header not in record.headers[:1]:
                     record.headers.insert(0, header)
-                found.append((one, record))
-    return found
+                pairs.append((delayed, record))
+    return pairs
 
 
 def moved_batch(records: Sequence[Record], codec: int, producer_id: int, epoch: int) -> bytearray:

@@ -9,17 +9,18 @@ from __future__ import annotations
 import logging
 from asyncio.tasks import sleep
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from math import inf
 from typing import Final, Protocol
 
 from sprawl.config.topics import TopicConfig
-from sprawl.delays.batches import copies_of, delayed_in, early_copies_of, moved_batch, waiting_in
+from sprawl.delays.batches import copies_of, delayed_in, moved_batch, postponed_batch, waiting_in
 from sprawl.delays.copy_plan import Copies, CopyPlan, CopyProgress
-from sprawl.delays.copy_producer import BuildBatch, CopyProducer
-from sprawl.delays.delay_index import DelayIndex
+from sprawl.delays.copy_producer import CopyProducer
+from sprawl.delays.delay_index import DelayedRecord, DelayIndex
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import FetchWait
 from sprawl.quorum.image import TopicImage
@@ -28,6 +29,7 @@ from sprawl.runtime.turns import TURN
 from sprawl.storage.reading import LogRead
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.produced import RecordsRefused, limit_of
 
 log: Final = logging.getLogger(__name__)
 
@@ -44,6 +46,8 @@ _LOOK_AGAIN: Final = 30.0
 """Longest pause, because the wall clock may jump."""
 _PAUSES: Final = (0.1, 0.3, 1.0, 2.0)
 """Seconds before the next attempt. The last one repeats."""
+_LATE_PART: Final = 10
+"""A copy keeps its due time if it is late by at most this part of the time for which the target keeps records."""
 
 
 class DeliveryTarget(Protocol):
@@ -87,11 +91,22 @@ class DelayCopier:
         """Time when no record was left that was due."""
         self.problem = ""
         """Reason why records are not delivered now."""
+        self._refusal = ""
+        """Reason for which the target last refused a record."""
 
     @property
     def records(self) -> int | None:
         """Returns the number of waiting records; None while some are not read yet."""
         return len(self._plan) if self._plan is not None and self._is_read else None
+
+    @property
+    def refused(self) -> str:
+        """Describes the waiting records that the target has refused; empty if there are none."""
+        count = 0 if self._plan is None else self._plan.waiting.postponed
+        if not count:
+            return ""
+        reason = self._refusal or "the next attempt will show why"
+        return f"the target refuses {count} of its records, which are kept and tried again: {reason}"
 
     def hours(self) -> Counter[int]:
         return Counter() if self._plan is None else self._plan.hours()
@@ -128,11 +143,13 @@ class DelayCopier:
                 with FetchWait([partition.waiting]) as more:
                     await self._begin(partition)
                     async for _ in self._rounds(partition, more):
-                        failures, self.problem = 0, ""
+                        failures = 0
+                        self.problem = ""
             except Exception as problem:
                 pause = _PAUSES[min(failures, len(_PAUSES) - 1)]
                 failures += 1
-                is_news, self.problem = str(problem) != self.problem, str(problem)
+                is_news = str(problem) != self.problem
+                self.problem = str(problem)
                 if not isinstance(problem, ApiError | ClientError):
                     log.exception("%s: failed, reading its delayed records again", name)
                     self._plan = None  # the store may lack records
@@ -145,7 +162,9 @@ class DelayCopier:
         """Finds out what is copied. Raises `ApiError`, `ClientError`."""
         await partition.until_established()
         progress = await self._producer.begin()
-        plan, sent, self._sent, self._move_until = self._plan, self._sent, None, 0
+        plan = self._plan
+        sent, self._sent = self._sent, None
+        self._move_until = 0
         if plan is not None and sent is not None and progress == sent.progress:
             plan.copied(sent)
         elif plan is None or progress != plan.progress:
@@ -156,24 +175,31 @@ class DelayCopier:
         if 0 <= end < progress.read:
             log.warning("%s: records from offset %d on were lost; later ones are new", partition, end)
             progress = progress.up_to(end)
-        self._log_start, self._is_read, self._due_ms = partition.log.log_start_offset, False, None
+        self._log_start = partition.log.log_start_offset
+        self._is_read = False
+        self._due_ms = None
         compacted = partition.config.compacts
         return CopyPlan(progress, self._open_index(compacted), compacted=compacted)
 
     async def _rounds(self, partition: Partition, more: FetchWait) -> AsyncIterator[None]:
         """Yields whenever all went well. Ends if it needs a new plan. Raises `ApiError`, `ClientError`."""
-        plan, clock = self._plan, self._runtime.clock
+        plan = self._plan
+        clock = self._runtime.clock
         assert plan is not None, "_begin has made it"
         while partition.log.log_start_offset <= max(self._log_start, plan.start()):
             if self._find() is not partition:
                 raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} is opened again")
-            began, now_ms = clock.monotonic(), present_ms(clock)  # first, so that no earlier cancellation is missed
+            began = clock.monotonic()
+            now_ms = present_ms(clock)  # first, so that no earlier cancellation is missed
             await self._read(partition, plan)
             if now_ms is None:
                 raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "no majority of the nodes confirms the time")
             self._free_space(partition, plan)
             is_busy = await self._deliver(partition, plan, now_ms)
-            is_busy |= await self._clear(partition, plan, now_ms)
+            if plan.start() < plan.early_until:
+                is_busy |= await self._deliver_early(partition, plan, now_ms)
+            else:
+                is_busy |= await self._move(partition, plan)
             self._due_ms = plan.next_due_ms()
             if self._due_ms is None or self._due_ms > now_ms:
                 self._caught_up = began
@@ -188,35 +214,94 @@ class DelayCopier:
     async def _deliver(self, partition: Partition, plan: CopyPlan, now_ms: int) -> bool:
         """Copies the next records that are due. Returns False if there are none. Raises `ApiError`, `ClientError`."""
         target, config = self._target()
-        copies = plan.next(now_ms, _most_bytes(config))
+        copies = plan.next(now_ms, _most_bytes(config, partition.config))
         if copies is not None:
-            await self._commit(partition, plan, copies, target, partial(copies_of, copies.records))
+            async with self._transaction(partition, plan, copies):
+                await self._copy(partition, copies.records, now_ms, target, config)
         return copies is not None
 
-    async def _commit(
-        self, partition: Partition, plan: CopyPlan, copies: Copies, topic: TopicImage, build: BuildBatch
-    ) -> None:
-        """Raises `ApiError`, `ClientError`."""
-        progress = copies.progress
-        epoch = partition.epoch_at(max(progress.read - 1, 0))
-        self._sent = copies = replace(copies, progress=replace(progress, epoch=epoch))
-        await self._producer.commit(topic, build, copies.progress)
+    async def _deliver_early(self, partition: Partition, plan: CopyPlan, now_ms: int) -> bool:
+        """Copies the first waiting records for `deliver_now`. Returns False if other work must come first. Raises
+        `ApiError`, `ClientError`."""
+        if not plan.may_clear(plan.early_until):
+            return False
+        target, config = self._target()
+        offset, read = await _piece(partition, plan.start(), plan.early_until)
+        after_ms = partition.config.sprawl_deliver_after_ms
+        records = await self._runtime.in_thread(partial(delayed_in, read, offset, after_ms))
+        if copies := plan.clear(records, read.next_offset, _most_bytes(config, partition.config)):
+            async with self._transaction(partition, plan, copies):
+                await self._copy(partition, copies.records, now_ms, target, config)
+        return True
+
+    async def _move(self, partition: Partition, plan: CopyPlan) -> bool:
+        """Appends the first waiting records again, so that their segment can go. Returns False if none is to be moved.
+        Raises `ApiError`, `ClientError`."""
+        if not plan.may_clear(self._move_until):
+            return False
+        offset, read = await _piece(partition, plan.start(), self._move_until)
+        after_ms = partition.config.sprawl_deliver_after_ms
+        waiting = await self._runtime.in_thread(partial(waiting_in, read, offset, after_ms, plan.progress.place))
+        if copies := plan.clear([delayed for delayed, _ in waiting], read.next_offset, _most_bytes(partition.config)):
+            moved = [record for _, record in waiting[: len(copies.records)]]
+            async with self._transaction(partition, plan, copies):
+                await self._producer.write(self._source(), partial(moved_batch, moved, copies.records[0].codec))
+        return True
+
+    @asynccontextmanager
+    async def _transaction(self, partition: Partition, plan: CopyPlan, copies: Copies) -> AsyncIterator[None]:
+        """Commits the progress of `copies` with the batches that the block writes. Raises `ApiError`, `ClientError`."""
+        epoch = partition.epoch_at(max(copies.progress.read - 1, 0))
+        self._sent = copies = replace(copies, progress=replace(copies.progress, epoch=epoch))
+        await self._producer.store(copies.progress)
+        yield
+        await self._producer.commit()
         self._sent = None
         plan.copied(copies)
 
+    async def _copy(
+        self,
+        partition: Partition,
+        records: Sequence[DelayedRecord],
+        now_ms: int,
+        target: TopicImage,
+        config: TopicConfig,
+    ) -> None:
+        """Writes records to the target, and postpones the refused ones. Raises `ApiError`, `ClientError`.
+
+        A compacted delay topic cannot postpone a record, because the record could replace a newer one of its key.
+        """
+        oldest_ms = now_ms - _longest_lateness_ms(config)
+        refused: list[DelayedRecord] = []
+        while records:
+            try:
+                await self._producer.write(target, partial(copies_of, records, now_ms, oldest_ms))
+                break
+            except RecordsRefused as refusal:
+                blamed = set(refusal.wrong or range(len(records)))
+                self._refusal = f"{target.name} refuses offset {records[min(blamed)].offset}: {refusal.message}"
+                if partition.config.compacts:
+                    raise ApiError(refusal.code, f"{self._refusal}; or cancel this record") from None
+                refused += [records[index] for index in sorted(blamed)]
+                records = [record for index, record in enumerate(records) if index not in blamed]
+        if refused:
+            await self._producer.write(self._source(), partial(postponed_batch, refused, now_ms))
+
     async def _read(self, partition: Partition, plan: CopyPlan) -> None:
         """Reads the records that are committed now. Raises `ApiError`."""
-        after_ms, until = partition.config.sprawl_deliver_after_ms, partition.last_stable_offset
+        after_ms = partition.config.sprawl_deliver_after_ms
+        until = partition.last_stable_offset
         while plan.read_until < until and plan.may_read:
             offset, read = await _piece(partition, plan.read_until, until)
-            found = partial(delayed_in, read, offset, after_ms)
-            records = found() if read.size <= _FEW_BYTES else await self._runtime.in_thread(found)
+            parse = partial(delayed_in, read, offset, after_ms)
+            records = parse() if read.size <= _FEW_BYTES else await self._runtime.in_thread(parse)
             last = max(len(records) - 1, 0) // TURN * TURN
             for at in range(0, last, TURN):
                 plan.learn(records[at : at + TURN], records[at + TURN].offset)
                 await sleep(0)
             plan.learn(records[last:], read.next_offset)
-        self._is_read, self._due_ms = plan.read_until >= until, plan.next_due_ms()
+        self._is_read = plan.read_until >= until
+        self._due_ms = plan.next_due_ms()
 
     def _free_space(self, partition: Partition, plan: CopyPlan) -> None:
         """Deletes copied records, now and then. Raises `ApiError`.
@@ -224,39 +309,17 @@ class DelayCopier:
         Has old waiting records appended again at the end of the log if most others of their segments are copied. In a
         compacted topic that could replace newer records.
         """
-        clock, log = self._runtime.clock, partition.log
+        clock = self._runtime.clock
+        log = partition.log
         if clock.monotonic() < self._freed + _FREE_SECONDS:
             return
         self._freed = clock.monotonic()
         if not partition.config.compacts:
             old_ms = clock.wall_ms() - _MOVED_AFTER_MS
-            closed = [each.next_offset for each in log.segments.all[:-1] if each.modified_ms < old_ms]
+            closed = [segment.next_offset for segment in log.segments.all[:-1] if segment.modified_ms < old_ms]
             self._move_until = max(filter(plan.is_sparse, (log.local_start_offset, *closed)), default=0)
         if plan.start() > log.log_start_offset:
             self._log_start = partition.delete_records(plan.start())
-
-    async def _clear(self, partition: Partition, plan: CopyPlan, now_ms: int) -> bool:
-        """Delivers some of the first waiting records early, or moves them. Returns False if neither is wanted. Raises
-        `ApiError`, `ClientError`."""
-        is_early = plan.start() < plan.early_until
-        until = plan.early_until if is_early else self._move_until
-        if not plan.may_clear(until):
-            return False
-        after_ms = partition.config.sprawl_deliver_after_ms
-        topic, config = self._target() if is_early else (self._source(), partition.config)
-        offset, read = await _piece(partition, plan.start(), until)
-        if is_early:
-            records = await self._runtime.in_thread(partial(delayed_in, read, offset, after_ms))
-        else:
-            found = await self._runtime.in_thread(partial(waiting_in, read, offset, after_ms, plan.progress.place))
-            records = [each for each, _ in found]
-        if copies := plan.clear(records, read.next_offset, _most_bytes(config)):
-            if is_early:
-                build = partial(early_copies_of, copies.records, now_ms)
-            else:
-                build = partial(moved_batch, [each for _, each in found[: len(copies.records)]], records[0].codec)
-            await self._commit(partition, plan, copies, topic, build)
-        return True
 
 
 async def _piece(partition: Partition, first: int, until: int) -> tuple[int, LogRead]:
@@ -265,8 +328,17 @@ async def _piece(partition: Partition, first: int, until: int) -> tuple[int, Log
     return offset, await partition.read(offset, _READ_BYTES, until, minimum_one=True, with_aborted=True)
 
 
-def _most_bytes(config: TopicConfig) -> int:
-    return min(_BATCH_BYTES, config.max_batch_bytes // 2)
+def _most_bytes(*topics: TopicConfig) -> int:
+    """Returns a size of batches that all these topics take."""
+    return min(_BATCH_BYTES, *(min(topic.max_batch_bytes, limit_of(topic)) // 2 for topic in topics))
+
+
+def _longest_lateness_ms(target: TopicConfig) -> int:
+    """Returns how late a copy may be and still have its due time as timestamp."""
+    limits = [target.message_timestamp_before_max_ms]
+    if target.deletes and target.retention_ms >= 0:
+        limits.append(target.retention_ms)
+    return min(limits) // _LATE_PART
 
 
 def present_ms(clock: Clock) -> int | None:

@@ -81,18 +81,19 @@ class CopyPlan:
     def may_read(self) -> bool:
         """Returns False while enough overdue records wait in memory."""
         overdue = self._overdue
-        return len(overdue) < _MOST_RECORDS and sum(len(each.rest) for each in overdue) < _MOST_OVERDUE_BYTES
+        return len(overdue) < _MOST_RECORDS and sum(len(record.rest) for record in overdue) < _MOST_OVERDUE_BYTES
 
     def __len__(self) -> int:
         return len(self.waiting) + len(self._overdue)
 
     def hours(self) -> Counter[int]:
         """Returns the number of waiting records by the start of the hour in which they are due."""
-        return self.waiting.hours + Counter(hour_of(each.place.due_ms) for each in self._overdue)
+        return self.waiting.hours + Counter(hour_of(record.place.due_ms) for record in self._overdue)
 
     def learn(self, records: Iterable[DelayedRecord], next_offset: int) -> None:
         """Takes the committed records from `read_until` up to `next_offset`."""
-        progress, new = self.progress, list[DelayedRecord]()
+        progress = self.progress
+        new: list[DelayedRecord] = []
         for record in records:
             if self._compacted and (key := record.key) is not None:
                 self.waiting.add(new)  # so that the store knows the latest record of each key
@@ -115,10 +116,11 @@ class CopyPlan:
         if len(overdue) < len(self._overdue):
             progress = self._progress(start, self._overdue[len(overdue)].offset, self.progress.place)
             return Copies(sorted(overdue), len(overdue), [], progress)
-        size, place = sum(len(each.rest) for each in overdue), self.progress.place
+        size = sum(record.size for record in overdue)
+        place = self.progress.place
         due: list[DelayedRecord] = []
         for record in self.waiting.due(self.progress.place, now_ms):
-            size += len(record.rest)
+            size += record.size
             is_full = len(overdue) + len(due) >= _MOST_RECORDS or size > most_bytes
             if is_full and (overdue or due) and record.place != place:
                 break
@@ -150,7 +152,9 @@ class CopyPlan:
 
         `records`: all from `start()` up to `next_offset`, for which `may_clear` holds."""
         place = self.progress.place
-        waiting = [each for each in records if each.place > place and (not self._compacted or each in self.waiting)]
+        waiting = [
+            record for record in records if record.place > place and (not self._compacted or record in self.waiting)
+        ]
         if not waiting:
             self._cleared = next_offset
             return None
@@ -165,7 +169,7 @@ class CopyPlan:
     def start(self) -> int:
         """Returns an offset before which no record waits."""
         first = self.waiting.first_offset()
-        offsets = [self.read_until if first is None else first, *(each.offset for each in self._overdue[:1])]
+        offsets = [self.read_until if first is None else first, *(record.offset for record in self._overdue[:1])]
         return max(self.progress.start, self._cleared, min(offsets))
 
     def _progress(self, start: int, read: int, place: DuePlace) -> CopyProgress:
@@ -176,7 +180,7 @@ def _fitting(records: list[DelayedRecord], most_bytes: int) -> list[DelayedRecor
     """Returns the first records that fit into a transaction, and at least one."""
     size = 0
     for count, record in enumerate(records):
-        size += len(record.rest)
+        size += record.size
         if count and (count == _MOST_RECORDS or size > most_bytes):
             return records[:count]
     return records[:]

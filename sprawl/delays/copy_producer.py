@@ -2,21 +2,25 @@
 
 Each transaction has copies for the target topic and the progress of the copier: both are there afterwards, or neither.
 `begin` fences the copier of an earlier leader before it reads the progress, so that no record is copied twice.
+
+Consumers with `read_uncommitted`, Java's default, also get the copies of an aborted transaction. So the progress is
+stored before the first copy is written, and each request is repeated while its error may pass.
 """
 
 from __future__ import annotations
 
-import asyncio
 from asyncio.tasks import sleep
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from sprawl.config.delays import PROGRESS_GROUP
 from sprawl.delays.copy_plan import CopyProgress
 from sprawl.quorum.image import TopicImage
 from sprawl.routing.common_topic import NodeLane, TopicDependencies
 from sprawl.routing.topic_client import Leader, TopicClient, check
+from sprawl.runtime.turns import InThread
+from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
@@ -33,12 +37,16 @@ from sprawl_protocol.messages import (
     TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
 )
+from sprawl_protocol.produced import RecordsRefused
 
 R = TypeVar("R", bound=Response)
 
 _SECONDS: Final = 10.0
 _TRANSACTION_MS: Final = 60_000
+_RETRY_SECONDS: Final = 15.0
+"""Time for which a request of a transaction is repeated. All of them together must fit into `_TRANSACTION_MS`."""
 _BUSY_SECONDS: Final = 0.02
+_LONGEST_PAUSE: Final = 0.5
 _PASSING: Final = frozenset(
     {
         ErrorCode.CONCURRENT_TRANSACTIONS,
@@ -47,6 +55,15 @@ _PASSING: Final = frozenset(
     }
 )
 """Refusals that end by themselves within moments."""
+_ABOUT_RECORDS: Final = frozenset(
+    {
+        ErrorCode.INVALID_RECORD,
+        ErrorCode.INVALID_TIMESTAMP,
+        ErrorCode.MESSAGE_TOO_LARGE,
+        ErrorCode.RECORD_LIST_TOO_LARGE,
+    }
+)
+"""Refusals after which the topic may take other records."""
 
 
 BuildBatch = Callable[[int, int], bytearray]
@@ -67,11 +84,12 @@ class CopyProducer:
         dependencies: TopicDependencies,
         transactions: CoordinatorLocator,
         groups: CoordinatorLocator,
-        in_thread: Callable[[Callable[[], Any]], Coroutine[Any, Any, Any]],
+        in_thread: InThread,
     ) -> None:
         self._source = source
         self._partition = partition
         self._cluster = NodeLane(dependencies, "delays", _SECONDS)
+        self._clock = dependencies.clock
         self._transactions = transactions
         self._groups = groups
         self._in_thread = in_thread
@@ -108,23 +126,47 @@ class CopyProducer:
         )
         answer = (await self._ask_coordinator(self._groups, self._group, request, OffsetFetchResponse)).groups[0]
         check(answer.error_code, "progress")
-        found = answer.topics[0].partitions[0]
-        check(found.error_code, "progress")
-        if found.committed_offset < 0:
+        committed = answer.topics[0].partitions[0]
+        check(committed.error_code, "progress")
+        if committed.committed_offset < 0:
             return CopyProgress()
-        return CopyProgress.parse(found.committed_offset, found.metadata or "")
+        return CopyProgress.parse(committed.committed_offset, committed.metadata or "")
 
-    async def commit(self, target: TopicImage, build: BuildBatch, progress: CopyProgress) -> None:
-        """Writes a batch and the progress in one transaction. Raises `ApiError`, `ClientError`.
+    # The steps of a transaction. After an error, the transaction may be committed or not: `begin` tells.
 
-        After an error the transaction may be committed or not: `begin` tells."""
+    async def store(self, progress: CopyProgress) -> None:
+        """Opens a transaction with the progress. Raises `ApiError`, `ClientError`."""
+        await self._retrying(partial(self._commit_progress, progress))
+
+    async def write(self, topic: TopicImage, build: BuildBatch) -> None:
+        """Adds the transaction's only batch for a topic. Raises `ApiError`, `ClientError`.
+
+        After `RecordsRefused`, the transaction goes on, and may write another batch instead.
+        """
+        if self._partition >= len(topic.partitions):
+            raise ApiError(
+                ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+                f"{topic.name} has no partition {self._partition}: add partitions to it",
+            )
         batch = await self._in_thread(partial(build, self._producer_id, self._epoch))
-        for refusal in await asyncio.gather(
-            self._produce(target, batch), self._commit_progress(progress), return_exceptions=True
-        ):
-            if refusal is not None:
-                raise refusal
-        await self._end()
+        await self._retrying(partial(self._produce, topic, batch))
+
+    async def commit(self) -> None:
+        """Raises `ApiError`, `ClientError`."""
+        await self._retrying(self._end)
+
+    async def _retrying(self, request: Callable[[], Awaitable[None]]) -> None:
+        """Repeats a request while its error may pass. Brokers recognize a request that they have carried out."""
+        deadline = self._clock.monotonic() + _RETRY_SECONDS
+        pause = _BUSY_SECONDS
+        while True:
+            try:
+                return await request()
+            except (ApiError, ClientError) as problem:
+                if not _may_pass(problem) or self._clock.monotonic() >= deadline:
+                    raise
+            await sleep(pause)
+            pause = min(2 * pause, _LONGEST_PAUSE)
 
     async def _end(self) -> None:
         """Raises `ApiError`, `ClientError`."""
@@ -138,16 +180,19 @@ class CopyProducer:
         check(answer.error_code, "end of the transaction")
         self._producer_id, self._epoch = answer.producer_id, answer.producer_epoch
 
-    async def _produce(self, target: TopicImage, batch: bytearray) -> None:
-        """Raises `ApiError`, `ClientError`."""
-        if self._partition >= len(target.partitions):
-            raise ApiError(
-                ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-                f"{target.name} has no partition {self._partition}: add partitions to it",
-            )
-        leaders = {self._partition: Leader(target.partitions[self._partition].leader)}
-        client = TopicClient(self._cluster, target.name, target.id, leaders)
-        await client.write(self._partition, batch, seconds=_SECONDS, transactional_id=self._name)
+    async def _produce(self, topic: TopicImage, batch: bytearray) -> None:
+        """Writes to the present leader. Raises `ApiError`, `ClientError`."""
+        present = self._cluster.image.topics_by_id.get(topic.id)
+        if present is None:
+            raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"topic {topic.name!r} was deleted: create it again")
+        leaders = {self._partition: Leader(present.partitions[self._partition].leader)}
+        client = TopicClient(self._cluster, topic.name, topic.id, leaders)
+        answer = await client.produce(self._partition, batch, seconds=_SECONDS, transactional_id=self._name)
+        reason = answer.error_message or f"{topic.name}-{self._partition} refused the records"
+        if answer.error_code in _ABOUT_RECORDS:
+            blamed = tuple(error.batch_index for error in answer.record_errors)
+            raise RecordsRefused(ErrorCode(answer.error_code), reason, blamed)
+        check(answer.error_code, reason)
 
     async def _commit_progress(self, progress: CopyProgress) -> None:
         """Raises `ApiError`, `ClientError`."""
@@ -177,3 +222,7 @@ class CopyProducer:
         if node is None or node < 0:
             raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"{key} has no coordinator now")
         return await self._cluster.ask(request, expect, node)
+
+
+def _may_pass(problem: ApiError | ClientError) -> bool:
+    return not isinstance(problem, ApiError) or problem.code in _PASSING or problem.code.retriable

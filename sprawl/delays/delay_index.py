@@ -18,6 +18,7 @@ from hashlib import blake2b
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from sprawl.partitions.delayed_records import first_refusal_ms
 from sprawl.runtime import KeyValueStore
 from sprawl_protocol.records import read_varint
 
@@ -25,6 +26,8 @@ _PLACE: Final = struct.Struct(">QQQ")
 _BLOCK: Final = 4096
 _HOUR_MS: Final = 3_600_000
 _DIGEST_BYTES: Final = 16
+_RECORD_OVERHEAD: Final = 16
+"""Most bytes of the length, attributes, time and offset of a record in a batch."""
 
 Change = tuple[bytes, bytes | None]
 
@@ -44,6 +47,16 @@ class DelayedRecord(NamedTuple):
     """Codec of the record's batch."""
     rest: bytes
     """Key, value and headers, as a batch has them."""
+
+    @property
+    def size(self) -> int:
+        """Returns the most bytes that the record takes in a batch."""
+        return len(self.rest) + _RECORD_OVERHEAD
+
+    @property
+    def first_refusal_ms(self) -> int | None:
+        """Returns the time at which the target first refused the record; None if it never has."""
+        return first_refusal_ms(self.rest)
 
     @property
     def key(self) -> bytes | None:
@@ -66,6 +79,8 @@ class DelayIndex:
         """Number of waiting records by block of offsets."""
         self.hours: Final[Counter[int]] = Counter()
         """Number of waiting records by the start of the hour in which they are due."""
+        self.postponed = 0
+        """Number of waiting records that the target has refused."""
         self.forget()
 
     def __len__(self) -> int:
@@ -77,6 +92,7 @@ class DelayIndex:
     def forget(self) -> None:
         self._blocks.clear()
         self.hours.clear()
+        self.postponed = 0
         self._store.delete_range(self._id, self._id + b"\xff")
 
     def add(self, records: Iterable[DelayedRecord]) -> None:
@@ -84,6 +100,7 @@ class DelayIndex:
         for record in records:
             self._blocks[record.offset // _BLOCK] += 1
             self.hours[hour_of(record.place.due_ms)] += 1
+            self.postponed += self._is_postponed(record)
             place = _PLACE.pack(*record.place, record.offset)
             changes.append((self._id + b"d" + place, bytes((record.codec,)) + record.rest))
             if self._compacted and record.key is not None:
@@ -93,6 +110,7 @@ class DelayIndex:
     def remove(self, records: Iterable[DelayedRecord]) -> None:
         changes: list[Change] = []
         for record in records:
+            self.postponed -= self._is_postponed(record)
             changes += self._without(_PLACE.pack(*record.place, record.offset))
             if self._compacted and record.key is not None:
                 changes.append((self._name_of(record.key), None))
@@ -123,6 +141,9 @@ class DelayIndex:
     def first_offset(self) -> int | None:
         """Returns an offset before all waiting records, and close to the first; None if none waits."""
         return min(self._blocks) * _BLOCK if self._blocks else None
+
+    def _is_postponed(self, record: DelayedRecord) -> bool:
+        return not self._compacted and record.first_refusal_ms is not None
 
     def _name_of(self, key: bytes) -> bytes:
         return self._id + b"k" + blake2b(key, digest_size=_DIGEST_BYTES).digest()

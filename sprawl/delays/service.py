@@ -75,30 +75,33 @@ class DelayService:
         """Describes the partitions of a topic that this node leads, each with its first `most` hours. With `now`, it
         then has their records delivered at once."""
         copiers = {led.partition: copier for led, copier in self.copiers.items() if led.topic == topic}
-        found: list[dict[str, Any]] = [
+        partitions: list[dict[str, Any]] = [
             {
                 "id": index,
                 "records": copier.records,
                 "hours": nsmallest(most, copier.hours().items()),
                 "late_seconds": copier.late_seconds,
                 "problem": copier.problem,
+                "refused": copier.refused,
             }
             async for index, copier in in_turns(copiers.items(), 1)
         ]
         if now:
-            await asyncio.gather(*(_deliver_now(copiers[each["id"]], each) for each in found if not each["problem"]))
-        return found
+            await asyncio.gather(*(_deliver_now(copiers[row["id"]], row) for row in partitions if not row["problem"]))
+        return partitions
 
     def late(self) -> dict[str, str]:
         """Returns the topics whose records are not delivered in time, each with the cause and the next step."""
-        found: dict[str, str] = {}
+        causes: dict[str, str] = {}
         for led, copier in self.copiers.items():
             if copier.problem:
-                found[led.topic] = f"partition {led.partition} delivers no records, and keeps them: {copier.problem}"
+                causes[led.topic] = f"partition {led.partition} delivers no records, and keeps them: {copier.problem}"
+            elif copier.refused:
+                causes.setdefault(led.topic, f"partition {led.partition}: {copier.refused}")
             elif (seconds := copier.late_seconds or 0.0) >= _LATE_SECONDS:
                 cause = "more records are due than it can copy: add partitions to the target, or spread the due times"
-                found.setdefault(led.topic, f"partition {led.partition} is {seconds:.0f} s late, because {cause}")
-        return found
+                causes.setdefault(led.topic, f"partition {led.partition} is {seconds:.0f} s late, because {cause}")
+        return causes
 
     @property
     def _image(self) -> MetadataImage:
@@ -109,41 +112,41 @@ class DelayService:
         for name, own in image.configs.get(ConfigKind.TOPIC, {}).items():
             topic = image.topics.get(name) if target_of(own) else None
             if topic is not None:
-                for each in topic.partitions:
-                    if each.leader == me:
-                        yield LedDelayPartition(topic.id, name, each.index, each.leader_epoch)
+                for partition in topic.partitions:
+                    if partition.leader == me:
+                        yield LedDelayPartition(topic.id, name, partition.index, partition.leader_epoch)
 
     async def _follow(self, wanted: frozenset[LedDelayPartition]) -> None:
-        gone = [self._tasks.pop(each) for each in sorted(self._tasks.keys() - wanted)]
+        gone = [self._tasks.pop(led) for led in sorted(self._tasks.keys() - wanted)]
         for task in gone:
             task.cancel()
         if gone:
             await asyncio.wait(gone)
-        for each in self.copiers.keys() - wanted:
+        for led in self.copiers.keys() - wanted:
             try:
-                self.copiers.pop(each).forget()
+                self.copiers.pop(led).forget()
             except OSError as problem:
-                log.warning("%s: index of delayed records not deleted until the next start: %s", each.topic, problem)
-        for each in sorted(wanted - self._tasks.keys()):
-            copier, name = self._copier(each), f"{each.topic}-{each.partition}"
-            self.copiers[each] = copier
-            self._tasks[each] = asyncio.create_task(copier.run(name), name=f"delays of {name}")
+                log.warning("%s: index of delayed records not deleted until the next start: %s", led.topic, problem)
+        for led in sorted(wanted - self._tasks.keys()):
+            copier, name = self._copier(led), f"{led.topic}-{led.partition}"
+            self.copiers[led] = copier
+            self._tasks[led] = asyncio.create_task(copier.run(name), name=f"delays of {name}")
 
     def _copier(self, led: LedDelayPartition) -> DelayCopier:
         def find() -> Partition:
-            found = self._partitions.find_by_id(led.topic_id, led.partition)
-            if found is None or found.leader_epoch != led.leader_epoch:
+            partition = self._partitions.find_by_id(led.topic_id, led.partition)
+            if partition is None or partition.leader_epoch != led.leader_epoch:
                 raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node does not lead the partition yet")
-            found.replica.refuse_unless_leading()
-            return found
+            partition.replica.refuse_unless_leading()
+            return partition
 
         def target() -> tuple[TopicImage, TopicConfig]:
             image = self._image
             name = target_of(image.config(ConfigKind.TOPIC, led.topic))
-            found = image.topics.get(name)
-            if found is None:
+            topic = image.topics.get(name)
+            if topic is None:
                 raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name!r} was deleted: create it again")
-            return found, self._topic_config(image, name)
+            return topic, self._topic_config(image, name)
 
         producer = CopyProducer(
             self._image.topics_by_id[led.topic_id],

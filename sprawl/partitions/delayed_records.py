@@ -3,10 +3,14 @@
 The last header `deliverAt` or `deliverAfter` of a record decides: milliseconds since 1970, or since the record's
 timestamp. So an application may send a record that it received again, with a new header behind the old one. Records
 without either are due after `sprawl.deliver.after.ms`.
+
+The copier adds headers to records that it appends again, and removes them from the copies: `MOVED` in front, or
+`REFUSED` and `deliverAt` at the end.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -15,10 +19,14 @@ from sprawl_protocol.contents import read_varint
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.produced import RecordsRefused
-from sprawl_protocol.records import BatchHeader, read_record_headers
+from sprawl_protocol.records import BatchHeader, read_record_headers, varint
 
 AT: Final = "deliverAt"
 AFTER: Final = "deliverAfter"
+MOVED: Final = "sprawl.delayed.offset"
+"""Header of a record that was moved to the end of the log: the offset that it had first."""
+REFUSED: Final = "sprawl.delayed.refused"
+"""Header of a record that was postponed because the target refused it: the time of the first refusal."""
 _EARLIEST_MS: Final = 100_000_000_000
 _LATEST_MS: Final = 100_000_000_000_000
 """Smaller and larger numbers are seconds or microseconds by mistake. They would be in 1973, and in the year 5138."""
@@ -27,6 +35,31 @@ _USUAL_DIGITS: Final = 13
 _ZERO: Final = ord("0")
 _ONLY_AT: Final = b"\x02\x12deliverAt" + bytes((2 * _USUAL_DIGITS,))
 """Headers of a record that has only this one, up to its value."""
+_REFUSED_SINCE: Final = varint(len(REFUSED)) + REFUSED.encode() + varint(_USUAL_DIGITS)
+_RETRY_AT: Final = varint(len(AT)) + AT.encode() + varint(_USUAL_DIGITS)
+POSTPONEMENT_BYTES: Final = len(_REFUSED_SINCE) + len(_RETRY_AT) + 2 * _USUAL_DIGITS
+"""Size of the two headers at the end of a postponed record."""
+
+_NO_LETTER: Final = re.compile(r"[^a-z]")
+_MISSPELT: Final = re.compile(r"x?deliver(at|after)(ms|millis|s|sec|seconds)?")
+"""Matches the letters of a header's name, in lower case."""
+_FOREIGN: Final = re.compile(
+    r"""
+    (x|xopt|jms|amq|kafka|sprawl|sqs|nats|timer|message|start)?
+    (
+        delay(ed)?(for|until|by|time|timelevel|level)?
+        | (deliver|delivery|send|run|process|execute|publish|retry|due|visible|available|fire|enqueue)
+          (at|after|in|delay|time|timestamp)
+        | deliver | notbefore | eta | countdown
+        | sched(ule|uled|uler)?(at|for|time|epoch|delay|delivery|deliverytime|enqueuetime)?
+    )
+    (ms|millis|milliseconds|s|sec|secs|seconds|minutes|utc|epoch)?
+    """,
+    re.VERBOSE,
+)
+"""Matches likewise the names by which other brokers and libraries ask for a delay."""
+_AMOUNT: Final = re.compile(rb"[1-9]|[^\0 -~]")
+"""Finds a digit or a binary byte other than zero, as a time or a duration has."""
 
 
 class WrongDelayError(ValueError):
@@ -51,6 +84,43 @@ def due_time(headers: Sequence[tuple[str, Buffer | None]], timestamp: int, after
     return max(timestamp, 0) + after_ms
 
 
+def _refuse_other_wishes(headers: Sequence[tuple[str, Buffer | None]]) -> None:
+    """Raises `WrongDelayError` if only a header that delay topics do not read asks for a delay."""
+    if any(name in (AT, AFTER, MOVED) for name, _ in headers):
+        return
+    for name, value in headers:
+        letters = _NO_LETTER.sub("", name[:100].lower())
+        if _MISSPELT.fullmatch(letters) or (_FOREIGN.fullmatch(letters) and _AMOUNT.search(value or b"")):
+            raise WrongDelayError(
+                f"the header {name[:100]!r} delays nothing here: add {AT} with milliseconds since 1970, or {AFTER} "
+                "with milliseconds from now"
+            )
+
+
+def postponement(refused_ms: int, retry_ms: int) -> bytes:
+    """Returns the two headers that end a postponed record."""
+    return b"%b%013d%b%013d" % (_REFUSED_SINCE, refused_ms, _RETRY_AT, retry_ms)
+
+
+def first_refusal_ms(record: bytes) -> int | None:
+    """Returns the time in the header `REFUSED` of a postponed record; None for all other records."""
+    at = len(record) - POSTPONEMENT_BYTES
+    if at < 0 or not record.startswith(_REFUSED_SINCE, at):
+        return None
+    digits = record[at + len(_REFUSED_SINCE) :][:_USUAL_DIGITS]
+    if not digits.isdigit():
+        return None
+    headers, _ = read_record_headers(memoryview(record), headers_start(record), len(record))
+    return int(digits) if [name for name, _ in headers[-2:]] == [REFUSED, AT] else None
+
+
+def headers_start(record: bytes) -> int:
+    """Returns the position of the headers in a record that begins with its key."""
+    key_size, at = read_varint(record, 0)
+    value_size, at = read_varint(record, at + max(key_size, 0))
+    return at + max(value_size, 0)
+
+
 def _number(name: str, value: Buffer | None) -> int:
     text = bytes(value or b"")
     if not text.isdigit() or len(text) > _DIGITS:
@@ -72,10 +142,14 @@ def delayed_records(content: bytes, header: BatchHeader, after_ms: int) -> Itera
 
 def check_delays(content: Buffer, header: BatchHeader, after_ms: int) -> None:
     """Raises `RecordsRefused` if a producer's record has a wrong header."""
-    content, wrong, reason = bytes(content), list[int](), ""
+    content = bytes(content)
+    wrong: list[int] = []
+    reason = ""
     for index, (_, timestamp, _, headers_at, end) in enumerate(_places(content, header)):
         try:
             _due_time(content, headers_at, end, timestamp, after_ms)
+            if content[headers_at] and not content.startswith(_ONLY_AT, headers_at):
+                _refuse_other_wishes(read_record_headers(memoryview(content), headers_at, end)[0])
         except WrongDelayError as problem:
             reason = reason or f"record {index} of the batch: {problem}"
             wrong.append(index)

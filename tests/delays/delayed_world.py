@@ -78,7 +78,7 @@ class DelayedWorld:
         while leader.may_read and leader.read_until < len(self.log):
             until = min(leader.read_until + 3, len(self.log))
             leader.learn(self.log[leader.read_until : until], until)
-        return leader.next(self.now, 20)
+        return leader.next(self.now, 70)
 
     def deliver(self, leader: CopyPlan) -> bool:
         copies = self.next(leader)
@@ -91,7 +91,7 @@ class DelayedWorld:
         self.next(leader)
         if not leader.may_clear(until):
             return
-        copies = leader.clear(self.log[leader.start() : until], until, 20)
+        copies = leader.clear(self.log[leader.start() : until], until, 70)
         if copies is None:
             return
         if moves:

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.delays.batches import copies_of, delayed_in, moved_batch, waiting_in
+from sprawl.delays.batches import copies_of, delayed_in, moved_batch, postponed_batch, waiting_in
 from sprawl.delays.delay_index import DuePlace
 from sprawl.storage.reading import LogRead
 from sprawl_protocol.compression import Codec
@@ -21,7 +21,7 @@ def test_a_copy_has_everything_but_the_time() -> None:
     records = [Record(0, NOW, b"k1", b"v1", AFTER), Record(0, NOW + 9, None, None, [])]
     found = delayed_in(read(build_batch(records, base_offset=40, compression=Codec.ZSTD)), 0, 700)
     assert [each.place for each in found] == [DuePlace(NOW + 500, 40), DuePlace(NOW + 709, 41)]
-    copies = list(records_of(copies_of(found, 5, 2)))
+    copies = list(records_of(copies_of(found, NOW + 1000, 0, 5, 2)))
     assert [(each.timestamp, each.key, each.value, each.headers) for each in copies] == [
         (NOW + 500, b"k1", b"v1", AFTER),
         (NOW + 709, None, None, []),
@@ -46,4 +46,24 @@ def test_a_producers_header_that_looks_like_that_of_a_moved_record_stays(value: 
     headers: list[tuple[str, Buffer | None]] = [("sprawl.delayed.offset", value)]
     found = delayed_in(read(build_batch([Record(0, NOW, b"k", b"v", headers)], base_offset=40)), 0, 0)
     assert [each.place for each in found] == [DuePlace(NOW, 40)]
-    assert [each.headers for each in records_of(copies_of(found, 5, 2))] == [headers]
+    assert [each.headers for each in records_of(copies_of(found, NOW + 1000, 0, 5, 2))] == [headers]
+
+
+def test_a_postponed_record_is_copied_as_it_was_sent_after_growing_pauses() -> None:
+    (record,) = delayed_in(read(build_batch([Record(0, NOW, None, b"v", AFTER)])), 0, 0)
+    pauses = []
+    for _ in range(10):
+        now_ms = record.place.due_ms
+        (record,) = delayed_in(read(postponed_batch([record], now_ms, 5, 2)), 0, 0)
+        pauses.append((record.place.due_ms - now_ms) // 1000)
+    assert pauses == [5, 5, 10, 20, 40, 80, 160, 320, 600, 600]
+    (copy,) = records_of(copies_of([record], NOW, 0, 5, 2))
+    assert (copy.key, copy.value, copy.headers) == (None, b"v", AFTER)
+
+
+def test_a_value_that_ends_like_a_postponed_record_stays() -> None:
+    (record,) = delayed_in(read(build_batch([Record(0, NOW, None, b"v", [])])), 0, 0)
+    (postponed,) = delayed_in(read(postponed_batch([record], NOW, 5, 2)), 0, 0)
+    headers: list[tuple[str, Buffer | None]] = [("quoted", postponed.rest)]
+    quoting = delayed_in(read(build_batch([Record(0, NOW, None, b"v", headers)])), 0, 0)
+    assert [copy.headers for copy in records_of(copies_of(quoting, NOW, 0, 5, 2))] == [headers]

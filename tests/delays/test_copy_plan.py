@@ -30,7 +30,7 @@ BUGS = [
         ),
     ),
     (False, Mutant("overdue record cleared away", f"{PLAN}.may_clear", "not self._overdue and ", "")),
-    (True, Mutant("cancelled record delivered early", f"{PLAN}.clear", "each in self.waiting", "True")),
+    (True, Mutant("cancelled record delivered early", f"{PLAN}.clear", "record in self.waiting", "True")),
 ]
 
 

@@ -8,9 +8,21 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from sprawl.api.delays import summed
+from sprawl.delays.copy_producer import CopyProducer
+from sprawl.operations.record_reading import visible_records
 from sprawl.reporting.conditions import delivery_late
-from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from sprawl.wire.client import ClientError
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    PartitionData,
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
 from sprawl_protocol.records import Record, build_batch
 from tests.api.asked import RESTRICTED, Asked, asked
 
@@ -32,14 +44,19 @@ async def create(api: Asked, policy: str = "delete") -> None:
     assert (await api.ask("POST", "/v1/topics", {"name": "later", "configs": configs}))[0] == 201
 
 
-async def send(api: Asked, *records: tuple[bytes, bytes | None, int]) -> None:
+async def send(api: Asked, *records: tuple[bytes | None, bytes | None, int]) -> None:
     """`records`: key, value and due time."""
     now_ms = api.world.runtime.clock.wall_ms()
     batch = build_batch([Record(0, now_ms, key, value, [("deliverAt", b"%d" % at)]) for key, value, at in records])
+    answer = await produce(api, batch)
+    assert answer.error_code == 0, answer
+
+
+async def produce(api: Asked, batch: bytearray) -> Any:
     data = TopicProduceData(name="later", partition_data=[PartitionProduceData(index=0, records=batch)])
     request = ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=[data])
     answer = await api.world.client.request(request, expect=ProduceResponse, version=12)
-    assert answer.responses[0].partition_responses[0].error_code == 0, answer
+    return answer.responses[0].partition_responses[0]
 
 
 async def until(api: Asked, path: str, holds: Callable[[Any], object]) -> Any:
@@ -120,6 +137,91 @@ async def test_delay_topics_need_rights(tmp_path: Path) -> None:
         assert (await api.ask("POST", DUE))[0] == 403
         status, problem = await api.ask("POST", "/v1/topics", {"name": "x", "configs": {"sprawl.deliver.to": "orders"}})
         assert (status, problem["detail"]) == (403, "User:ANONYMOUS may not WRITE to orders.")
+
+
+async def uncommitted(api: Asked) -> list[Record]:
+    """Returns the records of the target as a consumer with Java's default isolation gets them."""
+    partition = api.world.built[0].records.partitions.find("orders", 0)
+    read = await partition.read(0, 1 << 20, partition.high_watermark, minimum_one=True)
+    return list(visible_records(PartitionData(records=b"".join(read.buffers)), 0, committed=False))
+
+
+async def alter_target(api: Asked, settings: dict[str, str]) -> None:
+    status, answer = await api.ask("PATCH", "/v1/topics/orders/configs", settings)
+    assert status < 300, answer
+
+
+@pytest.mark.parametrize("step", ["_commit_progress", "_produce", "_end"])
+async def test_errors_that_pass_deliver_nothing_twice(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    codes = (ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.NOT_COORDINATOR, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    refusals = [ApiError(code, "for a moment") for code in codes]
+    lost_answers = [ClientError("the answer is lost")]
+    request = getattr(CopyProducer, step)
+
+    async def failing(*arguments: Any) -> None:
+        if refusals:
+            raise refusals.pop()
+        await request(*arguments)
+        if lost_answers:
+            raise lost_answers.pop()
+
+    monkeypatch.setattr(CopyProducer, step, failing)
+    async with delaying(tmp_path) as api:
+        await send(api, (b"a", b"once", 0))
+        assert await delivered(api, 1) == ["once"]
+        await send(api, (b"a", b"next", 0))
+        await delivered(api, 2)
+        assert [record.value for record in await uncommitted(api)] == [b"once", b"next"]
+
+
+@pytest.mark.parametrize("settings", [{}, {"retention.ms": "-1", "message.timestamp.before.max.ms": str(24 * HOUR)}])
+async def test_a_long_overdue_record_gets_the_time_of_its_delivery(tmp_path: Path, settings: dict[str, str]) -> None:
+    async with delaying(tmp_path) as api:
+        await alter_target(api, {"retention.ms": str(7 * 24 * HOUR), **settings})
+        now_ms = api.world.runtime.clock.wall_ms()
+        await send(api, (b"a", b"days", now_ms - 8 * 24 * HOUR), (b"b", b"hour", now_ms - HOUR))
+        await delivered(api, 2)
+        days, hour = await uncommitted(api)
+        assert days.timestamp >= now_ms
+        assert hour.timestamp == now_ms - HOUR
+
+
+@pytest.mark.parametrize(
+    ("record", "name", "strict", "lenient", "reason"),
+    [
+        ((None, b"kept"), "cleanup.policy", "compact", "delete", "has no key"),
+        ((b"k", b"kept" * 500), "max.message.bytes", "1000", "9000", "max.message.bytes is 1000"),
+    ],
+    ids=["no key", "too large"],
+)
+async def test_a_record_that_the_target_has_come_to_refuse_holds_back_no_other(
+    tmp_path: Path, record: tuple[bytes | None, bytes], name: str, strict: str, lenient: str, reason: str
+) -> None:
+    async with delaying(tmp_path) as api:
+        await send(api, (b"a", b"before", FAR), (*record, FAR), (b"b", b"behind", FAR))
+        await waiting(api, 3)
+        await alter_target(api, {name: strict})
+        await api.ask("POST", DUE)
+        due = await until(api, DUE, lambda due: due["records"] == 1 and due["problems"])
+        assert reason in due["problems"][0]["problem"]
+        (alert,) = delivery_late(await api.world.watch._readings())
+        assert reason in alert.text
+        await alter_target(api, {name: lenient})
+        await api.ask("POST", DUE)
+        await delivered(api, 3)
+        copies = await uncommitted(api)
+        assert [copy.value for copy in copies] == [b"before", b"behind", record[1]]
+        assert copies[2].headers == [("deliverAt", b"%d" % FAR)]
+
+
+async def test_many_small_records_fit_a_target_with_small_batches(tmp_path: Path) -> None:
+    async with delaying(tmp_path, "compact") as api:
+        await alter_target(api, {"max.message.bytes": "400"})
+        batch = build_batch([Record(0, api.world.runtime.clock.wall_ms(), bytes([key]), b"", []) for key in range(50)])
+        assert (await produce(api, batch)).error_code == 0
+        assert len(await delivered(api, 50)) == 50
 
 
 def test_a_partition_that_is_not_counted_is_named() -> None:

@@ -48,3 +48,36 @@ def test_wrong_headers(header: tuple[str, bytes | None], reason: str) -> None:
 def test_a_delay_needs_a_timestamp() -> None:
     with pytest.raises(RecordsRefused, match="no timestamp"):
         due_times([("deliverAfter", b"5")], timestamp=-1)
+
+
+@pytest.mark.parametrize(
+    "header",
+    [
+        ("DeliverAt", b"1790000005000"),
+        ("deliver_at", b"tomorrow"),
+        ("deliver-after", b"0"),
+        ("deliverAt ", b"1790000005000"),
+        ("deliverAfterMs", b"5"),
+        ("x-delay", b"5000"),
+        ("x-delay", (5000).to_bytes(4, "big")),
+        ("DelaySeconds", b"60"),
+        ("delay", b"PT5M"),
+        ("AMQ_SCHEDULED_DELAY", b"5000"),
+        ("_AMQ_SCHED_DELIVERY", b"1790000005000"),
+        ("ScheduledEnqueueTimeUtc", b"2027-01-31T12:00:00Z"),
+        ("scheduler-epoch", b"1790000005"),
+        ("TIMER_DELIVER_MS", b"1790000005000"),
+        ("not_before", b"1790000005"),
+        ("run_at", b"1790000005"),
+    ],
+)
+def test_a_wish_for_a_delay_in_another_header_is_refused(header: tuple[str, bytes | None]) -> None:
+    with pytest.raises(RecordsRefused, match=f"record 1 .*{header[0]}.* add deliverAt") as refusal:
+        due_times([], [("id", b"7"), header], after_ms=60)
+    assert refusal.value.wrong == (1,)
+    assert due_times([header, ("deliverAfter", b"70")]) == [70]
+
+
+def test_headers_that_ask_for_no_delay_pass() -> None:
+    headers = {"x-delay": b"0", "x-delivery-count": b"3", "delivery_id": b"17", "schedule": b"daily", "delayed": None}
+    assert due_times(list(headers.items()), after_ms=60) == [60]

@@ -139,11 +139,16 @@ MUTANTS: Final = (
     Mutant(
         "progress-of-delays-outside-of-the-transaction",
         f"{_COPIER}.commit",
-        "await self._end()",
-        "await self._end(); await self._commit_progress(progress); await self._end()",
+        "await self._retrying(self._end)",
+        "await self._retrying(self._end); await self._commit_progress(self.stored); await self._end()",
         kinds=_OF_COORDINATORS,
         world=_DELAYS,
-        also=Mutant("", f"{_COPIER}.commit", "self._commit_progress(progress), return", "asyncio.sleep(0), return"),
+        also=Mutant(
+            "",
+            f"{_COPIER}.store",
+            "await self._retrying(partial(self._commit_progress, progress))",
+            "self.stored = progress",
+        ),
     ),
     Mutant(
         "copier-of-delays-not-fenced",
