@@ -62,7 +62,8 @@ class DeadLetterQueue:
 
     async def send(self, group_id: str, partition: Partition, letters: DeadLetters) -> None:
         """Implements `SendLetters`."""
-        origin, position = LetterOrigin(group_id, partition.topic, partition.index), letters.first
+        origin = LetterOrigin(group_id, partition.topic, partition.index)
+        position = letters.first
         own = self._image.config(ConfigKind.GROUP, group_id)
         try:
             name, topic = await self._queue(group_id, own)
@@ -114,8 +115,8 @@ class DeadLetterQueue:
         check_queue_name(group_id, name, prefix)
         if creates:
             await self._insist(name, lambda: self._create(name, config))
-        found = self._topic_config(self._image, name) if name in self._image.topics else None
-        return name, check_queue(group_id, name, prefix, found)
+        topic = self._topic_config(self._image, name) if name in self._image.topics else None
+        return name, check_queue(group_id, name, prefix, topic)
 
     async def _create(self, name: str, config: BrokerConfig) -> None:
         """Raises `ApiError`, also if another partition's letters create the topic at this moment."""
@@ -156,7 +157,7 @@ async def _read(partition: Partition, first: int, end: int) -> tuple[dict[int, R
     if first >= end:
         return {}, end  # deleted by retention
     read = await partition.read(first, _COPIED_BYTES, partition.high_watermark, minimum_one=True)
-    found = {
+    originals = {
         record.offset: record
         for buffer in read.buffers
         for position, header in headers(buffer)
@@ -164,7 +165,7 @@ async def _read(partition: Partition, first: int, end: int) -> tuple[dict[int, R
         for record in records_of(buffer, position)
         if first <= record.offset < end
     }
-    return found, min(max(read.next_offset, first + 1), end)
+    return originals, min(max(read.next_offset, first + 1), end)
 
 
 _BATCH_OVERHEAD: Final = 61
@@ -218,10 +219,11 @@ def letter_batches(
     size = _BATCH_OVERHEAD
     for offset in range(letters.first, letters.end):
         original = originals.get(offset, _NOT_COPIED)
-        letter = Record(0, now_ms, original.key, original.value, _headers(origin, letters, offset))
+        reasons = _headers(origin, letters, offset)
+        letter = Record(0, now_ms, original.key, original.value, [*original.headers, *reasons])
         cost = _size_of(letter)
         if _BATCH_OVERHEAD + cost > max_bytes:
-            letter = Record(0, now_ms, None, None, letter.headers)
+            letter = Record(0, now_ms, None, None, reasons)
             cost = _size_of(letter)
         if batch and size + cost > max_bytes:
             yield batch
@@ -246,5 +248,5 @@ def _headers(origin: LetterOrigin, letters: DeadLetters, offset: int) -> list[tu
 
 
 def _size_of(record: Record) -> int:
-    headers = sum(len(name) + len(value or b"") + 10 for name, value in record.headers)
+    headers = sum(len(name.encode(errors="replace")) + len(value or b"") + 10 for name, value in record.headers)
     return _RECORD_OVERHEAD + len(record.key or b"") + len(record.value or b"") + headers

@@ -11,7 +11,7 @@ A record frees its key when its end is stored, so that no crash brings it back b
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from heapq import heapify, heappop, heappush
 from math import inf
 from typing import Final
@@ -22,6 +22,8 @@ from sprawl.share.record_states import KeyOrderMode, QueueSettings, ReleasePause
 
 MOST_WAITING: Final = 10_000
 """Records of a share partition that wait for their keys. Beyond that, the broker reads no further ones."""
+_BUSY_PART: Final = 10
+"""A key is busy if it has more than this part of the waiting records. A backlog of many keys holds up no consumer."""
 _SPREAD: Final = 0.2
 """Pauses are up to this part longer or shorter, so that failed records do not all come back at once."""
 
@@ -62,6 +64,13 @@ class DeliveryQueue:
         """Returns whether so many records wait for their keys that the broker reads no further ones."""
         return self.room <= 0
 
+    def busy_chain(self) -> Sequence[int]:
+        """Returns the unfinished records of a key that takes much of a queue that is full or nearly so."""
+        if self.room > MOST_WAITING // _BUSY_PART:
+            return ()
+        chain = self.order.longest()
+        return chain if len(chain) > MOST_WAITING // _BUSY_PART else ()
+
     @property
     def pauses(self) -> Mapping[int, float]:
         """Returns the end of each pause, by offset."""
@@ -71,20 +80,24 @@ class DeliveryQueue:
     def wake_at_ms(self) -> float:
         return self._ends[0][0] if self._ends else inf
 
-    def next(self, count: int) -> list[int]:
-        """Returns the next records that may go to one member, in order: at most `count` of them."""
+    def next(self, count: int, *, failed: Container[int]) -> list[int]:
+        """Returns the next records that may go to one member, in order: at most `count` of them.
+
+        `failed`: records that were delivered before. They go without the later records of their key, because clients
+        hand these to the application although the earlier record fails again.
+        """
         self._ready.sort()
         firsts = self._ready[:count]
         if not self._in_batches or not self.order.waiting or not firsts:
             return firsts
-        found = [(offset, 0) for offset in firsts]
+        candidates = [(offset, 0) for offset in firsts]
         chosen: list[int] = []
-        while found and len(chosen) < count:
-            offset, place = heappop(found)
+        while candidates and len(chosen) < count:
+            offset, place = heappop(candidates)
             chosen.append(offset)
             chain = self.order.chain_of(offset)
-            if place + 1 < len(chain) and chain[place + 1] not in self._held:
-                heappush(found, (chain[place + 1], place + 1))
+            if offset not in failed and place + 1 < len(chain) and chain[place + 1] not in self._held:
+                heappush(candidates, (chain[place + 1], place + 1))
         return chosen
 
     # Changes
@@ -134,7 +147,7 @@ class DeliveryQueue:
         self._withdraw(frozenset(offsets))
         for offset in offsets:
             self._paused.pop(offset, None)
-        self._ends = [each for each in self._ends if each[1] in self._paused]
+        self._ends = [(end_ms, offset) for end_ms, offset in self._ends if offset in self._paused]
         heapify(self._ends)
         self.ended(offsets)
 
@@ -170,7 +183,7 @@ class DeliveryQueue:
             self._offer(first)
 
     def _withdraw(self, offsets: Collection[int | None]) -> None:
-        self._ready = [each for each in self._ready if each not in offsets]
+        self._ready = [offset for offset in self._ready if offset not in offsets]
 
 
 def _length_of(pause: ReleasePause, offset: int, deliveries: int) -> float:

@@ -18,7 +18,7 @@ from sprawl.runtime import Clock
 from sprawl.share.dead_letter_queue import SendLetters
 from sprawl.share.open_delivery import AcquiredRange, FetchedRecords
 from sprawl.share.partition_state import UNKNOWN_OFFSET, SharePartitionKey, StateUpdate
-from sprawl.share.queued_share_partition import QueuedSharePartition
+from sprawl.share.queued_share_partition import OutOfOrderError, QueuedSharePartition
 from sprawl.share.record_states import Acknowledgement, DeadLetters, DeliverySettings, StateWrite
 from sprawl.share.settings import OffsetReset, ResetPoint, ShareSettings
 from sprawl.share.share_partition import DeliverySummary, SharePartition
@@ -116,9 +116,9 @@ class LedSharePartition:
         if reset.point is ResetPoint.EARLIEST:
             return self.partition.log.log_start_offset
         if reset.point is ResetPoint.BY_DURATION:
-            found = await self.partition.whole_log.offset_for_timestamp(self._clock.wall_ms() - reset.duration_ms)
-            if found is not None:
-                return found[0]
+            first = await self.partition.whole_log.offset_for_timestamp(self._clock.wall_ms() - reset.duration_ms)
+            if first is not None:
+                return first[0]
         return self.partition.high_watermark
 
     async def loaded(self) -> None:
@@ -181,7 +181,7 @@ class LedSharePartition:
         records = self._records
         if self.reader is None or records is None or not records.has_queue:
             return None
-        return self.reader.stuck(self._now_ms())
+        return self.reader.stuck()
 
     def summary(self) -> DeliverySummary | None:
         """Returns None while the state is being loaded."""
@@ -214,11 +214,11 @@ class LedSharePartition:
         records = self.records
         if not isinstance(records, SharePartition):
             return []  # the settings have changed while the log was read
-        found = records.acquire(
+        acquired = records.acquire(
             member_id, fetched, max_records=max_records, batch_size=batch_size, exact=exact, now_ms=self._now_ms()
         )
         self.arm()
-        return found
+        return acquired
 
     def queued(self) -> QueuedSharePartition | None:
         """Returns the share partition with a queue, or None if the group's settings ask for none.
@@ -250,7 +250,13 @@ class LedSharePartition:
 
     async def acknowledge(self, member_id: str, acknowledgements: Sequence[Acknowledgement]) -> None:
         """Returns once the new states are replicated. Raises `ApiError`."""
-        write = self.records.acknowledge(member_id, acknowledgements, self._now_ms())
+        try:
+            write = self.records.acknowledge(member_id, acknowledgements, self._now_ms())
+        except OutOfOrderError as refusal:
+            self.wake_fetches()  # records were taken back
+            if refusal.write is not None:
+                await self._store(refusal.write)
+            raise
         if write is not None:
             await self._store(write)
 
@@ -281,6 +287,10 @@ class LedSharePartition:
         return self._clock.monotonic() * 1000
 
     # Writes
+
+    def store_start(self) -> None:
+        """Stores a start offset that has passed transaction markers, so that they do not count as the group's lag."""
+        self._store_behind(StateWrite())
 
     def _store_behind(self, write: StateWrite | None) -> None:
         """Stores states that hold already, because nobody must wait for records that were released."""
@@ -364,8 +374,8 @@ class LedSharePartition:
             log.warning("share partition %s: state not stored: %s", self.key, refusal.message)
             return refusal
         del self._unstored[: len(unstored)]
-        for each in unstored:
-            self._send_letters(self.records.written(each))
+        for write in unstored:
+            self._send_letters(self.records.written(write))
         return None
 
     def _settle(self, write: StateWrite, problem: ApiError | None) -> list[DeadLetters]:
@@ -374,8 +384,8 @@ class LedSharePartition:
     # Dead letters
 
     def _send_letters(self, letters: Iterable[DeadLetters]) -> None:
-        for each in letters:
-            task = asyncio.create_task(self._send(each), name=f"share partition {self.key}: dead letters")
+        for run in letters:
+            task = asyncio.create_task(self._send(run), name=f"share partition {self.key}: dead letters")
             self._sending.add(task)
             task.add_done_callback(self._sending.discard)
 

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from sprawl.share.offset_ranges import OffsetRanges
 from sprawl.share.record_states import NEW, Delivery, DeliverySettings, RecordState, RecordStatus
+from sprawl.share.transitions import RecordEvent, state_after
 from sprawl.storage.transactions import TransactionIndexEntry
 from sprawl_protocol.batches import BatchHeader
 
@@ -69,8 +70,8 @@ class OpenDelivery:
     def take(self, first: int, end: int) -> bool:
         """Takes available records from `first` up to `end`. Returns False if the delivery is complete."""
         known_until = self._records.end
-        for each in list(self._records.between(first, end)):
-            if each.value.state is RecordState.AVAILABLE and not self._acquire(*each, self._most):
+        for run in list(self._records.between(first, end)):
+            if run.value.state is RecordState.AVAILABLE and not self._acquire(*run, self._most):
                 return False
         if end <= known_until:
             return True
@@ -92,7 +93,8 @@ class OpenDelivery:
             until = self._fetched.end_of_batch(until)
         until = min(until, end)
         deliveries = status.deliveries + 1
-        acquired = RecordStatus(RecordState.ACQUIRED, deliveries, self._delivery, self._locked_until_ms)
+        state = state_after(status.state, RecordEvent.ACQUIRE)
+        acquired = RecordStatus(state, deliveries, self._delivery, self._locked_until_ms)
         self._records.put(first, until, acquired)
         self._delivery.size += until - first
         if self.acquired and self.acquired[-1][1:] == (first, deliveries):
@@ -136,8 +138,8 @@ def describe_fetched(
     Members get transaction markers, as in Kafka: clients acknowledge their offsets as gaps.
     """
     by_producer: dict[int, list[TransactionIndexEntry]] = {}
-    for each in aborted:
-        by_producer.setdefault(each.producer_id, []).append(each)
+    for transaction in aborted:
+        by_producer.setdefault(transaction.producer_id, []).append(transaction)
     spans: list[tuple[int, int]] = []
     ends: list[int] = []
     for header in headers:
@@ -158,5 +160,6 @@ def describe_fetched(
 
 def _is_aborted(header: BatchHeader, by_producer: dict[int, list[TransactionIndexEntry]]) -> bool:
     return any(
-        each.first_offset <= header.base_offset <= each.last_offset for each in by_producer.get(header.producer_id, ())
+        transaction.first_offset <= header.base_offset <= transaction.last_offset
+        for transaction in by_producer.get(header.producer_id, ())
     )

@@ -42,8 +42,6 @@ _COMPACTED_SECONDS: Final = 0.5
 _MOST_LAID_OUT: Final = 50_000
 """Records whose places are kept, also without their batches."""
 _NOTHING: Final = memoryview(b"")
-_STUCK_MS: Final = 5_000.0
-"""A record must hold up the others for so long before it is called stuck."""
 
 
 @dataclass(eq=False, slots=True)
@@ -83,8 +81,8 @@ class OpenBatch:
         place = offset - self.header.base_offset
         if self.offsets is None:
             return 0 <= place < self.header.record_count
-        found = bisect_left(self.offsets, place)
-        return found < len(self.offsets) and self.offsets[found] == place
+        index = bisect_left(self.offsets, place)
+        return index < len(self.offsets) and self.offsets[index] == place
 
 
 class QueueReader:
@@ -105,32 +103,32 @@ class QueueReader:
         self._kept_bytes = self._kept_records = 0
         self._watching: asyncio.Task[None] | None = None
         """Looks for paused records that compaction has removed."""
-        self._suspect: tuple[int, float] = (-1, 0.0)
-        """The record for which most others wait, and the time since when it is known."""
 
     async def deliver(self, member_id: str, limits: DeliveryLimits) -> Delivered:
         """Returns nothing if no record may go, or if another node may lead the partition. Exceeds `max_bytes` for a
         single batch. Raises `ApiError`."""
-        found, share = Delivered(), self._share
+        delivered = Delivered()
+        share = self._share
         self._watch_pauses()
         while (records := await self._learned(limits.max_records)) is not None:
-            offsets, at = records.next_records(limits.max_records), 0
-            while at < len(offsets) and found.size < limits.max_bytes:
+            offsets = records.next_records(limits.max_records)
+            at = 0
+            while at < len(offsets) and delivered.size < limits.max_bytes:
                 batch = self._batch_with(records, offsets[at])
                 if batch is None:
                     break
                 end = bisect_left(offsets, batch.header.next_offset, at)
-                found.buffers.append(batch.with_only(offsets[at:end]))
-                found.size += len(found.buffers[-1])
+                delivered.buffers.append(batch.with_only(offsets[at:end]))
+                delivered.size += len(delivered.buffers[-1])
                 at = end
             if offsets and not at:
                 await self._read_again(records, offsets[0])
                 continue
             if at and share.partition.replica.may_share_records():
-                found.acquired = records.acquire(member_id, offsets[:at])
-                found.records = at
+                delivered.acquired = records.acquire(member_id, offsets[:at])
+                delivered.records = at
                 share.arm()
-                return found
+                return delivered
             break
         return Delivered()
 
@@ -159,7 +157,7 @@ class QueueReader:
         while (records := self._share.queued()) is not None and records.queue.pauses:
             await sleep(_COMPACTED_SECONDS)
             present = set(map(id, segments))
-            if all(id(each) in present for each in before):
+            if all(id(segment) in present for segment in before):
                 continue
             before = tuple(segments)
             for offset in sorted(records.queue.pauses):
@@ -167,19 +165,13 @@ class QueueReader:
                     await self._read_again(records, offset)
             self._share.wake_fetches()
 
-    def stuck(self, now_ms: float) -> StuckKey | None:
-        """Returns the key that keeps the group from further records of the partition."""
+    def stuck(self) -> StuckKey | None:
+        """Returns the key that keeps the group from further records of the partition, whether it advances or not."""
         records = self._share.queued()
-        chain = records.queue.order.longest() if records is not None and records.queue.is_full else ()
-        if not chain:
-            self._suspect = (-1, 0.0)
+        if records is None or not (records.queue.is_full or records.read_until < self._readable_until(records)):
             return None
-        if self._suspect[0] != chain[0]:
-            self._suspect = chain[0], now_ms
-        if now_ms - self._suspect[1] < _STUCK_MS:
-            return None
-
-        return StuckKey(chain[0], len(chain) - 1)
+        chain = records.queue.busy_chain()
+        return StuckKey(chain[0], len(chain) - 1) if chain else None
 
     # Keys
 
@@ -198,17 +190,19 @@ class QueueReader:
                 if offset >= self._readable_until(records):
                     break
                 read = await self._read(records, offset, _PIECE_BYTES)
-                found = _batches(read)
-                described = describe_fetched(offset, read.next_offset, [header for _, header in found], read.aborted)
+                batches = _batches(read)
+                described = describe_fetched(offset, read.next_offset, [header for _, header in batches], read.aborted)
                 opened = [
-                    await self._opened(*each, records.queue.settings.order)
-                    for each in found
-                    if each[1].record_count and not each[1].is_control and _lies_in(each[1], described.spans)
+                    await self._opened(batch, header, records.queue.settings.order)
+                    for batch, header in batches
+                    if header.record_count and not header.is_control and _lies_in(header, described.spans)
                 ]
                 if share.records is records:
                     records.learn((run for batch in opened for run in batch.runs), read.next_offset)
                     self._keep(opened, records.start_offset)
                     share.arm()
+                    if not opened:
+                        share.store_start()
                 await sleep(0)  # other requests must not wait for many pieces
         return records
 
@@ -238,23 +232,23 @@ class QueueReader:
 
     def _keep(self, batches: Sequence[OpenBatch], start_offset: int) -> None:
         """Keeps batches behind the others, and forgets finished ones. The oldest ones may lose their contents."""
-        for each in batches:
-            each.runs = ()
-            self._kept_bytes += each.size
+        for batch in batches:
+            batch.runs = ()
+            self._kept_bytes += batch.size
         self._kept += batches
-        self._kept_records += sum(each.header.record_count for each in batches)
+        self._kept_records += sum(batch.header.record_count for batch in batches)
         forgotten = 0
-        for each in self._kept[:-1]:
-            if each.header.next_offset > start_offset and self._kept_records <= _MOST_LAID_OUT:
+        for batch in self._kept[:-1]:
+            if batch.header.next_offset > start_offset and self._kept_records <= _MOST_LAID_OUT:
                 break
-            self._kept_records -= each.header.record_count
-            self._drop_content(each)
+            self._kept_records -= batch.header.record_count
+            self._drop_content(batch)
             forgotten += 1
         del self._kept[:forgotten]
-        for each in self._kept[:-1]:
+        for batch in self._kept[:-1]:
             if self._kept_bytes <= _KEPT_BYTES:
                 break
-            self._drop_content(each)
+            self._drop_content(batch)
 
     def _drop_content(self, batch: OpenBatch) -> None:
         self._kept_bytes -= batch.size
@@ -267,17 +261,17 @@ class QueueReader:
         if kept is None or offset >= kept.header.next_offset or kept.whole:
             return kept if kept is not None and kept.whole and offset < kept.header.next_offset else None
         read = self._share.partition.read_now(offset, 1, self._readable_until(records), True)
-        found = _batches(read) if read is not None else []
-        if not found or found[0][1].crc != kept.header.crc or kept.header.codec_number:
+        batches = _batches(read) if read is not None else []
+        if not batches or batches[0][1].crc != kept.header.crc or kept.header.codec_number:
             return None
-        whole, header = found[0]
+        whole, header = batches[0]
         return OpenBatch(header, whole, whole[HEADER_SIZE:], kept.begins, kept.offsets)
 
     async def _read_again(self, records: QueuedSharePartition, offset: int) -> None:
         """Reads a batch whose records are not in memory any more. Raises `ApiError`."""
         read = await self._read(records, offset, 1)
-        found = _batches(read)
-        batch = await self._opened(*found[0], KeyOrderMode.OFF) if found and found[0][1].record_count else None
+        batches = _batches(read)
+        batch = await self._opened(*batches[0], KeyOrderMode.OFF) if batches and batches[0][1].record_count else None
         if self._share.records is not records:
             return
         if batch is None or not batch.has(offset):

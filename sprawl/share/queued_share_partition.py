@@ -5,11 +5,12 @@ and only unfinished ones have any. The stored state does not tell them from othe
 can go on from it.
 
 With `share.key.order.mode=batch`, a member may have several records of a key, which end in their order. If one of them
-is released, the member loses the later ones of its key, too.
+is released, the member loses the later ones of its key, too. They come again after the released record has ended.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -35,14 +36,21 @@ from sprawl.share.record_states import (
     RecordStatus,
     StateWrite,
 )
-from sprawl.share.share_partition import DeliverySummary, SharePartition, count_finished, decide
+from sprawl.share.share_partition import DeliverySummary, SharePartition, count_finished
+from sprawl.share.transitions import (
+    RecordEvent,
+    check_acknowledgements,
+    end_delivery,
+    end_letters,
+    lock_problem,
+    not_acknowledged,
+    state_after,
+)
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _ONLY_ACCEPTED: Final = frozenset({AcknowledgeType.ACCEPT})
 _NOTHING: Final = FetchedRecords(0, (), ())
 _AVAILABLE: Final = RecordState.AVAILABLE
-_ACKNOWLEDGED: Final = RecordState.ACKNOWLEDGED
-_ARCHIVED: Final = RecordState.ARCHIVED
 
 
 class KeyedRun(NamedTuple):
@@ -66,7 +74,7 @@ class OutOfOrderError(ApiError):
             f"the record at offset {offset} follows one of the same key that is not finished: release both",
         )
         self.write = write
-        """The records that the member had released."""
+        """The other acknowledgements of the request, which hold once this is stored."""
 
 
 @dataclass(eq=False, slots=True)
@@ -115,7 +123,7 @@ class QueuedSharePartition:
         """Records that were delivered before, and that no member has."""
         self._archiving: Final[dict[int, int]] = {}
         """Records on their way to the dead-letter queue, with their deliveries."""
-        self._wake_at_ms = min((each.locked_until_ms for each in self._held.values()), default=inf)
+        self._wake_at_ms = min((hold.locked_until_ms for hold in self._held.values()), default=inf)
         self._in_batches: Final = queue.order is KeyOrderMode.BATCH
         self.queue: Final = DeliveryQueue(queue, self._held)
         self.log_start_moved(other.deleted_before)
@@ -138,16 +146,16 @@ class QueuedSharePartition:
     @property
     def states(self) -> OffsetRanges[RecordStatus]:
         """The states of all offsets from the start offset up to the end offset."""
-        found: OffsetRanges[RecordStatus] = OffsetRanges(self.start_offset)
+        states: OffsetRanges[RecordStatus] = OffsetRanges(self.start_offset)
         for offset in sorted((*self.queue.order, *self._archiving)):
-            if offset > found.end:
-                found.put(found.end, offset, GONE)
-            found.put(offset, offset + 1, self.status_of(offset))
-        if found.end < self.read_until:
-            found.put(found.end, self.read_until, GONE)
-        for first, end, status in self._unread.between(found.end, self._unread.end):
-            found.put(first, end, status)
-        return found
+            if offset > states.end:
+                states.put(states.end, offset, GONE)
+            states.put(offset, offset + 1, self.status_of(offset))
+        if states.end < self.read_until:
+            states.put(states.end, self.read_until, GONE)
+        for first, end, status in self._unread.between(states.end, self._unread.end):
+            states.put(first, end, status)
+        return states
 
     def status_of(self, offset: int) -> RecordStatus:
         """Returns the state of a record below `read_until`."""
@@ -164,7 +172,7 @@ class QueuedSharePartition:
         if self.read_until < self._unread.end:
             count += count_finished(self._unread.between(max(self.read_until, self.start_offset), self._unread.end))
         for write in writes:
-            ending = [each for each in write.batches if each.state is _ACKNOWLEDGED or each.state is _ARCHIVED]
+            ending = [batch for batch in write.batches if batch.state.is_final]
             hold = self._held.get(ending[0].first) if ending else None
             if hold is not None and hold.write is write:  # otherwise they are finished already
                 count += sum(end - first for first, end, *_ in ending)
@@ -248,12 +256,12 @@ class QueuedSharePartition:
     def _learn_gone(self, until: int) -> None:
         """Adds records from `read_until` on that members have, although the log has lost them and their keys."""
         if self.read_until < min(until, self._held_until):
-            for offset in sorted(each for each in self._held if self.read_until <= each < until):
+            for offset in sorted(offset for offset in self._held if self.read_until <= offset < until):
                 self.queue.add_delivered(offset, None, self._held[offset].deliveries, 0.0)
 
     def lose(self, offsets: Iterable[int]) -> None:
         """The log has lost records that the queue knows, because it was compacted."""
-        lost = [each for each in offsets if each in self.queue.order and each not in self._held]
+        lost = [offset for offset in offsets if offset in self.queue.order and offset not in self._held]
         for offset in lost:
             self._delivered.pop(offset, None)
         if lost:
@@ -267,16 +275,16 @@ class QueuedSharePartition:
         self._deleted_before = offset
         self._learn_gone(offset)
         self.read_until = max(self.read_until, offset)
-        self.lose(list(takewhile(lambda each: each < offset, self.queue.order)))
+        self.lose(list(takewhile(lambda known: known < offset, self.queue.order)))
         self._move_start()
 
     def _move_start(self) -> None:
         start = min(next(iter(self.queue.order), self.read_until), min(self._archiving, default=self.read_until))
         if start == self.read_until < self._unread.end:
-            for each in self._unread.between(start, self._unread.end):
-                if not each.value.state.is_final:
+            for run in self._unread.between(start, self._unread.end):
+                if not run.value.state.is_final:
                     break
-                start = each.end
+                start = run.end
         self.start_offset = start
 
     # Deliveries
@@ -288,7 +296,7 @@ class QueuedSharePartition:
         most = min(count, settings.max_locks - len(self._held) - len(self.queue.pauses))
         if most <= 0 or self.read_until < self._held_until:
             return []
-        offsets = self.queue.next(most)
+        offsets = self.queue.next(most, failed=self._delivered)
         if not self._delivered or self._delivered.keys().isdisjoint(offsets):
             return offsets
         return self._together(offsets, settings)
@@ -318,10 +326,10 @@ class QueuedSharePartition:
             self._held.update(dict.fromkeys(offsets, Hold(delivery, 1, locked_until_ms)))
             return [AcquiredRange(first, end, 1) for first, end in runs_of(offsets)]
         acquired: list[AcquiredRange] = []
-        for count, some in groupby(offsets, lambda each: self._delivered.pop(each, NEW).deliveries + 1):
-            found = list(some)
-            self._held.update(dict.fromkeys(found, Hold(delivery, count, locked_until_ms)))
-            acquired += [AcquiredRange(first, end, count) for first, end in runs_of(found)]
+        for count, some in groupby(offsets, lambda offset: self._delivered.pop(offset, NEW).deliveries + 1):
+            same_count = list(some)
+            self._held.update(dict.fromkeys(same_count, Hold(delivery, count, locked_until_ms)))
+            acquired += [AcquiredRange(first, end, count) for first, end in runs_of(same_count)]
         return acquired
 
     # Acknowledgements
@@ -332,21 +340,31 @@ class QueuedSharePartition:
         """Accepts all acknowledgements or none. Returns None if there is nothing to store.
 
         Raises `ApiError`: INVALID_REQUEST for offsets that were never delivered, INVALID_RECORD_STATE if the member has
-        no lock on a record. Raises `OutOfOrderError`, too: the member then loses all records that it has named.
+        no lock on a record. Raises `OutOfOrderError` for records that are taken back; all others are then acknowledged,
+        because the member would otherwise have to process them again.
         """
-        held, settings = self._held, self._settings()
+        check_acknowledgements(acknowledgements, self.end_offset, self._settings())
         offsets: list[int] = []
-        if sum(end - first for first, end, _ in acknowledgements) <= len(held):
-            offsets = [each for first, end, _ in acknowledgements for each in range(first, end)]
-        holds = set(map(held.get, offsets)) or {None}
-        if not all(each is not None and self._problem_with(each, member_id, now_ms) is None for each in holds):
+        if sum(end - first for first, end, _ in acknowledgements) <= len(self._held):
+            offsets = [offset for first, end, _ in acknowledgements for offset in range(first, end)]
+        holds = set(map(self._held.get, offsets)) or {None}
+        refused: list[int] = []
+        if not all(hold is not None and lock_problem(hold, member_id, now_ms) is None for hold in holds):
+            acknowledgements = self._without_taken_back(member_id, acknowledgements, refused)
             acknowledgements = self._checked(member_id, acknowledgements, now_ms)
         elif len(holds) == 1 and not self._in_batches and {kind for *_, kind in acknowledgements} == _ONLY_ACCEPTED:
             return self._accept(acknowledgements, offsets)
-        if not settings.may_renew and any(kind is AcknowledgeType.RENEW for *_, kind in acknowledgements):
-            raise ApiError(ErrorCode.INVALID_RECORD_STATE, "share.renew.acknowledge.enable is false for this group")
         if self._in_batches and self.queue.order.waiting:
-            acknowledgements = self._in_order(acknowledgements)
+            acknowledgements = self._in_order(acknowledgements, refused)
+        write = self._apply(acknowledgements, now_ms)
+        if refused:
+            raise OutOfOrderError(min(refused), write)
+        return write
+
+    def _apply(self, acknowledgements: Iterable[Acknowledgement], now_ms: float) -> StateWrite | None:
+        """Applies acknowledgements that were checked."""
+        held = self._held
+        settings = self._settings()
         write = StateWrite()
         changed: dict[Hold, Hold] = {}
         renewed: dict[Hold, Hold] = {}
@@ -361,10 +379,7 @@ class QueuedSharePartition:
                     after = changed.get(hold)
                     if after is None:
                         after = changed[hold] = Hold(hold.last, hold.deliveries, hold.locked_until_ms, write)
-                    if kind is AcknowledgeType.ACCEPT:
-                        write.batches.append(RecordStateBatch(begin, until, _ACKNOWLEDGED, hold.deliveries))
-                    else:
-                        decide(write, begin, until, hold.deliveries, kind, settings)
+                    end_delivery(write, begin, until, hold.deliveries, kind, settings)
                 for offset in range(begin, until):
                     held[offset] = after
         return write if write.batches else None
@@ -372,7 +387,8 @@ class QueuedSharePartition:
     def _accept(self, acknowledgements: Iterable[Acknowledgement], offsets: Sequence[int]) -> StateWrite:
         """Accepts records with one lock, as most consumers do. Takes a third of the time of other acknowledgements."""
         hold = self._held[offsets[0]]
-        batches = [RecordStateBatch(first, end, _ACKNOWLEDGED, hold.deliveries) for first, end, _ in acknowledgements]
+        state = state_after(RecordState.ACQUIRED, RecordEvent.ACCEPT)
+        batches = [RecordStateBatch(first, end, state, hold.deliveries) for first, end, _ in acknowledgements]
         write = StateWrite(batches)
         self._held.update(dict.fromkeys(offsets, Hold(hold.last, hold.deliveries, hold.locked_until_ms, write)))
         return write
@@ -385,40 +401,30 @@ class QueuedSharePartition:
             for first, end in runs_of(list(some))
         ]
 
-    @staticmethod
-    def _problem_with(hold: Hold, member_id: str, now_ms: float) -> str | None:
-        if hold.last is None or hold.last.member_id != member_id:
-            return "belongs to another member"
-        if hold.write is not None:
-            return "is being acknowledged already"
-        return "was acknowledged after its lock expired" if hold.locked_until_ms <= now_ms else None
-
     def _checked(
         self, member_id: str, acknowledgements: Iterable[Acknowledgement], now_ms: float
     ) -> list[Acknowledgement]:
         """Leaves out deleted records that the member has no more. Raises `ApiError`."""
-        found: list[Acknowledgement] = []
+        checked: list[Acknowledgement] = []
         for first, end, kind in acknowledgements:
-            if end > self.end_offset:
-                message = f"offsets {first} to {end - 1} were not delivered: {self.end_offset} is the next to be"
-                raise ApiError(ErrorCode.INVALID_REQUEST, message)
-            kept = [each for each in self._held if first <= each < min(end, self._deleted_before)]
+            kept = [offset for offset in self._held if first <= offset < min(end, self._deleted_before)]
             for offset in chain(kept, range(max(first, self._deleted_before), end)):
                 hold = self._held.get(offset)
-                problem = "is not with a member" if hold is None else self._problem_with(hold, member_id, now_ms)
+                problem = "is not with a member" if hold is None else lock_problem(hold, member_id, now_ms)
                 if problem is not None:
-                    raise ApiError(ErrorCode.INVALID_RECORD_STATE, f"the record at offset {offset} {problem}")
+                    raise not_acknowledged(offset, problem)
             kept += range(max(first, self._deleted_before), end)
-            found += [Acknowledgement(*run, kind) for run in runs_of(sorted(kept))]
-        return found
+            checked += [Acknowledgement(*run, kind) for run in runs_of(sorted(kept))]
+        return checked
 
     # Written states
 
     def written(self, write: StateWrite) -> list[DeadLetters]:
         """The states of a write are stored. Returns the dead letters to send now."""
-        held, ended = self._held, list[int]()
+        held = self._held
+        ended: list[int] = []
         for first, end, state, deliveries in write.batches:
-            offsets = [each for each in range(first, end) if (hold := held.get(each)) and hold.write is write]
+            offsets = [offset for offset in range(first, end) if (hold := held.get(offset)) and hold.write is write]
             if state is _AVAILABLE:
                 self._released(offsets)
                 continue
@@ -426,13 +432,13 @@ class QueuedSharePartition:
             for offset in offsets:
                 del held[offset]
             if state is RecordState.ARCHIVING:
-                self._archiving.update((each, deliveries) for each in offsets if each < self.read_until)
+                self._archiving.update((offset, deliveries) for offset in offsets if offset < self.read_until)
             for offset in offsets if end > self.read_until else ():
                 if offset >= self.read_until:
                     self._unread.put(offset, offset + 1, RecordStatus(state, deliveries))
         self.queue.ended(ended)
         self._move_start()
-        return [each for each in write.dead_letters if self._is_archiving(each.first)]
+        return [letters for letters in write.dead_letters if self._is_archiving(letters.first)]
 
     def not_written(self, write: StateWrite) -> list[DeadLetters]:
         """Members keep the records that they had acknowledged, until the locks end. Returns no dead letters, because
@@ -458,8 +464,10 @@ class QueuedSharePartition:
     def dead_letters_sent(self, letters: DeadLetters) -> StateWrite:
         """Archives the records, also if the dead-letter queue has refused them."""
         write = StateWrite()
-        for first, end in runs_of([each for each in range(letters.first, letters.end) if self._is_archiving(each)]):
-            write.batches.append(RecordStateBatch(first, end, RecordState.ARCHIVED, letters.deliveries))
+        for first, end in runs_of(
+            [offset for offset in range(letters.first, letters.end) if self._is_archiving(offset)]
+        ):
+            end_letters(write, first, end, letters.deliveries)
             for offset in range(first, end):
                 if self._archiving.pop(offset, None) is None:
                     self._unread.put(offset, offset + 1, GONE)
@@ -471,7 +479,7 @@ class QueuedSharePartition:
     def expire(self, now_ms: float) -> StateWrite | None:
         """Releases the records whose locks have ended, and ends pauses. Returns None if there is nothing to store."""
         self.queue.resume(now_ms)
-        running = [each for each in self._held.items() if each[1].write is None]
+        running = [(offset, hold) for offset, hold in self._held.items() if hold.write is None]
         self._wake_at_ms = min(
             (hold.locked_until_ms for _, hold in running if hold.locked_until_ms > now_ms), default=inf
         )
@@ -492,10 +500,12 @@ class QueuedSharePartition:
         )
 
     def _release(self, offsets: Iterable[int], *, may_pause: bool = True) -> StateWrite | None:
-        write, settings, released = StateWrite(), self._settings(), list[int]()
+        write = StateWrite()
+        settings = self._settings()
+        released: list[int] = []
         ordered = sorted(offsets)
         for first, end, hold in self._parts(self._first_ones(ordered) if self._in_batches else ordered):
-            state = decide(write, first, end, hold.deliveries, AcknowledgeType.RELEASE, settings)
+            state = end_delivery(write, first, end, hold.deliveries, AcknowledgeType.RELEASE, settings)
             if state is RecordState.AVAILABLE:
                 released += range(first, end)
             else:  # the next record of its key must wait until this is stored
@@ -509,13 +519,18 @@ class QueuedSharePartition:
         """Members have the records no longer."""
         for offset in offsets:
             later = self._later(offset) if self._in_batches else ()
-            self._give_up(offset, self._held[offset].deliveries, may_pause=may_pause)
+            self._give_up(offset, RecordEvent.RELEASE, may_pause=may_pause)
             self._take_back(later)
 
-    def _give_up(self, offset: int, deliveries: int, *, may_pause: bool) -> None:
-        """Ends the lock on a record, which has had so many deliveries."""
-        last = self._held.pop(offset).last
-        status = RecordStatus(_AVAILABLE, deliveries, last) if deliveries else NEW
+    def _give_up(self, offset: int, event: RecordEvent, *, may_pause: bool) -> None:
+        """Ends the lock on a record that is released or taken back."""
+        hold = self._held.pop(offset)
+        deliveries = hold.deliveries
+        if event is RecordEvent.TAKE_BACK:
+            deliveries -= 1
+            if hold.last is not None:
+                hold.last.taken_back.append(offset)
+        status = RecordStatus(state_after(RecordState.ACQUIRED, event), deliveries, hold.last) if deliveries else NEW
         if offset < self._deleted_before:
             self.queue.ended([offset])
         elif offset >= self.read_until:
@@ -527,28 +542,50 @@ class QueuedSharePartition:
 
     # Several records of a key with one member
 
-    def _in_order(self, acknowledgements: Sequence[Acknowledgement]) -> list[Acknowledgement]:
-        """Leaves out releases of records that follow released ones of their key: these are taken back.
+    def _without_taken_back(
+        self, member_id: str, acknowledgements: Sequence[Acknowledgement], refused: list[int]
+    ) -> Sequence[Acknowledgement]:
+        """Leaves out records that were taken back from the member's open deliveries, which it may not know yet.
 
-        Raises `OutOfOrderError`. The member then loses all records that it has named.
+        Adds these records to `refused`, unless the member releases them.
+        """
+        deliveries = {hold.last for hold in self._held.values()}
+        mine = {delivery for delivery in deliveries if delivery is not None and delivery.member_id == member_id}
+        lost = sorted(
+            offset
+            for offset in {offset for delivery in mine for offset in delivery.taken_back}
+            if offset >= self._deleted_before and (offset not in self._held or self._held[offset].last not in mine)
+        )
+        kept: list[Acknowledgement] = []
+        for first, end, kind in acknowledgements:
+            named = lost[bisect_left(lost, first) : bisect_left(lost, end)]
+            if kind is not AcknowledgeType.RELEASE:
+                refused += named
+            firsts = [first, *(offset + 1 for offset in named)]
+            kept += [Acknowledgement(*run, kind) for run in zip(firsts, [*named, end], strict=True) if run[0] < run[1]]
+        return kept
+
+    def _in_order(self, acknowledgements: Sequence[Acknowledgement], refused: list[int]) -> list[Acknowledgement]:
+        """Takes back records that would end before an earlier one of their key, and leaves them out.
+
+        Adds these records to `refused`, unless the member releases them.
         """
         ending: set[int] = set()
         kept: list[tuple[list[int], AcknowledgeType]] = []
-        released_behind: list[int] = []
+        too_early: list[int] = []
         for first, end, kind in acknowledgements:
             in_order: list[int] = []
             for offset in range(first, end):
-                follows = self._follows(offset, ending)
-                if kind is AcknowledgeType.RENEW or follows:
+                if kind is AcknowledgeType.RENEW or self._follows(offset, ending):
                     in_order.append(offset)
                     if kind not in (AcknowledgeType.RENEW, AcknowledgeType.RELEASE):
                         ending.add(offset)
-                elif kind is AcknowledgeType.RELEASE:
-                    released_behind.append(offset)
-                else:
-                    raise OutOfOrderError(offset, self._take_back_all(acknowledgements))
+                    continue
+                too_early.append(offset)
+                if kind is not AcknowledgeType.RELEASE:
+                    refused.append(offset)
             kept.append((in_order, kind))
-        self._take_back(released_behind)
+        self._take_back(too_early)
         return [
             Acknowledgement(*run, kind) for some, kind in kept for run in runs_of(list(filter(self._is_held, some)))
         ]
@@ -562,15 +599,6 @@ class QueuedSharePartition:
         if hold is None or hold.write is None:
             return False
         return any(batch.state is not _AVAILABLE and batch.first <= earlier < batch.end for batch in hold.write.batches)
-
-    def _take_back_all(self, acknowledgements: Iterable[Acknowledgement]) -> StateWrite | None:
-        released: list[int] = []
-        for first, end, kind in acknowledgements:
-            if kind is AcknowledgeType.RELEASE:
-                released += range(first, end)
-            else:
-                self._take_back(range(first, end))
-        return self._release([each for each in released if self._is_held(each)])
 
     def _is_held(self, offset: int) -> bool:
         hold = self._held.get(offset)
@@ -586,13 +614,13 @@ class QueuedSharePartition:
 
     def _later(self, offset: int) -> list[int]:
         """Returns the later records of the same key that members have."""
-        return [each for each in self.queue.order.chain_of(offset) if each > offset and self._is_held(each)]
+        return [later for later in self.queue.order.chain_of(offset) if later > offset and self._is_held(later)]
 
     def _take_back(self, offsets: Iterable[int]) -> None:
         """Ends deliveries as if they had not begun, also those of later records with the same keys."""
-        for offset in offsets:
-            for each in (offset, *self._later(offset)) if self._is_held(offset) else ():
-                self._give_up(each, self._held[each].deliveries - 1, may_pause=False)
+        for first in offsets:
+            for offset in (first, *self._later(first)) if self._is_held(first) else ():
+                self._give_up(offset, RecordEvent.TAKE_BACK, may_pause=False)
 
 
 def runs_of(offsets: Sequence[int]) -> list[tuple[int, int]]:
@@ -602,11 +630,12 @@ def runs_of(offsets: Sequence[int]) -> list[tuple[int, int]]:
     first = offsets[0]
     if offsets[-1] - first == len(offsets) - 1:
         return [(first, offsets[-1] + 1)]
-    found, end = [], first
+    runs = []
+    end = first
     for offset in offsets:
         if offset != end:
-            found.append((first, end))
+            runs.append((first, end))
             first = offset
         end = offset + 1
-    found.append((first, end))
-    return found
+    runs.append((first, end))
+    return runs

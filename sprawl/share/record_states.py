@@ -142,6 +142,8 @@ class Delivery:
     member_id: str
     size: int = 0
     began_ms: float = 0.0
+    taken_back: list[int] = field(default_factory=list)
+    """Records that the member has lost, because an earlier one of their key was released."""
 
 
 class RecordStatus(NamedTuple):
@@ -190,18 +192,18 @@ def read_acknowledgements(batches: Iterable[AcknowledgedBatch], *, may_renew: bo
 
     Raises `ApiError` INVALID_REQUEST. `may_renew` is True if the request says that it renews locks.
     """
-    found: list[Acknowledgement] = []
+    acknowledgements: list[Acknowledgement] = []
     follows = 0
     greatest = int(AcknowledgeType.RENEW if may_renew else AcknowledgeType.REJECT)
     for batch in batches:
         first, last, types = batch.first_offset, batch.last_offset, batch.acknowledge_types
         if follows <= first <= last and len(types) == 1 and 0 <= types[0] <= greatest:
-            found.append(Acknowledgement(first, last + 1, _TYPES[types[0]]))
+            acknowledgements.append(Acknowledgement(first, last + 1, _TYPES[types[0]]))
         else:
             _check_batch(first, last, types, follows, greatest)
-            found.extend(_runs(first, types))
+            acknowledgements.extend(_runs(first, types))
         follows = last + 1
-    return found
+    return acknowledgements
 
 
 def _check_batch(first: int, last: int, types: Sequence[int], follows: int, greatest: int) -> None:
@@ -210,7 +212,7 @@ def _check_batch(first: int, last: int, types: Sequence[int], follows: int, grea
         (first > last, "the first offset is above the last one"),
         (first < follows, "batches overlap, are not in order, or begin below offset 0"),
         (len(types) not in (1, last - first + 1), f"{len(types)} types: send one, or one for each offset"),
-        (not all(0 <= each <= greatest for each in types), f"types must be between 0 and {greatest}"),
+        (not all(0 <= kind <= greatest for kind in types), f"types must be between 0 and {greatest}"),
     ):
         if wrong:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"acknowledgement of offsets {first} to {last}: {problem}")

@@ -1,10 +1,6 @@
 """Delivers the records of one partition to one share group: each record to one member at a time (KIP-932).
 
-    Available  --acquire-->  Acquired  --accept-->          Acknowledged
-        ^                       |------reject, gap-->       Archived
-        '---release, timeout----'--the same, once the limit of deliveries is reached-->  Archived
-
-With a dead-letter queue, rejected records and those at the limit first are `Archiving`, until the queue has them.
+`transitions.py` has the states of a record. This class keeps them for ranges of offsets.
 Offsets below `start_offset` are finished. Those from `end_offset` on were never delivered.
 
 Acknowledged records keep their state until the share coordinator has stored the new one (`StateWrite`). So a member
@@ -26,7 +22,6 @@ from sprawl.share.record_states import (
     NEW,
     Acknowledgement,
     AcknowledgeType,
-    DeadLetterReason,
     DeadLetters,
     Delivery,
     DeliverySettings,
@@ -35,7 +30,16 @@ from sprawl.share.record_states import (
     RecordStatus,
     StateWrite,
 )
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl.share.transitions import (
+    RecordEvent,
+    check_acknowledgements,
+    end_delivery,
+    end_letters,
+    likely_reason,
+    lock_problem,
+    not_acknowledged,
+    state_after,
+)
 
 _Range = OffsetRange[RecordStatus]
 
@@ -76,9 +80,10 @@ class SharePartition:
         for batch in batches:
             if batch.first > self._records.end:
                 self._records.put(self._records.end, batch.first, NEW)
-            first, last = max(batch.first, start_offset), Delivery("", batch.end - batch.first)
+            first = max(batch.first, start_offset)
+            last = Delivery("", batch.end - batch.first)
             if first < batch.end:
-                state = RecordState.AVAILABLE if batch.state is RecordState.ACQUIRED else batch.state
+                state = state_after(batch.state, RecordEvent.NEW_LEADER)
                 self._records.put(first, batch.end, RecordStatus(state, batch.deliveries, last))
         self._finished = count_finished(self._records)
         """Finished records from the start offset on."""
@@ -89,12 +94,13 @@ class SharePartition:
         cls, settings: Callable[[], DeliverySettings], states: OffsetRanges[RecordStatus], deleted_before: int
     ) -> SharePartition:
         """Continues with the records of a `QueuedSharePartition`, because the group's settings have changed."""
-        found = cls(settings, states.start)
-        found._records, found._deleted_before = states, deleted_before
-        found._finished = count_finished(states)
-        found._wake_at_ms = min((each.value.locked_until_ms for each in states if each.value.is_held), default=inf)
-        found._move_start()
-        return found
+        partition = cls(settings, states.start)
+        partition._records = states
+        partition._deleted_before = deleted_before
+        partition._finished = count_finished(states)
+        partition._wake_at_ms = min((run.value.locked_until_ms for run in states if run.value.is_held), default=inf)
+        partition._move_start()
+        return partition
 
     # Questions
 
@@ -123,26 +129,29 @@ class SharePartition:
 
     def next_offset(self) -> int | None:
         """Returns the offset from which to read records for the next delivery; None if too many are in delivery."""
-        for each in self._records.between(self._searched, self.end_offset):
-            if each.value.state is RecordState.AVAILABLE:
-                self._searched = each.first
-                return each.first
+        for run in self._records.between(self._searched, self.end_offset):
+            if run.value.state is RecordState.AVAILABLE:
+                self._searched = run.first
+                return run.first
         self._searched = self.end_offset
         return self.end_offset if self.end_offset - self.start_offset < self._settings().max_locks else None
 
     def finished_records(self, writes: Iterable[StateWrite] = ()) -> int:
         """Counts finished records from the start offset on, as if `writes` were done."""
-        done, count = set(writes), self._finished
+        done = set(writes)
+        count = self._finished
         for batch in (batch for write in done for batch in write.batches if batch.state.is_final):
-            waiting = (each for each in self._records.between(batch.first, batch.end) if each.value.write in done)
-            count += sum(each.end - each.first for each in waiting)
+            waiting = (run for run in self._records.between(batch.first, batch.end) if run.value.write in done)
+            count += sum(run.end - run.first for run in waiting)
         return count
 
     def locked_records(self) -> int:
-        return sum(each.end - each.first for each in self._records if each.value.state is RecordState.ACQUIRED)
+        return sum(run.end - run.first for run in self._records if run.value.state is RecordState.ACQUIRED)
 
     def summary(self, now_ms: float) -> DeliverySummary:
-        locked, oldest_ms, by_count = 0, now_ms, Counter[int]()
+        locked = 0
+        oldest_ms = now_ms
+        by_count = Counter[int]()
         for first, end, status in self._records:
             if status.deliveries and not status.state.is_final:
                 by_count[status.deliveries] += end - first
@@ -155,9 +164,9 @@ class SharePartition:
         """Returns the records that a former leader was about to send to the dead-letter queue."""
         limit = self._settings().delivery_limit
         return [
-            DeadLetters(each.first, each.end, each.value.deliveries, likely_reason(each.value.deliveries, limit))
-            for each in self._records
-            if each.value.state is RecordState.ARCHIVING
+            DeadLetters(run.first, run.end, run.value.deliveries, likely_reason(run.value.deliveries, limit))
+            for run in self._records
+            if run.value.state is RecordState.ARCHIVING
         ]
 
     # Deliveries
@@ -177,7 +186,8 @@ class SharePartition:
         Unless `exact`, a delivery may exceed `max_records` to the end of a batch in the log (KIP-1206). The result is
         divided into runs of about `batch_size` records, which clients acknowledge as one.
         """
-        settings, position = self._settings(), max(fetched.first, self.start_offset)
+        settings = self._settings()
+        position = max(fetched.first, self.start_offset)
         if position > self.end_offset or max_records <= 0:
             return []
         locked_until_ms = now_ms + settings.lock_ms
@@ -199,16 +209,15 @@ class SharePartition:
             self._wake_at_ms = min(self._wake_at_ms, locked_until_ms)
         if exact:
             return delivery.acquired
-        return [part for each in delivery.acquired for part in _divided(each, fetched, batch_size)]
+        return [part for run in delivery.acquired for part in _divided(run, fetched, batch_size)]
 
     def _archive_missing(self, first: int, end: int) -> None:
         """The log has no records for members from `first` up to `end`."""
         if first >= end:
             return
-        for each in list(self._records.between(first, end)):
-            if each.value.state is RecordState.AVAILABLE:
-                self._records.put(each.first, each.end, GONE)
-                self._finished += each.end - each.first
+        for run in list(self._records.between(first, end)):
+            if run.value.state is RecordState.AVAILABLE:
+                self._set_state(run, state_after(run.value.state, RecordEvent.GAP))
         if end > self.end_offset:
             first = max(first, self.end_offset)
             self._records.put(first, end, GONE)
@@ -224,19 +233,20 @@ class SharePartition:
         Raises `ApiError`: INVALID_REQUEST for offsets that were never delivered, INVALID_RECORD_STATE if the member has
         no lock on a record.
         """
+        settings = self._settings()
+        check_acknowledgements(acknowledgements, self.end_offset, settings)
         for acknowledgement in acknowledgements:
             self._check(member_id, acknowledgement, now_ms)
         write = StateWrite()
-        settings = self._settings()
         locked_until_ms = now_ms + settings.lock_ms
         for acknowledgement in acknowledgements:
-            for each in self._held(acknowledgement):
+            for run in self._held(acknowledgement):
                 if acknowledgement.type is AcknowledgeType.RENEW:
-                    status = each.value._replace(locked_until_ms=locked_until_ms)
+                    status = run.value._replace(locked_until_ms=locked_until_ms)
                 else:
-                    decide(write, each.first, each.end, each.value.deliveries, acknowledgement.type, settings)
-                    status = each.value._replace(write=write)
-                self._records.put(each.first, each.end, status)
+                    end_delivery(write, run.first, run.end, run.value.deliveries, acknowledgement.type, settings)
+                    status = run.value._replace(write=write)
+                self._records.put(run.first, run.end, status)
         return write if write.batches else None
 
     def _held(self, acknowledgement: Acknowledgement) -> list[_Range]:
@@ -245,36 +255,22 @@ class SharePartition:
     def _check(self, member_id: str, acknowledgement: Acknowledgement, now_ms: float) -> None:
         """An acknowledgement of deleted records is without effect. Other records below the start offset are finished: a
         member that comes too late with them must hear of it, because another one has handled them."""
-        first, end, kind = acknowledgement
-        if end > self.end_offset:
-            message = f"offsets {first} to {end - 1} were not delivered: {self.end_offset} is the next to be"
-            raise ApiError(ErrorCode.INVALID_REQUEST, message)
+        first, end, _ = acknowledgement
         if max(first, self._deleted_before) < min(end, self.start_offset):
-            message = f"the record at offset {max(first, self._deleted_before)} is finished"
-            raise ApiError(ErrorCode.INVALID_RECORD_STATE, message)
-        if kind is AcknowledgeType.RENEW and not self._settings().may_renew:
-            raise ApiError(ErrorCode.INVALID_RECORD_STATE, "share.renew.acknowledge.enable is false for this group")
-        for each in self._records.between(first, end):
-            status = each.value
+            raise not_acknowledged(max(first, self._deleted_before), "is finished")
+        for offset, _, status in self._records.between(first, end):
             if status.state is not RecordState.ACQUIRED:
-                problem = f"is {status.state.name.lower()}"
-            elif status.last is None or status.last.member_id != member_id:
-                problem = "belongs to another member"
-            elif status.write is not None:
-                problem = "is being acknowledged already"
-            elif status.locked_until_ms <= now_ms:
-                problem = "was acknowledged after its lock expired"
-            else:
-                continue
-            raise ApiError(ErrorCode.INVALID_RECORD_STATE, f"the record at offset {each.first} {problem}")
+                raise not_acknowledged(offset, f"is {status.state.name.lower()}")
+            if problem := lock_problem(status, member_id, now_ms):
+                raise not_acknowledged(offset, problem)
 
     # Written states
 
     def written(self, write: StateWrite) -> list[DeadLetters]:
         """The states of a write are stored. Returns the dead letters to send now."""
         for batch in write.batches:
-            for each in self._waiting_for(write, batch):
-                self._set_state(each, batch.state)
+            for run in self._waiting_for(write, batch):
+                self._set_state(run, batch.state)
         self._move_start()
         return self._due_letters(write)
 
@@ -282,30 +278,27 @@ class SharePartition:
         """Members keep the records that they had acknowledged, until the locks end. Returns the dead letters that must
         still be sent, because a timeout released their records."""
         for batch in write.batches:
-            for each in self._waiting_for(write, batch):
-                self._records.put(each.first, each.end, each.value._replace(write=None))
-                self._wake_at_ms = min(self._wake_at_ms, each.value.locked_until_ms)
+            for run in self._waiting_for(write, batch):
+                self._records.put(run.first, run.end, run.value._replace(write=None))
+                self._wake_at_ms = min(self._wake_at_ms, run.value.locked_until_ms)
         return self._due_letters(write)
 
     def _due_letters(self, write: StateWrite) -> list[DeadLetters]:
         return [
             letters
             for letters in write.dead_letters
-            if any(each.value.state is RecordState.ARCHIVING for each in self._records.between(*letters[:2]))
+            if any(run.value.state is RecordState.ARCHIVING for run in self._records.between(*letters[:2]))
         ]
 
     def _waiting_for(self, write: StateWrite, batch: RecordStateBatch) -> list[_Range]:
-        return [each for each in self._records.between(batch.first, batch.end) if each.value.write is write]
+        return [run for run in self._records.between(batch.first, batch.end) if run.value.write is write]
 
     def dead_letters_sent(self, letters: DeadLetters) -> StateWrite:
         """Archives the records, also if the dead-letter queue has refused them."""
         write = StateWrite()
-        for each in list(self._records.between(letters.first, letters.end)):
-            if each.value.state is RecordState.ARCHIVING:
-                self._set_state(each, RecordState.ARCHIVED)
-                write.batches.append(
-                    RecordStateBatch(each.first, each.end, RecordState.ARCHIVED, each.value.deliveries)
-                )
+        for run in list(self._records.between(letters.first, letters.end)):
+            if run.value.state is RecordState.ARCHIVING:
+                self._set_state(run, end_letters(write, run.first, run.end, run.value.deliveries))
         self._move_start()
         return write
 
@@ -313,9 +306,9 @@ class SharePartition:
 
     def expire(self, now_ms: float) -> StateWrite | None:
         """Releases the records whose locks have ended. Returns None if there are none."""
-        held = [each for each in self._records if each.value.is_held]
-        ended = [each for each in held if each.value.locked_until_ms <= now_ms]
-        running = (each.value.locked_until_ms for each in held if each.value.locked_until_ms > now_ms)
+        held = [run for run in self._records if run.value.is_held]
+        ended = [run for run in held if run.value.locked_until_ms <= now_ms]
+        running = (run.value.locked_until_ms for run in held if run.value.locked_until_ms > now_ms)
         self._wake_at_ms = min(running, default=inf)
         return self._release(ended)
 
@@ -328,16 +321,17 @@ class SharePartition:
 
     def _held_by(self, member_id: str) -> list[_Range]:
         return [
-            each
-            for each in self._records
-            if each.value.is_held and each.value.last is not None and each.value.last.member_id == member_id
+            run
+            for run in self._records
+            if run.value.is_held and run.value.last is not None and run.value.last.member_id == member_id
         ]
 
     def _release(self, held: list[_Range]) -> StateWrite | None:
-        write, settings = StateWrite(), self._settings()
-        for each in held:
-            first, end, status = each
-            self._set_state(each, decide(write, first, end, status.deliveries, AcknowledgeType.RELEASE, settings))
+        write = StateWrite()
+        settings = self._settings()
+        for run in held:
+            first, end, status = run
+            self._set_state(run, end_delivery(write, first, end, status.deliveries, AcknowledgeType.RELEASE, settings))
         self._move_start()
         return write if write.batches else None
 
@@ -361,39 +355,16 @@ class SharePartition:
     def _move_start(self) -> None:
         """Drops finished records from the start."""
         start = self._records.start
-        for each in self._records:
-            if not each.value.state.is_final:
+        for run in self._records:
+            if not run.value.state.is_final:
                 break
-            start = each.end
+            start = run.end
         self._finished -= start - self._records.start
         self._records.drop_before(start)
 
 
-def decide(
-    write: StateWrite, first: int, end: int, deliveries: int, kind: AcknowledgeType, settings: DeliverySettings
-) -> RecordState:
-    """Adds the next state of held records to a write."""
-    reason, state = DeadLetterReason.REJECTED, RecordState.ARCHIVED
-    if kind is AcknowledgeType.ACCEPT:
-        state = RecordState.ACKNOWLEDGED
-    elif kind is AcknowledgeType.RELEASE and deliveries < settings.delivery_limit:
-        state = RecordState.AVAILABLE
-    elif kind is not AcknowledgeType.GAP and settings.has_dead_letter_queue:
-        if kind is AcknowledgeType.RELEASE:
-            reason = DeadLetterReason.DELIVERED_TOO_OFTEN
-        state = RecordState.ARCHIVING
-        write.dead_letters.append(DeadLetters(first, end, deliveries, reason))
-    write.batches.append(RecordStateBatch(first, end, state, deliveries))
-    return state
-
-
 def count_finished(records: Iterable[_Range]) -> int:
-    return sum(each.end - each.first for each in records if each.value.state.is_final)
-
-
-def likely_reason(deliveries: int, limit: int) -> DeadLetterReason:
-    """The share coordinator does not store reasons."""
-    return DeadLetterReason.DELIVERED_TOO_OFTEN if deliveries >= limit else DeadLetterReason.REJECTED
+    return sum(run.end - run.first for run in records if run.value.state.is_final)
 
 
 def _divided(acquired: AcquiredRange, fetched: FetchedRecords, size: int) -> Iterator[AcquiredRange]:

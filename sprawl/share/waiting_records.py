@@ -49,7 +49,7 @@ class StuckKey:
     waiting: int
 
     def __str__(self) -> str:
-        return f"the record at offset {self.offset}"
+        return f"the key of the record at offset {self.offset}"
 
 
 async def waiting_records(

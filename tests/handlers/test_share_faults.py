@@ -101,8 +101,8 @@ MISTAKES = (
     ),
     Mutant(
         "acknowledgement-of-a-record-that-another-member-has",
-        "sprawl.share.share_partition:SharePartition._check",
-        "or status.last.member_id != member_id",
+        "sprawl.share.transitions:lock_problem",
+        "or lock.last.member_id != member_id",
         "",
     ),
 )

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
-import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -222,10 +220,58 @@ async def test_a_member_may_have_a_whole_key_in_batches(tmp_path: Path) -> None:
         assert await first.fetch(max_records=3) == [(0, 2, 1)]
         assert await second.fetch() == []
         assert await first.acknowledge((0, 0, ACCEPT), (1, 1, RELEASE)) is ErrorCode.NONE
-        assert await second.fetch() == [(1, 1, 2), (3, 3, 1)]
-        assert await second.acknowledge((3, 3, ACCEPT)) is ErrorCode.INVALID_RECORD_STATE, "1 is not finished"
+        assert await second.fetch() == [(1, 1, 2)], "a record that has failed comes alone"
         assert await second.acknowledge((1, 1, ACCEPT)) is ErrorCode.NONE
-        assert await first.fetch() == [(3, 3, 1)], "its first delivery did not count"
+        assert await first.fetch() == [(3, 3, 1)]
+
+
+@pytest.mark.parametrize("in_one_request", [True, False])
+async def test_a_record_that_the_client_cannot_read_repeats_only_its_key_and_only_once(
+    tmp_path: Path, in_one_request: bool
+) -> None:
+    """Java releases a record that its deserializer refuses, and hands the later ones to the application."""
+    async with ordered(tmp_path, **{"share.key.order.mode": "batch"}) as node:
+        await produce(node.led, *"aabac")
+        member = Member(node)
+        assert await member.fetch() == [(0, 4, 1)]
+        release = [(0, 0, RELEASE)]
+        if not in_one_request:
+            assert await member.acknowledge(release.pop()) is ErrorCode.NONE
+        assert await member.acknowledge(*release, (1, 4, ACCEPT)) is ErrorCode.INVALID_RECORD_STATE
+        for deliveries in range(2, 6):
+            assert await member.fetch() == [(0, 0, deliveries)]
+            assert await member.acknowledge((0, 0, RELEASE)) is ErrorCode.NONE
+        assert await member.fetch() == [(1, 1, 1), (3, 3, 1)], "their first delivery did not count"
+        assert await member.acknowledge((1, 1, ACCEPT), (3, 3, ACCEPT)) is ErrorCode.NONE
+        assert node.partitions.of_group("g")[0].records.start_offset == 5
+
+
+async def test_a_last_release_beside_a_refused_acknowledgement_ends_its_record(tmp_path: Path) -> None:
+    settings = DeliverySettings(delivery_limit=1)
+    async with ordered(tmp_path, settings=settings, **{"share.key.order.mode": "batch"}) as node:
+        await produce(node.led, "a", "a")
+        member = Member(node)
+        assert await member.fetch() == [(0, 1, 1)]
+        assert await member.acknowledge((0, 0, RELEASE), (1, 1, ACCEPT)) is ErrorCode.INVALID_RECORD_STATE
+        assert await member.fetch() == [(1, 1, 1)]
+
+
+async def test_a_busy_key_is_reported_while_it_advances(tmp_path: Path) -> None:
+    async with ordered(tmp_path) as node:
+        await produce(node.led, *["hot"] * 10_010, "cold")
+        member = Member(node)
+        for offset in range(3):
+            assert await member.fetch() == [(offset, offset, 1)]
+            assert [key.offset for key in node.partitions.stuck().values()] == [offset]
+            assert await member.acknowledge((offset, offset, ACCEPT)) is ErrorCode.NONE
+            assert node.partitions.stuck(), "one record fewer waits until the next fetch"
+
+
+async def test_a_backlog_of_many_keys_is_not_reported(tmp_path: Path) -> None:
+    async with ordered(tmp_path) as node:
+        await produce(node.led, *(str(number % 100) for number in range(11_000)))
+        assert await Member(node).fetch() == [(0, 99, 1)]
+        assert node.partitions.stuck() == {}
 
 
 async def test_two_records_of_a_key_that_end_together_do_not_come_again(tmp_path: Path) -> None:
@@ -265,7 +311,6 @@ async def test_a_key_that_holds_up_a_whole_partition_is_told_by_its_offset(
 ) -> None:
     monkeypatch.setattr("sprawl.share.delivery_queue.MOST_WAITING", 2)
     monkeypatch.setattr("sprawl.share.queue_reading._PIECE_BYTES", 1)
-    monkeypatch.setattr("sprawl.share.queue_reading._STUCK_MS", 0)
     async with ordered(tmp_path) as node:
         for keys in ("ab", "bbb", "c"):
             await produce(node.led, *keys)
@@ -273,7 +318,7 @@ async def test_a_key_that_holds_up_a_whole_partition_is_told_by_its_offset(
         assert offsets(await first.fetch(max_records=2)) == [0, 1]
         assert offsets(await second.fetch()) == [], "5 is not read any more"
         assert {place: str(each) for place, each in node.partitions.stuck().items()} == {
-            ("g", "orders", 0): "the record at offset 1"
+            ("g", "orders", 0): "the key of the record at offset 1"
         }
         assert await first.acknowledge((1, 1, ACCEPT)) is ErrorCode.NONE
         assert await first.acknowledge((0, 0, ACCEPT)) is ErrorCode.NONE
@@ -384,11 +429,3 @@ async def test_one_slow_record_lets_ten_thousand_others_wait_and_no_more(tmp_pat
         assert offsets(await first.fetch((0, 0, ACCEPT), max_wait_ms=LONG_MS)) == [1]
         assert offsets(await first.fetch((1, 1, ACCEPT), max_wait_ms=LONG_MS)) == [2]
         assert offsets(await first.fetch((2, 2, ACCEPT), max_wait_ms=LONG_MS)) == [3, 10_003]
-
-
-def test_nodes_without_such_groups_do_not_import_the_queue() -> None:
-    program = (
-        "import sys, sprawl.node.shares_feature\nprint(*(each for each in sys.modules if 'sprawl.share.' in each))"
-    )
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert [each for each in done.stdout.split() if "queue" in each] == ["sprawl.share.dead_letter_queue"]

@@ -148,3 +148,9 @@ async def test_letters_of_two_partitions_create_the_queue_at_once(
         letters = DeadLetters(0, 1, 1, DeadLetterReason.REJECTED)
         await asyncio.gather(*(queue.send("g", led, letters) for _ in range(2)))
     assert (len(cluster.written), queue.lost) == (2, 0)
+
+
+def test_a_copy_keeps_its_headers_before_those_of_the_letter() -> None:
+    original = Record(5, 0, b"k", b"v", [("trace", b"17"), ("empty", None)])
+    (batch,) = letter_batches(ORIGIN, LETTERS, {5: original}, 9, 10**6)
+    assert batch[0].headers[:3] == [*original.headers, ("__dlq.errors.topic", ORIGIN.topic.encode())]

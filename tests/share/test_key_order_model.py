@@ -7,7 +7,7 @@ state is stored as by the share coordinator, so that a new leader can go on from
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import dropwhile
 from typing import Any
 
@@ -63,7 +63,7 @@ events = st.lists(
 )
 
 
-@dataclass
+@dataclass(eq=False)
 class Item:
     """One record in the model."""
 
@@ -76,6 +76,8 @@ class Item:
     deliveries: int = 0
     member: str = ""
     """Empty if no member has the record."""
+    taken_back: list[Item] = field(default_factory=list)
+    """Records that were taken back from its last delivery, whose records share this list."""
     locked_until: float = 0
     write: StateWrite | None = None
     not_before: float = 0
@@ -165,8 +167,10 @@ class KeyedWorld:
         if not taken:
             stuck = [each for each in range(partition.start_offset, END) if self.may_go(each)]
             assert not stuck or self.busy() >= LIMITS.max_locks, f"{stuck} are never delivered"
+        taken_back: list[Item] = []
         for each, count in taken.items():
             item = self.items[each]
+            item.taken_back = taken_back
             assert count == item.deliveries + 1
             item.deliveries, item.member, item.locked_until = count, member, self.now + LIMITS.lock_ms
             item.not_before = item.free_at = 0
@@ -208,6 +212,7 @@ class KeyedWorld:
             before = self.earlier(each)
             if self.queue.order is KeyOrderMode.BATCH:
                 assert set(before) <= set(taken), f"{each} came before {before}"
+                assert not any(self.items[at].deliveries for at in before), f"{each} came with a record that failed"
             else:
                 assert not before, f"{each} came before {before}"
             assert before or item.not_before <= self.now, f"{each} came in its pause"
@@ -218,26 +223,24 @@ class KeyedWorld:
         items = {first: self.items[first] for first, _, _ in asked}
         for first in [each for each in items if each < self.deleted_before and not items[each].member]:
             del items[first]  # acknowledgements of deleted records have no effect
+        lost = [item for held in self.items if held.member == member for item in held.taken_back]
+        gone = {first for first, item in items.items() if item in lost and item.member != member and not item.deleted}
+        items = {first: item for first, item in items.items() if first not in gone}
         is_held = all(item.member == member and self.is_held(item) for item in items.values())
-        in_order = self.in_order([each for each in asked if each.first in items])
+        in_order = self.in_order([each for each in asked if each.first in items]) and all(
+            kind is AcknowledgeType.RELEASE for first, _, kind in asked if first in gone
+        )
         try:
             write = self.partition.acknowledge(member, asked, self.now)
         except OutOfOrderError as refusal:
-            assert is_held
             assert not in_order
-            self.behind(refusal.write)
-            for first, _, kind in asked:
-                if first in items and kind is not AcknowledgeType.RELEASE and items[first].member:
-                    self.take_back(items[first])
-            for first, _, kind in asked:
-                if first in items and kind is AcknowledgeType.RELEASE and items[first].member:
-                    self.lose_lock(first)
-            return
+            write = refusal.write
         except ApiError:
             assert not is_held, f"{asked} refused"
             return
+        else:
+            assert in_order
         assert is_held
-        assert in_order
         for first, _, kind in asked:
             if first not in items:
                 continue
@@ -342,6 +345,7 @@ class KeyedWorld:
             if each.member and each.write is None and (each is item or each.key == item.key is not None):
                 each.member = ""
                 each.deliveries -= 1
+                each.taken_back.append(each)
                 each.ended = each.ended or each.deleted
 
     def check(self) -> None:

@@ -28,7 +28,7 @@ BUGS = [
         STRICT,
         Mutant(
             "next record of a key before the end is stored",
-            f"{PARTITION}.acknowledge",
+            f"{PARTITION}._apply",
             "held[offset] = after",
             "held[offset] = after; self.queue.ended([offset])",
         ),
@@ -42,8 +42,8 @@ BUGS = [
         Mutant(
             "key not freed by retention",
             f"{PARTITION}.log_start_moved",
-            "self.lose(list(takewhile(lambda each: each < offset, self.queue.order)))",
-            "self.queue.order.remove(list(takewhile(lambda each: each < offset, self.queue.order)))",
+            "self.lose(list(takewhile(lambda known: known < offset, self.queue.order)))",
+            "self.queue.order.remove(list(takewhile(lambda known: known < offset, self.queue.order)))",
         ),
     ),
     (
@@ -96,7 +96,7 @@ BUGS = [
         Mutant(
             "a member keeps later records of a released one",
             f"{PARTITION}._later",
-            "each > offset",
+            "later > offset",
             "False",
         ),
     ),
