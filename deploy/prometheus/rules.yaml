@@ -33,7 +33,7 @@ groups:
         annotations:
           summary: "{{ $value }} records of share groups on {{ $labels.instance }} were lost without a dead letter"
       - alert: SprawlShareGroupStuck
-        expr: sprawl_sharegroup_waiting_records{reason="key"} >= 10000
+        expr: sprawl_sharegroup_waiting_records{reason="key"} >= 9000
         for: 1m
         labels: {severity: warning}
         annotations:

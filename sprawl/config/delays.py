@@ -12,8 +12,10 @@ PROGRESS_GROUP: Final = "sprawl-delays-"
 """Beginning of the names of the groups whose offsets tell which records of a delay topic are delivered."""
 DUE: Final = "due-records"
 """The request that asks a node for the waiting records of a delay topic."""
+WAITING_COUNT: Final = "waiting-count"
+"""The request by which the controller asks for their number."""
 
 
-def target_of(given: Mapping[str, str]) -> str:
-    """Returns the topic that gets the records; empty for all topics but delay topics. `given`: a topic's settings."""
-    return given.get(DELIVER_TO, "")
+def target_of(settings: Mapping[str, str]) -> str:
+    """Returns the topic that gets the records; empty for all topics but delay topics."""
+    return settings.get(DELIVER_TO, "")

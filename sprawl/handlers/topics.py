@@ -62,6 +62,10 @@ def _deleted_topics(_: Any, answer: Any) -> Iterator[str]:
     return (each.name or str(each.topic_id) for each in answer.responses if not each.error_code)
 
 
+GrowthCheck = Callable[[str, int], Awaitable[None]]
+"""Takes a topic and its new number of partitions. Raises `ApiError` if the topic must not grow now."""
+
+
 class TopicHandlers(ApiHandlers):
     def __init__(
         self,
@@ -71,6 +75,7 @@ class TopicHandlers(ApiHandlers):
         authorizer: Authorizer,
         settled: Settled,
         mutations: MutationQuota,
+        check_may_grow: GrowthCheck | None = None,
     ) -> None:
         self._controller = controller
         self._image = image
@@ -78,6 +83,7 @@ class TopicHandlers(ApiHandlers):
         self._authorizer = authorizer
         self._settled = settled
         self._mutations = mutations
+        self._check_may_grow = check_may_grow
         self._descriptions = TopicDescriptions(settings)
 
     # CreateTopics
@@ -240,7 +246,12 @@ class TopicHandlers(ApiHandlers):
                 answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
                 answer.error_message = f"{context.principal} may not ALTER this topic."
             else:
-                wanted.append(each)
+                try:
+                    if self._check_may_grow is not None:
+                        await self._check_may_grow(each.name, each.count)
+                    wanted.append(each)
+                except ApiError as refusal:
+                    answer.error_code, answer.error_message = refusal.code, refusal.message
         charges = self._mutations.for_request(context, strict=context.api_version >= _ADD_REFUSED_SINCE)
         results = await self._controller.create_partitions(
             [

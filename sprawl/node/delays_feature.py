@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Coroutine, Mapping
 from typing import TYPE_CHECKING, Any
 
-from sprawl.config.delays import DUE, target_of
+from sprawl.config.delays import DUE, WAITING_COUNT, target_of
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
@@ -23,24 +23,34 @@ class DelaysFeature(NodeFeature):
     def __init__(
         self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature, groups: GroupsFeature
     ) -> None:
-        self._node, self._partitions, self._coordinators = node, records.partitions, groups.coordinators
+        self._node = node
+        self._partitions = records.partitions
+        self._coordinators = groups.coordinators
         self._topic_dependencies = metadata.topic_dependencies
         self.service: DelayService | None = None
         """Delivers delayed records; None if this cluster has no delay topics."""
         self._changed = asyncio.Event()
-        self._authorizer, self._audit = metadata.authorizer, metadata.audit
+        self._authorizer = metadata.authorizer
+        self._audit = metadata.audit
         node.quorum.subscribe(lambda before, after: self._changed.set())
         metadata.internal_rpc.add(DUE, self._due, any_node=True)
+        metadata.internal_rpc.add(WAITING_COUNT, self._waiting_count, any_node=True)
 
-    async def _due(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
+    async def _due(self, requester: Requester, fields: Mapping[str, Any]) -> list[dict[str, Any]]:
         """Describes the partitions of a delay topic that this node leads. With `now`, it then has their records
         delivered at once. Raises `ApiError`."""
-        name, now = str(given["topic"]), bool(given["now"])
+        name = str(fields["topic"])
+        now = bool(fields["now"])
         check_access(self._authorizer, requester, Operation.ALTER if now else Operation.DESCRIBE, topic(name))
-        found = [] if self.service is None else await self.service.due(name, int(given["most"]), now=now)
-        if now and (done := [f"{name}-{each['id']}" for each in found if not each["problem"]]):
+        partitions = [] if self.service is None else await self.service.due(name, int(fields["most"]), now=now)
+        if now and (done := [f"{name}-{row['id']}" for row in partitions if not row["problem"]]):
             self._audit.done(requester, "records-delivered", done)
-        return found
+        return partitions
+
+    async def _waiting_count(self, _: Requester, fields: Mapping[str, Any]) -> list[tuple[int, int | None]]:
+        """Counts the waiting records of each led partition. The controller asks, after its own check of access."""
+        copiers = {} if self.service is None else self.service.copiers
+        return [(led.partition, copier.records) for led, copier in copiers.items() if led.topic == fields["topic"]]
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"delays": self._run()}

@@ -16,7 +16,7 @@ from sprawl.handlers.forwarder import InternalRpc
 from sprawl.handlers.leader_hints import LeaderHints
 from sprawl.handlers.metadata import MetadataHandlers
 from sprawl.handlers.reassignments import HANDOVER, LeaderHandover, ReassignmentHandlers
-from sprawl.handlers.topics import TopicHandlers
+from sprawl.handlers.topics import GrowthCheck, TopicHandlers
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.quorum.addresses import host_label
 from sprawl.quorum.controller import Controller
@@ -62,7 +62,9 @@ class MetadataFeature(NodeFeature):
         quorum.witness(self.events.witness)
         self.authorizer = self._authorizer()
 
-    def handlers(self, quotas: ClientQuotas, settled: WaitUntilApplied) -> Iterable[ApiHandlers]:
+    def handlers(
+        self, quotas: ClientQuotas, settled: WaitUntilApplied, check_may_grow: GrowthCheck
+    ) -> Iterable[ApiHandlers]:
         node, image, controller, quorum = self._node, self._node.image, self.controller, self._node.quorum
         access = self.authorizer
         mutations = MutationQuota(quotas, node.runtime.clock)
@@ -79,7 +81,7 @@ class MetadataFeature(NodeFeature):
             MetadataHandlers(self.any_controller, quorum, node.config, self.endpoints, access, settled, mutations),
             QuorumHandlers(quorum.service),
             ReassignmentHandlers(controller, image, access),
-            TopicHandlers(controller, image, node.settings, access, settled, mutations),
+            TopicHandlers(controller, image, node.settings, access, settled, mutations, check_may_grow),
         )
 
     def _authorizer(self) -> Authorizer:

@@ -76,7 +76,7 @@ class Services(NodeParts):
         self.features: Sequence[NodeFeature] = (*serving, balancer, tables, sql, delays, mirrors)
         """In the order in which they start. They stop in reverse."""
         self._handlers = (
-            *metadata.handlers(quotas.client_quotas, records.partitions.served),
+            *metadata.handlers(quotas.client_quotas, records.partitions.served, shares.key_promises.check_may_grow),
             *logins.handlers(),
             *quotas.handlers(),
             *records.handlers(transactions.guard, mirrors.pass_on),

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from sprawl.handlers.any_node_shares import AnyNodeShares
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.forwarder import Forwarder
+from sprawl.handlers.key_promises import KeyPromises
 from sprawl.handlers.share_fetch import ShareFetchHandlers
 from sprawl.handlers.share_groups import ShareStateHandlers
 from sprawl.node.feature import NodeFeature, NodeParts
@@ -36,6 +37,7 @@ class SharesFeature(NodeFeature):
             KeyedLog(TOPIC, records.router, clock),
         )
         self.states = ShareStateClient(self.state.topic, node.ask_coordinator)
+        self.key_promises = KeyPromises(metadata.topic_dependencies, self.states)
         self.dead_letters = DeadLetterQueue(metadata.topic_dependencies, node.present, node.settings.log_config)
         self.partitions = SharePartitions(
             records.router,

@@ -280,7 +280,8 @@ def share_group_stuck(readings: Readings) -> Iterator[ActiveCondition]:
     """Holds if so many records wait for their keys that a share group gets no others of the partition."""
     for subject, place in readings.stuck_share_groups.items():
         text = (
-            f"{subject} gets no further records, because too many wait for {place}: see which consumer has this record"
+            f"{subject} gets no records of further keys, because too many wait for {place}: "
+            "`sprawl-admin share deliveries GROUP --waiting` shows this key and its consumer"
         )
         yield ActiveCondition(subject, 1, text)
 

@@ -429,3 +429,18 @@ async def test_one_slow_record_lets_ten_thousand_others_wait_and_no_more(tmp_pat
         assert offsets(await first.fetch((0, 0, ACCEPT), max_wait_ms=LONG_MS)) == [1]
         assert offsets(await first.fetch((1, 1, ACCEPT), max_wait_ms=LONG_MS)) == [2]
         assert offsets(await first.fetch((2, 2, ACCEPT), max_wait_ms=LONG_MS)) == [3, 10_003]
+
+
+async def test_a_transaction_marker_behind_the_last_record_is_no_lag(tmp_path: Path) -> None:
+    async with ordered(tmp_path) as node:
+        await begin(node.led)
+        member = Member(node)
+        assert await member.fetch() == [(0, 0, 1)]
+        assert await member.acknowledge((0, 0, ACCEPT)) is ErrorCode.NONE
+        end(node.led, commit=True)
+        async with asyncio.timeout(30):
+            while True:
+                assert await member.fetch() == []
+                state = (await node.states.client.summaries("g", [(TOPIC, 0)]))[TOPIC, 0]
+                if state.start_offset + state.finished_records == 2:
+                    break

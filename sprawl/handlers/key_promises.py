@@ -1,0 +1,101 @@
+"""Refuses more partitions for a topic while that would break a promise about its keys.
+
+Producers choose a partition by the key and the number of partitions. After a change of that number, the next record of
+a key may go to another partition than the earlier ones. There it cannot cancel them, and does not wait for them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from sprawl.config.delays import WAITING_COUNT
+from sprawl.config.share_groups import KEY_ORDER
+from sprawl.handlers.forwarder import envelope_of, result_of
+from sprawl.quorum.delay_topics import delay_topics_of
+from sprawl.quorum.image import ConfigKind, TopicImage
+from sprawl.routing.common_topic import NodeLane, TopicDependencies
+from sprawl.routing.topic_client import EARLIEST, LATEST, TopicClient
+from sprawl.security.access import ANONYMOUS
+from sprawl.share.record_states import KeyOrderMode
+from sprawl.share.state_client import ShareStateClient
+from sprawl.wire.client import ClientError
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import EnvelopeResponse
+
+_SECONDS: Final = 5.0
+
+
+class KeyPromises:
+    def __init__(self, dependencies: TopicDependencies, share_states: ShareStateClient) -> None:
+        self._cluster = NodeLane(dependencies, "key promises", _SECONDS)
+        self._share_states = share_states
+
+    async def check_may_grow(self, name: str, count: int) -> None:
+        """Raises `ApiError` POLICY_VIOLATION, also if a node that knows the answer is silent."""
+        topic = self._cluster.image.topics.get(name)
+        if topic is None or count <= len(topic.partitions):
+            return  # the controller refuses these
+        try:
+            obstacle = await self._obstacle(topic)
+        except (ApiError, ClientError) as problem:
+            obstacle = f"It is not known whether earlier records of these keys are unfinished: {problem}. Try again."
+        if obstacle:
+            raise ApiError(
+                ErrorCode.POLICY_VIOLATION,
+                f"{name} cannot get more partitions now, because keys would move to other partitions. {obstacle}",
+            )
+
+    async def _obstacle(self, topic: TopicImage) -> str:
+        """Returns the promise that would break and what to do, or an empty text. Raises `ApiError`, `ClientError`."""
+        image = self._cluster.image
+        is_read_in_order = False
+        for group_id, own in image.configs.get(ConfigKind.GROUP, {}).items():
+            if own.get(KEY_ORDER, KeyOrderMode.OFF) == KeyOrderMode.OFF:
+                continue
+            unfinished = await self._unfinished(group_id, topic)
+            if unfinished:
+                return (
+                    f"Share group {group_id} keeps the order of keys, and has not finished {unfinished} records. "
+                    f"Stop the producers until the group has no lag, or give up the order with {KEY_ORDER}=off."
+                )
+            is_read_in_order |= unfinished is not None
+        for delay_topic in delay_topics_of(image, topic.name):
+            cancels = "compact" in image.config(ConfigKind.TOPIC, delay_topic.name).get("cleanup.policy", "")
+            if (cancels or is_read_in_order) and (waiting := await self._waiting(delay_topic)):
+                harm = "could not be replaced or cancelled" if cancels else "would not keep the order of their keys"
+                return (
+                    f"Records that wait in {delay_topic.name} {harm}, and it has {waiting}. Stop its producers until "
+                    f"none waits, or deliver them with `sprawl-admin topic due {delay_topic.name} --now`."
+                )
+        return ""
+
+    async def _unfinished(self, group_id: str, topic: TopicImage) -> int | None:
+        """Returns the group's lag; None if it has never read the topic. Raises `ApiError`, `ClientError`."""
+        partitions = [(topic.id, partition.index) for partition in topic.partitions]
+        states = {}
+        for (_, index), state in (await self._share_states.summaries(group_id, partitions)).items():
+            if isinstance(state, ApiError):
+                raise state
+            if state.start_offset >= 0:
+                states[index] = state
+        if not states:
+            return None
+        client = TopicClient(self._cluster, topic.name)
+        await client.find()
+        firsts = await client.offsets(EARLIEST, states)
+        ends = await client.offsets(LATEST, states)
+        return sum(
+            min(ends[index] - firsts[index], max(ends[index] - state.start_offset - max(state.finished_records, 0), 0))
+            for index, state in states.items()
+        )
+
+    async def _waiting(self, delay_topic: TopicImage) -> int:
+        """Returns the number of waiting records. Raises `ApiError`, `ClientError`."""
+        request = envelope_of(ANONYMOUS, "", WAITING_COUNT, {"topic": delay_topic.name})
+        leaders = sorted({partition.leader for partition in delay_topic.partitions if partition.leader >= 0})
+        answers = await asyncio.gather(*(self._cluster.ask(request, EnvelopeResponse, node) for node in leaders))
+        counts = {index: count for answer in answers for index, count in result_of(answer) if count is not None}
+        if len(counts) < len(delay_topic.partitions):
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"not all partitions of {delay_topic.name} are counted yet")
+        return sum(counts.values())

@@ -1,0 +1,67 @@
+"""Partitions are not added while keys would move away from records that they must cancel or wait for."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from sprawl.wire.client import ClientError
+from tests.api.asked import Asked
+from tests.delays.test_due_records import FAR, delaying, send, waiting
+
+
+async def refusal_of_growth(api: Asked, count: int = 3) -> str:
+    status, answer = await api.ask("POST", "/v1/topics/orders/partitions", {"count": count})
+    if status < 300:
+        return ""
+    assert answer["error"] == "POLICY_VIOLATION"
+    return answer["detail"]
+
+
+async def read_in_order(api: Asked, start_offset: int, state_epoch: int = 1) -> None:
+    assert (await api.ask("PATCH", "/v1/groups/invoices/configs", {"share.key.order.mode": "strict"}))[0] < 300
+    services = api.world.built[0]
+    partition = (services.image().topics["orders"].id, 0)
+    while (await services.shares.states.initialize("invoices", state_epoch, {partition: start_offset}))[partition]:
+        await api.get("/v1/topics/orders")
+
+
+async def test_records_that_could_not_be_cancelled_keep_the_partitions(tmp_path: Path) -> None:
+    async with delaying(tmp_path, "compact") as api:
+        await send(api, (b"a", b"reminder", FAR))
+        await waiting(api, 1)
+        assert "wait in later could not be replaced or cancelled" in await refusal_of_growth(api)
+        await send(api, (b"a", None, FAR))
+        await waiting(api, 0)
+        assert await refusal_of_growth(api) == ""
+        assert (await api.get("/v1/topics/later"))["partitions"] == 3
+
+
+async def test_waiting_records_without_a_promise_let_the_topic_grow(tmp_path: Path) -> None:
+    async with delaying(tmp_path) as api:
+        await send(api, (b"a", b"reminder", FAR))
+        assert (await api.ask("PATCH", "/v1/groups/elsewhere/configs", {"share.key.order.mode": "strict"}))[0] < 300
+        assert await refusal_of_growth(api) == ""
+
+
+async def test_unfinished_and_delayed_records_of_a_group_with_an_order_keep_the_partitions(tmp_path: Path) -> None:
+    async with delaying(tmp_path) as api:
+        await api.world.produce("orders", 5)
+        await read_in_order(api, 3)
+        assert "group invoices keeps the order of keys, and has not finished 2 " in await refusal_of_growth(api)
+        await read_in_order(api, 5, state_epoch=2)
+        await waiting(api, 0)
+        assert await refusal_of_growth(api, 2) == ""
+        await send(api, (b"a", b"reminder", FAR))
+        await waiting(api, 1)
+        assert "wait in later would not keep the order" in await refusal_of_growth(api)
+
+
+async def test_a_silent_leader_is_not_taken_for_an_empty_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def silent(*_: object) -> None:
+        raise ClientError("no answer")
+
+    async with delaying(tmp_path, "compact") as api:
+        monkeypatch.setattr(api.world.built[0].shares.key_promises._cluster, "ask", silent)
+        assert "It is not known" in await refusal_of_growth(api)
