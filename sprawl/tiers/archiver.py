@@ -11,7 +11,7 @@ local retention waits for it. The steps of a round:
    objects after the grace time, then end their records.
 4. Upload closed segments that are ripe (`is_ripe`) and below the last stable offset, because their transactions are
    decided then. Several are uploaded at once and published in order (`ordered_uploads.py`); only one after a failure.
-5. Upload damaged segments again (`segment_repair.py`), and compact (`compacting.py`).
+5. Upload damaged segments again (`segment_repair.py`), compact (`compacting.py`), and join small ones (`joining.py`).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ import logging
 from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
@@ -40,6 +40,7 @@ from sprawl.storage.segment import Segment
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Catalog, Entry, SegmentState
 from sprawl.tiers.compacting import TierCompaction
+from sprawl.tiers.joining import SegmentJoining
 from sprawl.tiers.manifest import BadSegment
 from sprawl.tiers.ordered_uploads import OrderedUploads, Turn
 from sprawl.tiers.records import RecordKind
@@ -98,6 +99,8 @@ class ArchiverDependencies:
     """Longest time of an upload. Older unfinished uploads may be deleted."""
     unwritten: Callable[[Log], int | None] = lambda log: None
     """See `RetentionLimits`."""
+    joining: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Lets one partition join segments at a time, so that uploads of new records have the other slots."""
 
 
 class Archiver:
@@ -107,6 +110,7 @@ class Archiver:
         self._bucket = dependencies.bucket
         self._clock = dependencies.bucket.runtime.clock
         self._key = (partition.topic_id, partition.index)
+        self._joining = SegmentJoining(partition, dependencies.bucket, dependencies.uploads)
         self._claimed = -1
         self._failures = 0
         self._not_before = 0.0
@@ -133,6 +137,7 @@ class Archiver:
             or (catalog.first is not None and self._is_deletable(catalog.first))
             or self._dependencies.repair.due(self._key)
             or self._dependencies.compaction.due(partition, catalog)
+            or self._may_join()
             or any(self._is_deletable(each) or self._is_due(each, now_ms) for each in catalog.unfinished)
         )
 
@@ -171,6 +176,8 @@ class Archiver:
                 await self._dependencies.repair.repair(self.partition, self._catalog, epoch)
         if self._dependencies.compaction.due(partition, self._catalog) and self._leads(epoch):
             await self._compact(epoch)
+        if self._may_join() and self._leads(epoch):
+            await self._join(epoch)
 
     def _leads(self, epoch: int) -> bool:
         return self.partition.leading and self.partition.leader_epoch == epoch
@@ -204,6 +211,17 @@ class Archiver:
             done = await self._dependencies.compaction.step(self.partition, self._catalog, epoch)
         if done is not None:
             await self._write(epoch, RecordKind.COMPACTED, offset=done.until, dated=done.dated_until)
+
+    def _may_join(self) -> bool:
+        """A run of compaction goes from one end of a segment to the next, so these ends must stay meanwhile."""
+        dependencies = self._dependencies
+        is_free = not dependencies.joining.locked() and not dependencies.compaction.is_running(self._key)
+        return is_free and self._joining.due(self._catalog)
+
+    async def _join(self, epoch: int) -> None:
+        dependencies = self._dependencies
+        async with dependencies.joining, dependencies.slots, asyncio.timeout(dependencies.upload_seconds):
+            await self._joining.join(self._catalog, epoch)
 
     # -- trimming -------------------------------------------------------------------------------------------
 

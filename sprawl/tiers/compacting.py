@@ -137,6 +137,9 @@ class TierCompaction:
         )
         return True
 
+    def is_running(self, key: TopicIdPartition) -> bool:
+        return self._run is not None and self._run.key == key
+
     async def step(self, partition: Partition, catalog: Catalog, leader_epoch: int) -> Compacted | None:
         """Returns None until the run has ended. Raises as `Uploads.publish`."""
         run = self._run
