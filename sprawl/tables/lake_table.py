@@ -2,6 +2,9 @@
 
 A writer creates `metadata/v<N>.metadata.json` only if it does not exist. So of several writers one succeeds, and the
 others look at the new version before they try again. `version-hint.text` tells readers where to begin to look.
+
+Each version repeats all snapshots, which make up to a megabyte. So only the newest versions stay. A version is deleted
+only when the hint is far above it. By the hint, a writer that was slow knows that it took the place of a deleted one.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from typing import Any, Final, TypeVar
 from uuid import UUID
 
 from sprawl.objects.contract import Content, ListedObject
-from sprawl.objects.errors import NotFound, PreconditionFailed
+from sprawl.objects.errors import NotFound, PreconditionFailed, StoreError
 from sprawl.runtime import Buffer, Runtime
 from sprawl.tables.conversion import DataFile
 from sprawl.tables.manifests import (
@@ -50,11 +53,13 @@ _MOST_MANIFESTS: Final = 100
 _FILES_PER_MANIFEST: Final = 1000
 _YOUNG_MS: Final = 86_400_000
 """Writing all files again for a renewed column can take hours."""
-_OLD_VERSION_MS: Final = 86_400_000
+_KEPT_VERSIONS: Final = 20
+_READERS_MS: Final = 3_600_000
+"""Least age of a manifest that is deleted."""
 _READ_AT_ONCE: Final = 16
 _ATTEMPT_SECONDS: Final = 300.0
-"""Longest time between looking for the newest version and adding the next one. Old versions stay much longer, so that a
-writer cannot take the place of a deleted one."""
+"""Longest time between looking for the newest version and adding the next one. Young objects stay much longer, so that
+the next version names no deleted ones."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,18 +147,31 @@ class LakeTable:
     async def clean(self, version: TableVersion) -> int:
         """Deletes objects that no snapshot of the newest version needs. Returns their number. Raises `StoreError`.
 
-        Young ones stay, because another writer may be about to commit them, and old versions stay for a day.
+        Young ones stay, because another writer may be about to commit them. A writer cannot commit manifests that are
+        older than the oldest snapshot, because these belong to a version that exists already.
         """
         lists = [each["manifest-list"] for each in version.content["snapshots"]]
         manifests = {each["manifest_path"]: each for some in await _each(self._listed_in, lists) for each in some}
         files = {each.file.path for some in await _each(self._entries, list(manifests.values())) for each in some}
         used = {path.rsplit("/", 1)[1] for path in (*lists, *manifests, *files)} | {_HINT}
-        now, gone = self._runtime.clock.expiry_ms(), []
-        for each in [found for directory in _DIRECTORIES async for found in self._listed(f"{directory}/")]:
-            number = _VERSION.fullmatch(each.key)
-            old = now - each.modified_ms > (_YOUNG_MS if number is None else _OLD_VERSION_MS)
-            if old and each.key.rsplit("/", 1)[1] not in used and (number is None or int(number[1]) < version.number):
-                gone.append(each.key)
+        now_ms = self._runtime.clock.expiry_ms()
+        oldest_ms = min((snapshot["timestamp-ms"] for snapshot in version.content["snapshots"]), default=0)
+        files_before_ms = now_ms - _YOUNG_MS
+        manifests_before_ms = max(files_before_ms, min(oldest_ms, now_ms) - _READERS_MS)
+        await self._raise_hint(version.number)  # its writer may have died before
+
+        def is_needless(stored: ListedObject) -> bool:
+            if number := _VERSION.fullmatch(stored.key):
+                return int(number[1]) <= version.number - _KEPT_VERSIONS
+            before_ms = manifests_before_ms if stored.key.endswith(".avro") else files_before_ms
+            return stored.modified_ms < before_ms and stored.key.rsplit("/", 1)[1] not in used
+
+        gone = [
+            stored.key
+            for directory in _DIRECTORIES
+            async for stored in self._listed(f"{directory}/")
+            if is_needless(stored)
+        ]
         await self._store.delete_many(gone)
         return len(gone)
 
@@ -231,8 +249,14 @@ class LakeTable:
             await self._store.put(self._version_key(version.number), self._encoded(version), if_absent=True)
         except PreconditionFailed:
             return False
+        if await self._raise_hint(version.number) >= version.number + _KEPT_VERSIONS:
+            return False  # the number may have been free because its version was deleted
         self._newest = version
-        await self._raise_hint(version.number)
+        if version.number > _KEPT_VERSIONS:
+            try:
+                await self._store.delete_many([self._version_key(version.number - _KEPT_VERSIONS)])
+            except StoreError as problem:
+                log.info("table at %s: an old version stays until the next cleanup: %s", self.location, problem)
         return True
 
     def _encoded(self, version: TableVersion) -> bytes:
@@ -245,19 +269,19 @@ class LakeTable:
         others = {name: each for name, each in version.content.items() if name != "snapshots"}
         return joined(others, list(self._texts.values())).encode()
 
-    async def _raise_hint(self, number: int) -> None:
-        """Lets readers find the version. Another writer may have stored a higher number, which stays."""
+    async def _raise_hint(self, number: int) -> int:
+        """Lets readers find the version, and returns the hint. Another writer may have stored a higher number."""
         key = f"{self._place}/metadata/{_HINT}"
         while True:
             try:
                 etag = (await self._store.head(key)).etag
             except NotFound:
                 etag = None
-            if await self._hint() >= number:
-                return
+            if (hint := await self._hint()) >= number:
+                return hint
             try:
                 await self._store.put(key, str(number).encode(), if_absent=etag is None, if_match=etag)
-                return
+                return number
             except PreconditionFailed:
                 continue
 

@@ -31,7 +31,7 @@ from sprawl.tables.conversion import (
 from sprawl.tables.lake_table import LakeTable, TableChange
 from sprawl.tables.manifests import ManifestEntry
 from sprawl.tables.table_columns import OFFSET_ID, PARTITION_ID, REST, TIMESTAMP_ID, TableSchema, has_renewed
-from sprawl.tables.table_metadata import Positions, TableVersion
+from sprawl.tables.table_metadata import INVALID, Positions, TableVersion
 from sprawl.tables.topic_table import TopicTable
 
 log = logging.getLogger("sprawl.lake.table_files")  # the released name
@@ -63,11 +63,19 @@ class TableFiles:
 
     async def merge(self, topic: TopicTable, base: TableVersion, at_once: int) -> TableVersion | None:
         """Returns a version with fewer files; None if there are few, or another writer was quicker."""
+        if INVALID in base.summary:
+            await self._merge_invalid(topic, at_once)
         files = files_to_merge(await topic.rows.files(base), at_once)
         if not files:
             return None
         merged = await self._merged(topic.rows, base.table_schema, files)
         return await topic.change(_replacement(base, merged, files))
+
+    async def _merge_invalid(self, topic: TopicTable, at_once: int) -> None:
+        base = await topic.newest_invalid()
+        if files := files_to_merge(await topic.invalid.files(base), at_once):
+            merged = await self._merged(topic.invalid, base.table_schema, files)
+            await topic.invalid.add(base, _replacement(base, merged, files))
 
     async def renew(self, topic: TopicTable, base: TableVersion) -> TableVersion | None:
         """Writes files again whose columns have got other types. Returns None if another writer was quicker."""

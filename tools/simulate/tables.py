@@ -339,7 +339,7 @@ def _matches(row: dict[str, Any], value: bytes | None) -> bool:
     if value is None or value.startswith(b"no"):
         return bool(row["kafka"]["tombstone"] == (value is None) and (row.get("reason") is None) == (value is None))
     document, rest = json.loads(value), json.loads(row.get("rest") or "{}")
-    if isinstance(document, dict):
+    if isinstance(document, dict) and isinstance(rest, dict):
         rest = {**{name: row[name] for name in document if row.get(name) is not None}, **rest}
         return rest.keys() == document.keys() and all(_is_same(rest[name], each) for name, each in document.items())
     return bool(rest == document)
