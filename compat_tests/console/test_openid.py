@@ -58,6 +58,7 @@ def test_a_person_comes_back_to_the_view_from_before_the_login(page: Browser, is
         "sprawl.openid.issuer": issuer.url,
         "sprawl.openid.client.id": "console",
         "sprawl.openid.client.secret": "hush",
+        "sprawl.openid.allowed": "User:ann",
     }
     with SprawlServer(tmp_path, port=port, settings=settings) as broker:
         page.forget_logins()

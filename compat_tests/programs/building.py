@@ -59,16 +59,21 @@ def _go(name: str) -> Callable[[], Program]:
 
 
 def _node() -> Program:
+    return _process("node", str(npm_installed(_SOURCES / "node") / "scenarios.js"))
+
+
+def npm_installed(sources: Path) -> Path:
+    """Returns a copy of a directory, with the packages that its `package.json` names."""
     if shutil.which("npm") is None:
         pytest.skip("npm is not installed")
 
     def install(where: Path) -> None:
-        shutil.copytree(_SOURCES / "node", where, dirs_exist_ok=True)
+        shutil.copytree(sources, where, dirs_exist_ok=True)
         done = _run(["npm", "install", "--no-audit", "--no-fund", "--no-package-lock", "--prefer-offline"], where)
         if done.returncode != 0:
-            pytest.skip(f"npm could not get kafkajs: {done.stderr.splitlines()[-1:]}")
+            pytest.skip(f"npm could not get the packages of {sources.name}: {done.stderr.splitlines()[-1:]}")
 
-    return _process("node", str(built_once(_CACHE, sorted((_SOURCES / "node").iterdir()), install) / "scenarios.js"))
+    return built_once(_CACHE, sorted(sources.iterdir()), install)
 
 
 def _run(command: list[str], where: Path) -> subprocess.CompletedProcess[str]:

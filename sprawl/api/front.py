@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, Protocol
 
 from sprawl.api.problems import Problem
+from sprawl.api.proxies import Proxies
 from sprawl.reporting.http import HttpPage, HttpRequest
 
 log = logging.getLogger(__name__)
@@ -34,22 +35,26 @@ class HttpService(Protocol):
 
 
 class HttpFront:
-    def __init__(self, *services: HttpService, local: bool, names: Collection[str] = ()) -> None:
+    def __init__(
+        self, *services: HttpService, local: bool, names: Collection[str] = (), proxies: Proxies | None = None
+    ) -> None:
         """The first service that has a path answers its requests. `local`: only this machine reaches the address.
         `names` are those of a proxy."""
         self._services = services
         self._local = local
         self._names = names
+        self._proxies = proxies or Proxies()
 
     def serves(self, path: str) -> bool:
-        return any(each.serves(path) for each in self._services)
+        return any(service.serves(self._proxies.own_path(path)) for service in self._services)
 
-    async def answer(self, request: HttpRequest) -> HttpPage:
-        service = next(each for each in self._services if each.serves(request.path))
+    async def answer(self, received: HttpRequest) -> HttpPage:
+        request = self._proxies.as_sent(received)
+        service = next(service for service in self._services if service.serves(request.path))
         try:
-            if self._local and (name := misdirected_host(request.headers, self._names)):
-                told = f"this node serves only its own machine, but the request is for {name!r}"
-                raise Problem(421, f"{told}: if a proxy passes it on, add this name to sprawl.http.names")
+            if self._local and (name := misdirected_host(received.headers, self._names)):
+                reason = f"this node serves only its own machine, but the request is for {name!r}"
+                raise Problem(421, f"{reason}: if a proxy passes it on, add this name to sprawl.http.names")
             if service.changes and request.method not in SAFE and (site := foreign_site(request.headers, self._names)):
                 raise Problem(403, f"a page of another site ({site}) may not change {service.changes}")
             return await service.respond(request)

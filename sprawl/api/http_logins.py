@@ -15,11 +15,13 @@ import hmac
 import json
 from asyncio.tasks import sleep
 from collections import OrderedDict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from sprawl.api.admission import ConsoleAdmission
 from sprawl.api.problems import Problem
+from sprawl.api.proxies import proxy_ends_tls
 from sprawl.config.access import PLAIN, SCRAM, ListenerLogins
 from sprawl.config.listeners import is_loopback
 from sprawl.quorum.security_image import SecurityImage
@@ -38,6 +40,16 @@ _RENEWED_AFTER_MS: Final = 300_000
 _CHALLENGE: Final = 'Basic realm="sprawl", charset="UTF-8"'
 _CHALLENGE_TO_SCRIPTS: Final = 'Session realm="sprawl"'
 """Browsers answer the usual challenge with a dialog of their own."""
+_GROUP_BYTES: Final = 2000
+"""Room for groups in a cookie. Browsers drop cookies above 4 KiB, and nginx refuses answers with more headers."""
+_NEEDS_TLS: Final = (
+    "passwords need TLS between machines: start the node with --http https://HOST:PORT, or name the proxy that ends "
+    "TLS in sprawl.http.trusted.proxies"
+)
+
+
+class NotAdmitted(Exception):
+    """A person has proved a name to the identity provider, but gets no session."""
 
 
 class HttpLogins:
@@ -52,12 +64,17 @@ class HttpLogins:
         required: bool,
         secret: bytes,
         cookie: str = "sprawl",
+        admission: ConsoleAdmission | None = None,
+        insecure: bool = False,
     ) -> None:
         """`security` returns the present SCRAM credentials. `principal_of` is None if the server speaks plain text.
         `secret` is the cluster's. `cookie` is the name of the session cookie. Clusters on one host need different
-        names."""
+        names. `admission` is None without an identity provider. `insecure` lets programs on other machines send
+        passwords as clear text."""
         self._sessions = HttpSessions(secret, self._credentials_of)
-        self._cookie = cookie if principal_of is None else f"__Host-{cookie}"
+        self._cookie = cookie
+        self._admission = admission
+        self._insecure = insecure
         self._listeners = listeners
         self._security = security
         self._runtime = runtime
@@ -68,10 +85,12 @@ class HttpLogins:
         self._verified: OrderedDict[tuple[str, ScramMechanism], tuple[ScramCredential, bytes]] = OrderedDict()
         """Passwords that were right, as hashes under a key of this run, with the credentials that they fitted."""
 
-    async def identify(self, request: HttpRequest) -> Principal:
-        """Raises `Problem` with status 401."""
+    async def identify(self, request: HttpRequest, *, required: bool | None = None) -> Principal:
+        """`required` replaces the constructor's value for another address. Raises `Problem`."""
         header = request.headers.get("authorization", "")
         if header:
+            if not self._insecure and not self.may_open(request.headers, request.client_host):
+                raise Problem(403, _NEEDS_TLS)
             scheme, _, token = header.partition(" ")
             if scheme.lower() == "bearer":
                 user = self._sessions.user_of(token)
@@ -83,9 +102,9 @@ class HttpLogins:
             return Principal("User", user)
         session = self._session(request.headers)
         if session is not None:
-            return Principal("User", session.user)
+            return session.principal
         principal = ANONYMOUS if self._principal_of is None else self._by_certificate(request, self._principal_of)
-        if principal == ANONYMOUS and self._required:
+        if principal == ANONYMOUS and (self._required if required is None else required):
             challenge = _CHALLENGE_TO_SCRIPTS if "x-requested-with" in request.headers else _CHALLENGE
             reason = "log in with the name and password of a Kafka user, or with a client certificate"
             raise _refusal(reason, challenge)
@@ -103,62 +122,93 @@ class HttpLogins:
     @property
     def has_users(self) -> bool:
         """Returns True if callers can log in by password."""
-        return any(name in (PLAIN, *SCRAM) for each in self._listeners.values() for name in each.mechanisms)
+        return not self._mechanisms().isdisjoint((PLAIN, *SCRAM))
 
-    async def open_session(self, user: str, password: str, client_host: str) -> str:
+    def _mechanisms(self) -> set[str]:
+        """With an identity provider, SCRAM users can log in whatever the listeners take: programs need a way in."""
+        enabled = {name for listener in self._listeners.values() for name in listener.mechanisms}
+        return enabled.union(SCRAM) if self._admission is not None and self._security().scram else enabled
+
+    async def open_session(self, user: str, password: str, headers: Mapping[str, str], client_host: str) -> str:
         """Returns the value of `Set-Cookie` for a new session. Raises `Problem`."""
-        if not self.may_open(client_host):
-            raise Problem(403, "passwords need TLS between machines: start the node with --http https://HOST:PORT")
+        if not self.may_open(headers, client_host):
+            raise Problem(403, _NEEDS_TLS)
         await self._check(user, password, client_host, _CHALLENGE_TO_SCRIPTS)
-        return self.session_of(user)
+        return self._new_session(user, frozenset(), headers)
 
-    @property
-    def encrypted(self) -> bool:
-        return self._principal_of is not None
+    def open_session_of(self, person: Principal, headers: Mapping[str, str]) -> str:
+        """Returns the value of `Set-Cookie` for a person of the identity provider. Raises `NotAdmitted`."""
+        has_password = self._has_password(person.name)
+        if self._admission is None or not self._admission.admits(person, has_password=has_password):
+            clash = ", and a Kafka user with a password has the same name" if has_password else ""
+            raise NotAdmitted(f"sprawl.openid.allowed names neither the person nor one of these groups{clash}")
+        for groups in (person.groups, self._admission.groups_in_use(person.groups)):
+            if len(json.dumps(list(groups))) <= _GROUP_BYTES:
+                return self._new_session(person.name, groups, headers)
+        raise NotAdmitted(f"ACLs name so many of these groups that they exceed {_GROUP_BYTES} bytes: use fewer groups")
 
-    def may_open(self, client_host: str) -> bool:
+    def is_encrypted(self, headers: Mapping[str, str]) -> bool:
+        """Returns True if the client speaks TLS, with this node or with a proxy."""
+        return self._principal_of is not None or proxy_ends_tls(headers)
+
+    def may_open(self, headers: Mapping[str, str], client_host: str) -> bool:
         """Returns False if passwords and cookies would cross a network as clear text."""
-        return self.encrypted or is_loopback(client_host)
+        return self.is_encrypted(headers) or is_loopback(client_host)
 
-    def session_of(self, user: str) -> str:
-        """Returns the value of `Set-Cookie` for a new session of a user who has proved the name."""
+    def _new_session(self, user: str, groups: frozenset[str], headers: Mapping[str, str]) -> str:
         now_ms = self._runtime.clock.wall_ms()
-        return self._set_cookie(HttpSession(self._runtime.token_bytes(_ID_BYTES).hex(), user, now_ms, now_ms))
+        session = HttpSession(self._runtime.token_bytes(_ID_BYTES).hex(), user, now_ms, now_ms, sorted(groups))
+        return self._set_cookie(session, headers)
 
-    def short_name(self, what: str) -> str:
-        return f"{self._cookie}-{what}"
+    def login_state(self, headers: Mapping[str, str]) -> str:
+        """Returns the state of the login that this browser has begun at the identity provider, if any."""
+        return _cookie_in(headers, f"{self._cookie_name(headers)}-login")
 
-    def short_cookie(self, what: str, value: str, seconds: int) -> str:
-        """Returns the value of `Set-Cookie` for a cookie that also comes with links from other sites. 0 seconds remove
-        it."""
-        secure = "; Secure" if self.encrypted else ""
-        return f"{self.short_name(what)}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}"
+    def login_cookie(self, headers: Mapping[str, str], state: str, seconds: int) -> str:
+        """Returns the value of `Set-Cookie` for that state. The cookie also comes with links from other sites. 0
+        seconds remove it."""
+        secure = "; Secure" if self.is_encrypted(headers) else ""
+        return f"{self._cookie_name(headers)}-login={state}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}"
 
     def close_session(self, headers: Mapping[str, str]) -> str:
         """Returns the value of `Set-Cookie` that removes the cookie."""
         session = self._session(headers)
         if session is not None:
             self._sessions.close(session)
-        return self._set_cookie(None)
+        return self._set_cookie(None, headers)
 
     def renewal(self, headers: Mapping[str, str]) -> str:
         """Returns the value of `Set-Cookie` that keeps a session from being idle; empty if it is not due."""
-        session, now_ms = self._session(headers), self._runtime.clock.wall_ms()
+        session = self._session(headers)
+        now_ms = self._runtime.clock.wall_ms()
         if session is None or now_ms - session.used_ms < _RENEWED_AFTER_MS:
             return ""
-        return self._set_cookie(replace(session, used_ms=now_ms))
+        return self._set_cookie(replace(session, used_ms=now_ms), headers)
 
     def has_session(self, headers: Mapping[str, str]) -> bool:
         return self._session(headers) is not None
 
     def _session(self, headers: Mapping[str, str]) -> HttpSession | None:
-        token = cookie_in(headers, self._cookie)
-        return self._sessions.find(token, self._runtime.clock.wall_ms()) if token else None
+        """The session of a person ends as soon as the person would no longer be admitted."""
+        token = _cookie_in(headers, self._cookie_name(headers))
+        session = self._sessions.find(token, self._runtime.clock.wall_ms()) if token else None
+        if session is None or (not session.groups and self._has_password(session.user)):
+            return session
+        is_admitted = self._admission is not None and self._admission.admits(session.principal, has_password=False)
+        return session if is_admitted else None
 
-    def _set_cookie(self, session: HttpSession | None) -> str:
-        secure = "" if self._principal_of is None else "; Secure"
+    def _cookie_name(self, headers: Mapping[str, str]) -> str:
+        return f"__Host-{self._cookie}" if self.is_encrypted(headers) else self._cookie
+
+    def _set_cookie(self, session: HttpSession | None, headers: Mapping[str, str]) -> str:
+        secure = "; Secure" if self.is_encrypted(headers) else ""
         token, seconds = ("", 0) if session is None else (self._sessions.token(session), LIFETIME_MS // 1000)
-        return f"{self._cookie}={token}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"
+        return f"{self._cookie_name(headers)}={token}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"
+
+    def _has_password(self, user: str) -> bool:
+        scram = self._security().scram
+        has_scram = any((user, mechanism) in scram for mechanism in ScramMechanism)
+        return has_scram or any(user in listener.users for listener in self._listeners.values())
 
     def _credentials_of(self, user: str) -> bytes:
         """Returns a digest of the passwords of a user, which differs after any of them has changed."""
@@ -186,7 +236,7 @@ class HttpLogins:
         for listener in self._listeners.values():
             if PLAIN in listener.mechanisms and await self._is_plain(listener.users, user, password):
                 return True
-        enabled = {name for listener in self._listeners.values() for name in listener.mechanisms}
+        enabled = self._mechanisms()
         for mechanism in ScramMechanism:
             if mechanism.sasl_name in enabled and await self._fits(mechanism, user, password):
                 return True
@@ -220,7 +270,7 @@ class HttpLogins:
         return found and known is not None
 
 
-def cookie_in(headers: Mapping[str, str], wanted: str) -> str:
+def _cookie_in(headers: Mapping[str, str], wanted: str) -> str:
     """Returns an empty text if the request has no such cookie."""
     cookies = (each.strip().partition("=") for each in headers.get("cookie", "").split(";"))
     return next((value for name, _, value in cookies if name == wanted), "")
@@ -259,6 +309,11 @@ class HttpSession:
     began_ms: int
     used_ms: int
     """Time of the use for which the token was made."""
+    groups: Sequence[str] = ()
+
+    @property
+    def principal(self) -> Principal:
+        return Principal("User", self.user, groups=frozenset(self.groups))
 
 
 class HttpSessions:
@@ -269,7 +324,9 @@ class HttpSessions:
         """Sessions that were closed on this node. Browsers forget them; other nodes accept them until they are idle."""
 
     def token(self, session: HttpSession) -> str:
-        content = json.dumps([session.id, session.user, session.began_ms, session.used_ms], ensure_ascii=False).encode()
+        """Leaves out an empty list of groups, so that nodes of version 0.1 accept the token."""
+        fields = [session.id, session.user, session.began_ms, session.used_ms]
+        content = json.dumps([*fields, session.groups] if session.groups else fields, ensure_ascii=False).encode()
         return f"{url_text(content)}.{url_text(self._signature(session.user, content))}"
 
     def find(self, token: str, now_ms: int) -> HttpSession | None:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sprawl.api.declarations import ApiCall, HttpRoutes, Parameter, route
 from sprawl.api.http_logins import HttpLogins
 from sprawl.api.problems import Problem
-from sprawl.api.shapes import boolean, integer, nullable, obj, text
+from sprawl.api.shapes import array, boolean, integer, nullable, obj, text
 from sprawl.config.identity import Identity
 
 if TYPE_CHECKING:
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 SESSION = obj(
     {
         "principal": text("The caller as ACLs name it, for example `User:ann`."),
+        "groups": array(text(), "The caller's groups at the identity provider, for example `Group:billing`."),
         "logged_in": boolean("True if the caller has a session."),
         "has_users": boolean("True if callers can log in."),
         "node": integer("Node id of the node that answers."),
@@ -48,6 +49,7 @@ class LoginRoutes(HttpRoutes):
         """The caller, as this node sees it."""
         return {
             "principal": str(call.caller.principal),
+            "groups": sorted(call.caller.principal.groups),
             "logged_in": self._logins.has_session(call.headers),
             "has_users": self._logins.has_users or self._openid is not None,
             "node": self._identity.node_id,
@@ -87,7 +89,7 @@ class LoginRoutes(HttpRoutes):
     async def log_in(self, call: ApiCall) -> None:
         """Log in as a Kafka user. The answer sets a cookie for all nodes of the cluster."""
         body = call.body
-        cookie = await self._logins.open_session(body["user"], body["password"], call.caller.client_host)
+        cookie = await self._logins.open_session(body["user"], body["password"], call.headers, call.caller.client_host)
         call.answer_headers.append(("Set-Cookie", cookie))
 
     @route("DELETE", "/v1/session", needs_login=False)

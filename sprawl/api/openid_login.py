@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import urlsplit
 
-from sprawl.api.http_logins import HttpLogins, cookie_in, url_text
+from sprawl.api.http_logins import HttpLogins, NotAdmitted, url_text
 from sprawl.config.openid import CALLBACK
 from sprawl.runtime import Runtime
 from sprawl.security.openid import CodeRefused, OpenIdProvider, ProviderUnavailable
@@ -29,8 +29,11 @@ _PRIVATE: Final = (("Cache-Control", "no-store"), ("Referrer-Policy", "no-referr
 
 
 class OpenIdLogin:
-    def __init__(self, provider: OpenIdProvider, logins: HttpLogins, runtime: Runtime, secret: bytes) -> None:
-        """`secret` is the cluster's."""
+    def __init__(
+        self, provider: OpenIdProvider, logins: HttpLogins, runtime: Runtime, secret: bytes, prefix: str = ""
+    ) -> None:
+        """`secret` is the cluster's. `prefix` is the path under which browsers see this node."""
+        self._prefix = prefix
         self._provider = provider
         self._logins = logins
         self._runtime = runtime
@@ -43,8 +46,8 @@ class OpenIdLogin:
 
     async def begin(self, headers: Mapping[str, str], client_host: str) -> Headers:
         """Returns the headers that send the browser to the provider, or back to the console with a reason."""
-        if not self._logins.may_open(client_host):
-            return self._back("insecure")
+        if not self._logins.may_open(headers, client_host):
+            return self._back(headers, "insecure")
         state = f"{self._runtime.clock.wall_ms()}.{self._runtime.token_bytes(_RANDOM_BYTES).hex()}"
         challenge = url_text(hashlib.sha256(self._derived("verifier", state).encode()).digest())
         try:
@@ -53,22 +56,22 @@ class OpenIdLogin:
             )
         except ProviderUnavailable as problem:
             log.warning("login with %s is not possible: %s", self._provider.rules.issuer, problem)
-            return self._back("unavailable")
-        cookie = self._logins.short_cookie("login", state, _LOGIN_MS // 1000)
+            return self._back(headers, "unavailable")
+        cookie = self._logins.login_cookie(headers, state, _LOGIN_MS // 1000)
         return ("Location", url), ("Set-Cookie", cookie), *_PRIVATE
 
     async def end(self, headers: Mapping[str, str], answer: Mapping[str, str], client_host: str) -> Headers:
         """Takes the provider's answer. Returns the headers that lead to the console, with a session or a reason."""
-        state = cookie_in(headers, self._logins.short_name("login"))
+        state = self._logins.login_state(headers)
         if not state or not hmac.compare_digest(state.encode(), answer["state"].encode()) or self._is_old(state):
-            return self._back("expired")
+            return self._back(headers, "expired")
         if answer["iss"] not in ("", self._provider.rules.issuer):  # RFC 9207
-            return self._back("refused")
+            return self._back(headers, "refused")
         if answer["error"] or not answer["code"]:
             log.info("login with %s ended: %r", self._provider.rules.issuer, answer["error"][:100])
-            return self._back("refused")
+            return self._back(headers, "refused")
         try:
-            user = await self._provider.user_of(
+            person = await self._provider.user_of(
                 answer["code"],
                 self._redirect_url(headers),
                 self._derived("nonce", state),
@@ -76,27 +79,30 @@ class OpenIdLogin:
             )
         except ProviderUnavailable as problem:
             log.warning("login with %s failed: %s", self._provider.rules.issuer, problem)
-            return self._back("unavailable")
+            return self._back(headers, "unavailable")
         except CodeRefused as problem:
             log.warning("login with %s refused for %s: %s", self._provider.rules.issuer, client_host, problem)
-            return self._back("refused")
-        session = self._logins.session_of(user)
-        return ("Location", _CONSOLE), ("Set-Cookie", session), ("Set-Cookie", self._ended()), *_PRIVATE
+            return self._back(headers, "refused")
+        try:
+            session = self._logins.open_session_of(person, headers)
+        except NotAdmitted as problem:
+            log.warning("console login of %r with groups %s refused: %s", str(person), sorted(person.groups), problem)
+            return self._back(headers, "unwanted")
+        log.info("console login of %r with groups %s from %s", str(person), sorted(person.groups), client_host)
+        return ("Set-Cookie", session), *self._back(headers)
 
-    def _back(self, reason: str) -> Headers:
-        """The console has the text for each reason."""
-        return ("Location", f"{_CONSOLE}#/login/{reason}"), ("Set-Cookie", self._ended()), *_PRIVATE
-
-    def _ended(self) -> str:
-        return self._logins.short_cookie("login", "", 0)
+    def _back(self, headers: Mapping[str, str], refusal: str = "") -> Headers:
+        """Ends the login, and leads to the console, which has a text for each refusal."""
+        location = f"{self._prefix}{_CONSOLE}#/login/{refusal}" if refusal else f"{self._prefix}{_CONSOLE}"
+        return ("Location", location), ("Set-Cookie", self._logins.login_cookie(headers, "", 0)), *_PRIVATE
 
     def _is_old(self, state: str) -> bool:
         began = state.partition(".")[0]
         return not began.isdecimal() or not 0 <= self._runtime.clock.wall_ms() - int(began) <= _LOGIN_MS
 
     def _redirect_url(self, headers: Mapping[str, str]) -> str:
-        scheme = "https" if self._logins.encrypted else "http"
-        return self._provider.rules.redirect_url or f"{scheme}://{headers.get('host', '')}{CALLBACK}"
+        scheme = "https" if self._logins.is_encrypted(headers) else "http"
+        return self._provider.rules.redirect_url or f"{scheme}://{headers.get('host', '')}{self._prefix}{CALLBACK}"
 
     def _derived(self, what: str, state: str) -> str:
         return url_text(hmac.digest(self._key, f"{what} {state}".encode(), "sha256"))

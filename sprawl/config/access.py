@@ -67,6 +67,12 @@ class BearerConfig:
         INT, 30, "Largest difference between the clocks of broker and issuer.", at_least(0)
     )
     sasl_oauthbearer_sub_claim_name: str = setting(STRING, "sub", "The claim that holds the user's name.")
+    sprawl_oauthbearer_groups_claim_name: str = setting(
+        STRING,
+        "groups",
+        "The claim that holds the user's groups, which ACLs name as `Group:NAME`: for Kafka clients and for the "
+        "console. Dots lead into objects, as in `realm_access.roles`. Empty: no groups.",
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +90,7 @@ class BearerRules:
     """Times are in seconds."""
     backoff: float
     longest_backoff: float
+    groups_claim: str = ""
 
 
 def bearer_rules(own: BearerConfig, names: Callable[[str], str], *, insecure: bool) -> BearerRules:
@@ -101,6 +108,7 @@ def bearer_rules(own: BearerConfig, names: Callable[[str], str], *, insecure: bo
         own.sasl_oauthbearer_jwks_endpoint_refresh_ms / 1000,
         own.sasl_oauthbearer_jwks_endpoint_retry_backoff_ms / 1000,
         own.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms / 1000,
+        own.sprawl_oauthbearer_groups_claim_name,
     )
 
 
@@ -348,7 +356,7 @@ _AUTHORIZERS: Final = frozenset(
 _PRINCIPAL: Final = re.compile(r"[^:]+:.+", re.DOTALL)
 
 
-def _principals(text: str) -> frozenset[str]:
+def principals_in(text: str) -> frozenset[str]:
     """Splits at semicolons, because the subjects of certificates have commas."""
     return frozenset(each.strip() for each in text.split(";")) - {""}
 
@@ -371,10 +379,10 @@ class AccessConfig:
         STRING,
         "",
         "Principals that may do everything without ACLs, separated by semicolons, such as "
-        "`User:admin;User:CN=ops,O=Example`.",
+        "`User:admin;User:CN=ops,O=Example;Group:operators`.",
         Allowed(
             "principals such as User:admin, separated by semicolons",
-            lambda text: all(_PRINCIPAL.fullmatch(each) for each in _principals(text)),
+            lambda text: all(_PRINCIPAL.fullmatch(each) for each in principals_in(text)),
         ),
     )
     allow_everyone_if_no_acl_found: bool = setting(BOOLEAN, False, "Allows everything on resources without ACLs.")
@@ -390,4 +398,4 @@ class AccessConfig:
 
     @property
     def super_principals(self) -> frozenset[str]:
-        return _principals(self.super_users)
+        return principals_in(self.super_users)

@@ -36,7 +36,7 @@ from sprawl.config.definitions import (
     one_of,
     setting,
 )
-from sprawl.config.http_settings import HttpConfig
+from sprawl.config.http_settings import PATH_PREFIX, HttpConfig
 from sprawl.config.identity import SECRET_FILE
 from sprawl.config.listeners import (
     CONNECTION_LIMITS,
@@ -381,6 +381,8 @@ class BrokerConfig(
             if problem is not None:
                 raise self._error(*problem)
         _ = self.endpoints, self.logins, self.http_listeners, self.seeds, self.listener_limits
+        if self.openid is not None and not PATH_PREFIX.test(self.redirect_prefix):
+            raise self._error("sprawl.openid.redirect.url", f"before /v1/ there may only be {PATH_PREFIX.words}.")
 
     def _error(self, name: str, problem: str) -> ConfigError:
         return ConfigError(name, self.given.get(name), problem, self.sources.get(name, ""))
@@ -497,7 +499,7 @@ class BrokerConfig(
         """Address for status and metrics; None if there is none. Raises `ConfigError`."""
         return http_address(
             self.sprawl_http_listener,
-            insecure=self.sprawl_insecure,
+            insecure=self.sprawl_insecure or bool(self.sprawl_http_trusted_proxies),
             source=self.sources.get(HTTP_LISTENER, ""),
         )
 
@@ -507,7 +509,7 @@ class BrokerConfig(
         return http_address(
             self.sprawl_schema_registry_listener,
             setting=REGISTRY_LISTENER,
-            insecure=self.sprawl_insecure,
+            insecure=self.sprawl_insecure or bool(self.sprawl_http_trusted_proxies),
             source=self.sources.get(REGISTRY_LISTENER, ""),
         )
 
@@ -521,7 +523,9 @@ class BrokerConfig(
         reached = [each for each in self.all_endpoints if not is_loopback(each.host)]
         found = {each.name: lack_of(each, self.knows_clients_of(each)) for each in reached}
         for http in self.http_listeners:
-            if not is_loopback(http.host) and not (http.encrypted and self.http_needs_login):
+            encrypted = http.encrypted or (bool(self.sprawl_http_trusted_proxies) and not self.sprawl_insecure)
+            needs_login = self.http_needs_login if http is self.http else self.registry_needs_login
+            if not is_loopback(http.host) and not (encrypted and needs_login):
                 found[HTTP] = "needs no login, or does not encrypt it"
         return tuple(f"{name} {lack}" for name, lack in found.items() if lack)
 
@@ -531,11 +535,22 @@ class BrokerConfig(
 
     @property
     def http_needs_login(self) -> bool:
-        """Returns True if callers of the HTTP API must log in: where other machines reach it, and where every Kafka
-        client has to log in. Health checks and metrics never need a login."""
+        """Returns True if callers of the HTTP API must log in. Health checks and metrics never need a login."""
+        return bool(self.sprawl_openid_issuer) or self.registry_needs_login
+
+    @property
+    def registry_needs_login(self) -> bool:
+        """Returns True if other machines reach an HTTP address, or if every Kafka client has to log in.
+
+        An identity provider does not close the registry's own address, because serializers cannot log in there."""
         if not self.sprawl_insecure and not all(is_loopback(each.host) for each in self.http_listeners):
             return True
         return all(self.knows_clients_of(each) for each in self.endpoints)
+
+    @property
+    def http_path_prefix(self) -> str:
+        """Returns the path under which a proxy shows this node, without a slash at its end."""
+        return self.sprawl_http_path_prefix.rstrip("/") or (self.redirect_prefix if self.sprawl_openid_issuer else "")
 
     @property
     def http_asks_for_certificate(self) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ipaddress
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -9,6 +11,12 @@ from typing import Final
 from urllib.parse import quote, unquote
 
 from sprawl.config.definitions import INT, LIST, PASSWORD, STRING, Allowed, at_least, parses, setting
+
+_PREFIX: Final = re.compile(r"(?!/(?:v1|console|iceberg|subjects|schemas|config)(?:/|$))(?:/\w[\w.~-]*)*/?", re.ASCII)
+PATH_PREFIX: Final = Allowed(
+    "a path such as /kafka that does not begin with /v1, /console, /iceberg, /subjects, /schemas or /config",
+    lambda path: _PREFIX.fullmatch(path) is not None,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -22,6 +30,20 @@ class HttpConfig:
         "Names by which a proxy on this machine passes on requests, such as `kafka.example.com`. A node whose HTTP "
         "address only this machine reaches, and that asks for no login, refuses other names, because a page in a "
         "browser could use them to reach it.",
+    )
+    sprawl_http_trusted_proxies: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "Addresses or ranges of proxies, such as `10.0.0.0/8`, whose headers `X-Forwarded-For`, `X-Forwarded-Proto` "
+        "and `X-Forwarded-Host` count. With them, a proxy may end TLS for the HTTP address.",
+        Allowed("a list of IP addresses or ranges", lambda value: parses(_address_range, *value)),
+    )
+    sprawl_http_path_prefix: str = setting(
+        STRING,
+        "",
+        "Path under which a proxy shows this node, such as `/kafka`. The node serves all paths with and without it. "
+        "Empty: as in `sprawl.openid.redirect.url`, or none.",
+        PATH_PREFIX,
     )
     sprawl_metrics_series_max: int = setting(
         INT, 1000, "Largest number of label sets of a metric. Further ones are combined under `other`.", at_least(1)
@@ -66,6 +88,11 @@ class HttpConfig:
         "Kafka Connect for the web console: `http://HOST:PORT`, with a login as `http://USER:PASSWORD@HOST:PORT`. "
         "Several workers are separated by commas. Empty: none.",
     )
+
+
+def _address_range(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
+    """Raises `ValueError`."""
+    return ipaddress.ip_network(text, strict=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -176,7 +176,8 @@ def http_address(
             setting,
             text,
             f"{host or 'every address'} can be reached from other machines, and HTTP does not encrypt. "
-            "Use https://, or 127.0.0.1, or accept the risk with --insecure (sprawl.insecure=true).",
+            "Use https://, or 127.0.0.1, or name a proxy that ends TLS in sprawl.http.trusted.proxies, or accept the "
+            "risk with --insecure (sprawl.insecure=true).",
             source,
         )
     return HttpAddress(host, int(match[3]), match[1] == "https")

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 from urllib.parse import urlsplit
 
-from sprawl.config.access import BearerRules, SaslConfig
-from sprawl.config.definitions import LIST, PASSWORD, STRING, ConfigError, setting
+from sprawl.config.access import BearerRules, SaslConfig, principals_in
+from sprawl.config.definitions import LIST, PASSWORD, STRING, Allowed, ConfigError, setting
 from sprawl.config.listeners import is_loopback
 
 _ISSUER: Final = "sprawl.openid.issuer"
 _RETURN: Final = "sprawl.openid.redirect.url"
 CALLBACK: Final = "/v1/session/openid/callback"
+_ALLOWED: Final = re.compile(r"Group:[^*]+|User:(?:[^*]+|\*|\*@[^*@]+)")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -23,6 +25,16 @@ class OpenIdConfig:
         "",
         "Identity provider with which people log in to the console: its issuer URL, such as "
         "`https://id.example.com/realms/staff`. Empty: none.",
+    )
+    sprawl_openid_allowed: str = setting(
+        STRING,
+        "",
+        "People of the identity provider who may log in, separated by semicolons: `Group:NAME`, `User:NAME`, "
+        "`User:*@DOMAIN`, or `User:*` for all. Empty: users and groups that an ACL or `super.users` names.",
+        Allowed(
+            "Group:NAME, User:NAME, User:*@DOMAIN or User:*, separated by semicolons",
+            lambda text: all(map(_ALLOWED.fullmatch, principals_in(text))),
+        ),
     )
     sprawl_openid_client_id: str = setting(STRING, "sprawl", "Name by which the identity provider knows the console.")
     sprawl_openid_client_secret: str = setting(
@@ -35,8 +47,13 @@ class OpenIdConfig:
         STRING,
         "",
         f"Address to which the identity provider sends people back, ending in `{CALLBACK}`. Empty: on the host that "
-        "the browser uses. Needed behind a proxy that adds TLS.",
+        "the browser uses. Needed behind a proxy that does not tell it.",
     )
+
+    @property
+    def redirect_prefix(self) -> str:
+        """Returns the path that stands before the console's own paths in `sprawl.openid.redirect.url`."""
+        return urlsplit(self.sprawl_openid_redirect_url).path.removesuffix(CALLBACK)
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +66,8 @@ class OpenIdRules:
     user_claim: str
     """The claim that names the user, as in the tokens of Kafka clients."""
     skew_ms: int
+    groups_claim: str
+    allowed: frozenset[str]
 
 
 def openid_rules(
@@ -65,7 +84,7 @@ def openid_rules(
     redirect = own.sprawl_openid_redirect_url
     if redirect:
         _check(_RETURN, redirect, insecure=True)
-        if urlsplit(redirect).path != CALLBACK:
+        if not urlsplit(redirect).path.endswith(CALLBACK):
             raise ConfigError(_RETURN, redirect, f"must end in {CALLBACK}")
     if "openid" not in own.sprawl_openid_scopes:
         raise ConfigError("sprawl.openid.scopes", ",".join(own.sprawl_openid_scopes), "must contain openid")
@@ -78,6 +97,8 @@ def openid_rules(
         redirect,
         sasl.sasl_oauthbearer_sub_claim_name if known is None else known.user_claim,
         sasl.sasl_oauthbearer_clock_skew_seconds * 1000 if known is None else known.skew_ms,
+        sasl.sprawl_oauthbearer_groups_claim_name,
+        principals_in(own.sprawl_openid_allowed),
     )
 
 

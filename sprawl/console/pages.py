@@ -1,6 +1,7 @@
 """Serves the files of the web console, and the start page that leads to everything on the HTTP port.
 
-Paths of files contain a hash of all files. Browsers keep them for good, and get new ones after an upgrade.
+Paths of files contain a hash of all files. Browsers keep them for good, and get new ones after an upgrade. All links
+are relative, so that a proxy can show the console under any path.
 """
 
 from __future__ import annotations
@@ -60,9 +61,21 @@ def console_pages(files: FileSystem) -> Pages:
     base = f"{PATH}{digest.hexdigest()[:12]}/"
     pages = {f"{base}{name}": _page(name, data, _KEPT) for name, data in found.items() if not name.endswith(".html")}
     for path, name in (("/", _START), (PATH, _INDEX)):
-        pages[path] = _page(name, found[name].replace(b"{base}", base.encode()), _ASKED_AGAIN)
-    pages[PATH.rstrip("/")] = HttpPage(308, _TYPES[".html"], b"", (("Location", PATH),))
+        pages[path] = _page(name, found[name].replace(b"{base}", base.removeprefix(path).encode()), _ASKED_AGAIN)
+    pages[PATH.rstrip("/")] = _moved_to(PATH.lstrip("/"))
     return {path: partial(_same, page) for path, page in pages.items()}
+
+
+def with_prefix(pages: Pages, prefix: str) -> Pages:
+    """Returns the pages under their own paths and under `prefix`, for proxies that pass the prefix on."""
+    if not prefix:
+        return pages
+    prefixed = {prefix + path: page for path, page in pages.items()}
+    return {prefix: partial(_moved_to, f"{prefix}/"), **prefixed, **pages}
+
+
+def _moved_to(location: str) -> HttpPage:
+    return HttpPage(308, _TYPES[".html"], b"", (("Location", location),))
 
 
 def _contents(files: FileSystem, directory: str, prefix: str = "") -> Iterator[tuple[str, bytes]]:

@@ -19,6 +19,7 @@ from sprawl.quorum.security_changes import SaltedPassword, ScramChange, TokenLif
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import ANONYMOUS, Authorizer, Operation, Principal, Resource, ResourceType
+from sprawl.security.acl import Permission
 from sprawl.security.scram import DelegationToken, TokenPasswords
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
@@ -101,6 +102,8 @@ class TokenHandlers(ApiHandlers):
             if any(each.principal_type != _USER for each in request.renewers) or owner.kind != _USER:
                 raise ApiError(ErrorCode.INVALID_PRINCIPAL_TYPE, "Owner and renewers must be users.")
             self._check_enabled()
+            if owner == requester:
+                self._check_groups_unrestricted(requester)
             token = security_changes.create_token(
                 self._new_id(),
                 str(owner),
@@ -170,6 +173,13 @@ class TokenHandlers(ApiHandlers):
             if (owners is None or owners & _parties(token)) and self._may_describe(context, token)
         ]
         return DescribeDelegationTokenResponse(tokens=found)
+
+    def _check_groups_unrestricted(self, owner: Principal) -> None:
+        """A token has no groups, so it would escape an ACL that denies something to a group. Raises `ApiError`."""
+        for entry in self._image().security.acls.values() if owner.groups else ():
+            if entry.permission is Permission.DENY and entry.principal in owner.groups:
+                message = f"{owner} gets no token, because an ACL denies something to {entry.principal}."
+                raise ApiError(ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED, message)
 
     def _check_enabled(self) -> None:
         if not self._passwords.enabled:

@@ -29,8 +29,8 @@ from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.framing import FrameHeader, frame_response, parse_request_header
-from sprawl_protocol.message import Request, Response
-from sprawl_protocol.messages import REQUESTS, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse
+from sprawl_protocol.message import Request, Response, Struct, array, boolean, field, string
+from sprawl_protocol.messages import REQUESTS, EnvelopeRequest, EnvelopeResponse
 
 _CONTROLLER_TIMEOUT: Final = 30.0
 _ELECTION_SECONDS: Final = 10.0
@@ -210,17 +210,28 @@ class EnvelopeHandlers(ApiHandlers):
         )
 
 
+class PrincipalWithGroups(Struct, versions="0", flexible="0+"):
+    """Kafka's `DefaultPrincipalData` with a tagged field, which older nodes skip."""
+
+    type: str = field(string, default="")
+    name: str = field(string, default="")
+    token_authenticated: bool = field(boolean, default=False)
+    groups: list[str] = field(array(string), default_factory=list, tag=100, tagged="0+")
+
+
 def _packed(principal: Principal) -> bytes:
-    """Returns the principal as Kafka's brokers send it: a version and `DefaultPrincipalData`."""
-    data = DefaultPrincipalData(type=principal.kind, name=principal.name, token_authenticated=principal.by_token)
+    """Returns the principal as Kafka's brokers send it: a version and its data."""
+    data = PrincipalWithGroups(
+        type=principal.kind, name=principal.name, token_authenticated=principal.by_token, groups=list(principal.groups)
+    )
     return _PRINCIPAL_VERSION + data.encode(0)
 
 
 def _principal(packed: bytes) -> Principal:
     """Parses a principal, also in the form of version 0.1. Raises `ProtocolError`."""
     if packed.startswith(_PRINCIPAL_VERSION):
-        data = DefaultPrincipalData.parse(packed[len(_PRINCIPAL_VERSION) :], 0)
-        return Principal(data.type, data.name, data.token_authenticated)
+        data = PrincipalWithGroups.parse(packed[len(_PRINCIPAL_VERSION) :], 0)
+        return Principal(data.type, data.name, data.token_authenticated, frozenset(data.groups))
     kind, _, name = packed.decode(errors="replace").partition(":")
     return Principal(kind or "User", name or "ANONYMOUS")
 
@@ -241,7 +252,7 @@ def envelope_of(principal: Principal, host: str, name: str, given: Mapping[str, 
     client = name.encode()
     return EnvelopeRequest(
         request_data=_RPC_HEADER.pack(ERRAND, 0, 0, len(client)) + client + json.dumps(given).encode(),
-        request_principal=str(principal).encode(),
+        request_principal=_packed(principal) if principal.groups else str(principal).encode(),
         client_host_address=host.encode(),
     )
 

@@ -99,11 +99,14 @@ class Principal:
     name: str
     by_token: bool = field(default=False, compare=False)
     """The client has logged in by a delegation token of this user."""
+    groups: frozenset[str] = field(default=frozenset(), compare=False)
+    """The user's groups at an identity provider, as ACLs name them: `Group:billing`."""
 
     def __str__(self) -> str:
         return f"{self.kind}:{self.name}"
 
 
+GROUP_PREFIX: Final = "Group:"
 ANONYMOUS: Final = Principal("User", "ANONYMOUS")
 NODE: Final = "Node"
 """The kind of principal that only nodes of the cluster have, once they have proved it. They may do everything."""

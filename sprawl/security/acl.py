@@ -2,9 +2,9 @@
 
 `effect_of` returns the effect of one entry on a question: it forbids, allows, or does not apply for a given reason.
 Forbidding entries override allowing ones. Without either, the caller decides. Names match literally, by `*` or by
-prefix. Principals match exactly or by `User:*`. Hosts match exactly, by `*` or by a range such as 10.0.0.0/8. An IPv4
-address that a dual-stack socket shows as IPv6 (`::ffff:10.0.0.1`) matches entries for IPv4. Super users are a broker
-setting and unknown here.
+prefix. Principals match exactly, by `User:*` or by one of their groups. Hosts match exactly, by `*` or by a range such
+as 10.0.0.0/8. An IPv4 address that a dual-stack socket shows as IPv6 (`::ffff:10.0.0.1`) matches entries for IPv4.
+Super users are a broker setting and unknown here.
 """
 
 from __future__ import annotations
@@ -68,6 +68,8 @@ class AccessQuestion:
     resource: Resource
     host: str | None = None
     """None stands for an address that no entry names."""
+    groups: frozenset[str] = frozenset()
+    """Groups of the principal, such as `Group:billing`."""
 
 
 class AclEffect(enum.Enum):
@@ -85,13 +87,13 @@ class AclEffect(enum.Enum):
 def effect_of(entry: AclEntry, question: AccessQuestion) -> AclEffect:
     if not _matches_resource(entry, question.resource):
         return AclEffect.OTHER_RESOURCE
-    if entry.principal not in (question.principal, ANY_PRINCIPAL):
+    if entry.principal not in (question.principal, ANY_PRINCIPAL) and entry.principal not in question.groups:
         return AclEffect.OTHER_PRINCIPAL
     allows = entry.permission is Permission.ALLOW
     same = entry.operation in (Operation.ALL, question.operation)
     if not same and not (allows and entry.operation in _IMPLY.get(question.operation, ())):
         return AclEffect.OTHER_OPERATION
-    if not _matches_host(entry.host, question.host):
+    if not matches_host(entry.host, question.host):
         return AclEffect.OTHER_HOST
     return AclEffect.ALLOWS if allows else AclEffect.FORBIDS
 
@@ -115,7 +117,8 @@ def _matches_resource(entry: AclEntry, resource: Resource) -> bool:
     return entry.name in (resource.name, ANY_NAME)
 
 
-def _matches_host(hosts: str, host: str | None) -> bool:
+def matches_host(hosts: str, host: str | None) -> bool:
+    """`hosts` is an address, a range such as 10.0.0.0/8, or `*`."""
     if hosts in (ANY_HOST, host):
         return True
     address = None if host is None else _address(host)

@@ -46,6 +46,8 @@ _ANY_RESOURCE: Final = None
 
 Denied = Callable[[Requester, Operation, Resource], None]
 """Is told of each denial of an explicit request."""
+_DecisionKey = tuple[str, str, frozenset[str], str, Operation, ResourceType, str | None]
+"""Kind, name and groups of the principal, its host, the operation, and the type and name of the resource."""
 K = TypeVar("K")
 _NO_ENTRIES: Final[Mapping[UUID, AclEntry]] = {}
 
@@ -69,8 +71,8 @@ class AclAuthorizer:
         self._open_by_default = open_by_default
         self._index = AclIndex()
         self._indexed: Mapping[UUID, AclEntry] = {}
-        self._decisions: dict[tuple[str, str, str, Operation, ResourceType, str | None], bool] = {}
-        self._scopes: dict[tuple[str, str, Operation, ResourceType], Scope] = {}
+        self._decisions: dict[_DecisionKey, bool] = {}
+        self._scopes: dict[tuple[str, str, Operation, ResourceType, frozenset[str]], Scope] = {}
         self._version = 0
 
     @property
@@ -80,7 +82,8 @@ class AclAuthorizer:
 
     def authorize(self, requester: Requester, operation: Operation, resource: Resource, *, quiet: bool = False) -> bool:
         principal = requester.principal
-        key = (principal.kind, principal.name, requester.client_host, operation, resource.type, resource.name)
+        host = requester.client_host
+        key = (principal.kind, principal.name, principal.groups, host, operation, resource.type, resource.name)
         decision = self._decisions.get(key) if self._acls() is self._indexed else None
         if decision is None:
             decision = self._decide(principal, key)
@@ -90,38 +93,41 @@ class AclAuthorizer:
 
     def authorize_any(self, requester: Requester, operation: Operation, kind: ResourceType) -> bool:
         principal = requester.principal
-        key = (principal.kind, principal.name, requester.client_host, operation, kind, _ANY_RESOURCE)
+        key = (principal.kind, principal.name, principal.groups, requester.client_host, operation, kind, _ANY_RESOURCE)
         decision = self._decisions.get(key) if self._acls() is self._indexed else None
         return self._decide(principal, key) if decision is None else decision
 
-    def _decide(self, principal: Principal, key: tuple[str, str, str, Operation, ResourceType, str | None]) -> bool:
+    def _decide(self, principal: Principal, key: _DecisionKey) -> bool:
         name = str(principal)
-        if principal.kind == NODE or name in self._super_users:
+        if self._is_super_user(principal):
             return True
         if not self._loaded():
             return False
         self._follow_changes()
-        _, _, host, operation, kind, resource = key
+        _, _, groups, host, operation, kind, resource = key
         if resource is _ANY_RESOURCE:
-            found = self._index.allows_any(name, host, operation, kind)
+            verdict = self._index.allows_any(name, host, operation, kind, groups)
         else:
-            found = self._index.allows(AccessQuestion(name, operation, Resource(kind, resource), host))
+            verdict = self._index.allows(AccessQuestion(name, operation, Resource(kind, resource), host, groups))
         if len(self._decisions) >= DECISIONS_MOST:
             self._decisions.clear()
-        decision = self._decisions[key] = self._open_by_default if found is None else found
+        decision = self._decisions[key] = self._open_by_default if verdict is None else verdict
         return decision
+
+    def _is_super_user(self, principal: Principal) -> bool:
+        return principal.kind == NODE or not self._super_users.isdisjoint((str(principal), *principal.groups))
 
     def scope(self, requester: Requester, operation: Operation, kind: ResourceType) -> Scope | None:
         principal = requester.principal
         name = str(principal)
-        if principal.kind == NODE or name in self._super_users:
+        if self._is_super_user(principal):
             return EVERYWHERE
         if not self._loaded():
             return NOWHERE
         if self._open_by_default:
             return None
         self._follow_changes()
-        key = (name, requester.client_host, operation, kind)
+        key = (name, requester.client_host, operation, kind, principal.groups)
         scope = self._scopes.get(key)
         if scope is None:
             if len(self._scopes) >= SCOPES_MOST:
@@ -208,7 +214,7 @@ class AclIndex:
         entries = (
             entry
             for by_principal in about
-            for principal in (question.principal, ANY_PRINCIPAL)
+            for principal in (question.principal, ANY_PRINCIPAL, *question.groups)
             for entry in by_principal.get(principal, _NO_ENTRIES).values()
         )
         return allowed(effect_of(entry, question) for entry in entries) is True
@@ -222,34 +228,38 @@ class AclIndex:
             if found is not None:
                 yield found
 
-    def allows_any(self, principal: str, host: str, operation: Operation, kind: ResourceType) -> bool | None:
+    def allows_any(
+        self, principal: str, host: str, operation: Operation, kind: ResourceType, groups: frozenset[str]
+    ) -> bool | None:
         """Returns True if a name exists on which the operation is allowed (KIP-679).
 
         An entry that allows does not count if another one forbids all that it covers. Returns None if only the default
         for resources without entries decides.
         """
-        allows, forbids = self._applying(principal, host, operation, kind)
+        allows, forbids = self._applying(principal, host, operation, kind, groups)
         if (Pattern.LITERAL, ANY_NAME) in forbids:
             return False
         if any(not _covered(entry, forbids) for entry in allows):
             return True
         return False if (kind, Pattern.LITERAL, ANY_NAME) in self._by_resource else None
 
-    def scope(self, principal: str, host: str, operation: Operation, kind: ResourceType) -> Scope:
+    def scope(
+        self, principal: str, host: str, operation: Operation, kind: ResourceType, groups: frozenset[str]
+    ) -> Scope:
         """Returns the names on which an entry allows the operation and none forbids it."""
-        allows, forbids = self._applying(principal, host, operation, kind)
+        allows, forbids = self._applying(principal, host, operation, kind, groups)
         allowed = _names_of((entry.pattern, entry.name) for entry in allows)
         return Scope(allowed, _names_of(forbids)) if allows else NOWHERE
 
     def _applying(
-        self, principal: str, host: str, operation: Operation, kind: ResourceType
+        self, principal: str, host: str, operation: Operation, kind: ResourceType, groups: frozenset[str]
     ) -> tuple[list[AclEntry], set[tuple[Pattern, str]]]:
         """Returns the entries that allow the operation on some names, and the patterns of those that forbid it."""
         allows: list[AclEntry] = []
         forbids: set[tuple[Pattern, str]] = set()
-        for each in (principal, ANY_PRINCIPAL):
-            for entry in self._by_principal.get((kind, each), _NO_ENTRIES).values():
-                question = AccessQuestion(principal, operation, Resource(kind, entry.name), host)
+        for name in (principal, ANY_PRINCIPAL, *groups):
+            for entry in self._by_principal.get((kind, name), _NO_ENTRIES).values():
+                question = AccessQuestion(principal, operation, Resource(kind, entry.name), host, groups)
                 effect = effect_of(entry, question)
                 if effect is AclEffect.ALLOWS:
                     allows.append(entry)

@@ -26,7 +26,7 @@ from joserfc.jws import JWSRegistry
 from sprawl.config.access import BearerRules
 from sprawl.runtime import Runtime
 from sprawl.runtime.http_get import http_request
-from sprawl.security.access import Principal
+from sprawl.security.access import GROUP_PREFIX, Principal
 from sprawl.security.logins import AuthenticatedClient, LoginRefused, SaslReply
 
 _ALGORITHMS: Final = (
@@ -56,6 +56,12 @@ class UnknownKey(InvalidToken):
 class BearerUser:
     name: str
     expires_ms: int
+    groups: frozenset[str] = frozenset()
+    """As ACLs name them: `Group:billing`."""
+
+    @property
+    def principal(self) -> Principal:
+        return Principal("User", self.name, groups=self.groups)
 
 
 def token_in(message: bytes) -> tuple[str, str]:
@@ -70,7 +76,9 @@ def token_in(message: bytes) -> tuple[str, str]:
 
 def verify(token: str, keys: KeySet, rules: BearerRules, now_ms: int) -> BearerUser:
     """Raises `InvalidToken`."""
-    return _user_in(signed_claims(token, keys), rules, now_ms)
+    claims = signed_claims(token, keys)
+    _check_claims(claims, rules, now_ms)
+    return user_in(claims, rules)
 
 
 def signed_claims(token: str, keys: KeySet) -> Mapping[str, Any]:
@@ -102,8 +110,8 @@ def _key_for(header: Mapping[str, Any], keys: KeySet) -> KeySet | Key:
     return fitting[0] if len(fitting) == 1 else keys
 
 
-def _user_in(claims: Mapping[str, Any], rules: BearerRules, now_ms: int) -> BearerUser:
-    """Raises `InvalidToken`."""
+def _check_claims(claims: Mapping[str, Any], rules: BearerRules, now_ms: int) -> None:
+    """Checks times, issuer and audience. Raises `InvalidToken`."""
     expires_ms, issued_ms = (_time(claims, name) for name in ("exp", "iat"))
     if expires_ms + rules.skew_ms <= now_ms:
         raise InvalidToken("the token has expired")
@@ -115,10 +123,32 @@ def _user_in(claims: Mapping[str, Any], rules: BearerRules, now_ms: int) -> Bear
     named = {each for each in (audience if isinstance(audience, list) else [audience]) if isinstance(each, str)}
     if rules.audiences and not rules.audiences & named:
         raise InvalidToken("the token is for another audience")
+
+
+def user_in(claims: Mapping[str, Any], rules: BearerRules) -> BearerUser:
+    """Raises `InvalidToken`."""
     user = claims.get(rules.user_claim)
     if not isinstance(user, str) or not user.strip():
         raise InvalidToken(f"the token has no {rules.user_claim}")
-    return BearerUser(user, expires_ms)
+    if rules.user_claim == "email" and has_unverified_email(claims):
+        raise InvalidToken("the issuer has not verified the email address that names the user")
+    groups = frozenset(GROUP_PREFIX + name for name in groups_in(claims, rules.groups_claim) or ())
+    return BearerUser(user, _time(claims, "exp"), groups)
+
+
+def has_unverified_email(claims: Mapping[str, Any]) -> bool:
+    """Amazon Cognito sends the flag as text. Entra ID sends no flag."""
+    return str(claims.get("email_verified")).lower() == "false"
+
+
+def groups_in(claims: Mapping[str, Any], claim: str) -> list[str] | None:
+    """Returns None if the claim is missing. A single text is one group, because names from LDAP have commas."""
+    value: Any = claims
+    for step in [claim] if claim in claims else claim.split("."):  # Auth0 names its claims by URLs, which have dots
+        value = value.get(step) if isinstance(value, Mapping) else None
+    if value is None:
+        return None
+    return [name for name in (value if isinstance(value, list) else [value]) if isinstance(name, str) and name]
 
 
 def _time(claims: Mapping[str, Any], name: str) -> int:
@@ -231,16 +261,16 @@ class BearerTokens:
     """The tokens that one listener accepts."""
 
     def __init__(self, rules: BearerRules, runtime: Runtime) -> None:
-        self._rules = rules
+        self.rules = rules
         self._clock = runtime.clock
         self._keys = SigningKeys(rules, runtime)
 
     async def user_of(self, token: str) -> BearerUser:
         """Raises `InvalidToken`, `KeysUnavailable`."""
-        return (await self.user_and_claims(token))[0]
+        return user_in(await self.claims_of(token), self.rules)
 
-    async def user_and_claims(self, token: str) -> tuple[BearerUser, Mapping[str, Any]]:
-        """Raises `InvalidToken`, `KeysUnavailable`."""
+    async def claims_of(self, token: str) -> Mapping[str, Any]:
+        """Returns the claims of a valid token. Raises `InvalidToken`, `KeysUnavailable`."""
         keys = await self._keys.present()
         try:
             claims = signed_claims(token, keys)
@@ -249,7 +279,8 @@ class BearerTokens:
             if newer is keys:
                 raise
             claims = signed_claims(token, newer)
-        return _user_in(claims, self._rules, self._clock.wall_ms()), claims
+        _check_claims(claims, self.rules, self._clock.wall_ms())
+        return claims
 
 
 class BearerExchange:
@@ -272,4 +303,4 @@ class BearerExchange:
             return SaslReply(json.dumps({"status": status}).encode())
         if authorization_id not in ("", user.name):
             raise LoginRefused("Login refused: a client may only act as the user whom its token names.")
-        return SaslReply(b"", AuthenticatedClient(Principal("User", user.name), expires_ms=user.expires_ms))
+        return SaslReply(b"", AuthenticatedClient(user.principal, expires_ms=user.expires_ms))

@@ -1,7 +1,8 @@
 """Logs people in with an identity provider: OpenID Connect, authorization code flow with PKCE (RFC 7636).
 
 The provider's own document names its endpoints. Redirects are not followed. The ID token is checked like the tokens of
-Kafka clients (`bearer_tokens.py`), so that a person has the same name in both.
+Kafka clients (`bearer_tokens.py`), so that a person has the same name and groups in both. UserInfo supplies the claims
+that the ID token lacks.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
+import logging
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
@@ -21,7 +23,17 @@ from sprawl.config.listeners import is_loopback
 from sprawl.config.openid import OpenIdRules
 from sprawl.runtime import Runtime
 from sprawl.runtime.http_get import http_request
-from sprawl.security.bearer_tokens import BearerTokens, InvalidToken, KeysUnavailable
+from sprawl.security.access import Principal
+from sprawl.security.bearer_tokens import (
+    BearerTokens,
+    InvalidToken,
+    KeysUnavailable,
+    groups_in,
+    has_unverified_email,
+    user_in,
+)
+
+log = logging.getLogger(__name__)
 
 _DISCOVERY: Final = "/.well-known/openid-configuration"
 _SECONDS: Final = 10.0
@@ -49,6 +61,8 @@ class _Endpoints:
     token: str
     tokens: BearerTokens
     secret_in_header: bool
+    user_info: str
+    """Empty if the provider has no such endpoint."""
 
 
 class OpenIdProvider:
@@ -74,47 +88,78 @@ class OpenIdProvider:
         separator = "&" if urlsplit(endpoints.authorization).query else "?"
         return f"{endpoints.authorization}{separator}{urlencode(query)}"
 
-    async def user_of(self, code: str, redirect_url: str, nonce: str, verifier: str) -> str:
-        """Returns the name of the person to whom the provider has given the code.
-
-        Raises `ProviderUnavailable`, `CodeRefused`.
-        """
+    async def user_of(self, code: str, redirect_url: str, nonce: str, verifier: str) -> Principal:
+        """Returns the person to whom the provider has given the code. Raises `ProviderUnavailable`, `CodeRefused`."""
         endpoints = await self._endpoints()
-        token = await self._id_token(endpoints, code, redirect_url, verifier)
+        id_token, access_token = await self._tokens(endpoints, code, redirect_url, verifier)
         try:
-            user, claims = await endpoints.tokens.user_and_claims(token)
+            claims = await endpoints.tokens.claims_of(id_token)
+            if claims.get("nonce") != nonce:
+                raise CodeRefused("the token is for another login")
+            if claims.get("azp", self.rules.client_id) != self.rules.client_id:
+                raise CodeRefused("the token is for another client")
+            if endpoints.user_info and access_token and self._lacks_claims(claims):
+                claims = {**await self._user_info(endpoints.user_info, access_token, claims.get("sub")), **claims}
+            user = user_in(claims, endpoints.tokens.rules)
         except KeysUnavailable as problem:
             raise ProviderUnavailable(str(problem)) from problem
         except InvalidToken as problem:
             raise CodeRefused(str(problem)) from problem
-        if claims.get("nonce") != nonce:
-            raise CodeRefused("the token is for another login")
-        if claims.get("azp", self.rules.client_id) != self.rules.client_id:
-            raise CodeRefused("the token is for another client")
-        return user.name
+        is_email = self.rules.user_claim != "sub" and user.name.lower() == str(claims.get("email")).lower()
+        if is_email and has_unverified_email(claims):
+            raise CodeRefused("the provider has not verified the email address that names the user")
+        if groups_in(claims, f"_claim_names.{self.rules.groups_claim}"):
+            raise CodeRefused(
+                f"{user.name!r} has too many groups for a token: let the provider send only those of this application, "
+                "or set sprawl.oauthbearer.groups.claim.name to another claim, or to nothing"
+            )
+        return user.principal
 
-    async def _id_token(self, endpoints: _Endpoints, code: str, redirect_url: str, verifier: str) -> str:
+    def _lacks_claims(self, claims: Mapping[str, Any]) -> bool:
+        rules = self.rules
+        return (
+            rules.user_claim not in claims
+            or (rules.user_claim == "email" and "email_verified" not in claims)
+            or (bool(rules.groups_claim) and groups_in(claims, rules.groups_claim) is None)
+        )
+
+    async def _user_info(self, url: str, access_token: str, subject: object) -> Mapping[str, Any]:
+        """Returns no claims if the provider does not let this client ask. Raises `ProviderUnavailable`,
+        `CodeRefused`."""
+        status, claims = await self._ask(url, headers=[("Authorization", f"Bearer {access_token}")])
+        if status in (401, 403):
+            log.warning("%s refuses the console with status %d: only the claims of the ID token count", url, status)
+            return {}
+        if status != 200:
+            raise ProviderUnavailable(f"{url} answers with status {status}")
+        if claims.get("sub") != subject:  # OpenID Connect Core, 5.3.2
+            raise CodeRefused("UserInfo describes another person than the ID token")
+        return claims
+
+    async def _tokens(self, endpoints: _Endpoints, code: str, redirect_url: str, verifier: str) -> tuple[str, str]:
+        """Returns the ID token and the access token, which may be empty."""
         rules = self.rules
         form = {
             "grant_type": "authorization_code",
             "code": code,
             "redirect_uri": redirect_url,
-            "client_id": rules.client_id,
             "code_verifier": verifier,
         }
         headers = []
-        if rules.client_secret and endpoints.secret_in_header:
+        if rules.client_secret and endpoints.secret_in_header:  # Okta refuses a client id in both places
             login = f"{quote(rules.client_id, safe='')}:{quote(rules.client_secret, safe='')}"
             headers.append(("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}"))
-        elif rules.client_secret:
-            form["client_secret"] = rules.client_secret
+        else:
+            form["client_id"] = rules.client_id
+            if rules.client_secret:
+                form["client_secret"] = rules.client_secret
         status, answer = await self._ask(endpoints.token, urlencode(form).encode(), headers)
         if status != 200:
             raise CodeRefused(f"the token endpoint answers {answer.get('error', 'without a reason')} (status {status})")
-        token = answer.get("id_token")
-        if not isinstance(token, str):
+        id_token = answer.get("id_token")
+        if not isinstance(id_token, str):
             raise CodeRefused("the provider has sent no ID token")
-        return token
+        return id_token, str(answer.get("access_token") or "")
 
     async def _endpoints(self) -> _Endpoints:
         """Raises `ProviderUnavailable`."""
@@ -126,17 +171,18 @@ class OpenIdProvider:
 
     async def _look_up(self) -> _Endpoints:
         issuer = self.rules.issuer
-        status, found = await self._ask(issuer.rstrip("/") + _DISCOVERY)
+        status, document = await self._ask(issuer.rstrip("/") + _DISCOVERY)
         if status != 200:
             raise ProviderUnavailable(f"{issuer}{_DISCOVERY} answers with status {status}")
-        if found.get("issuer") != issuer:
-            raise ProviderUnavailable(f"its document names the issuer {found.get('issuer')!r} instead of {issuer!r}")
-        urls = [found.get(name) for name in ("authorization_endpoint", "token_endpoint", "jwks_uri")]
-        for url in urls:
+        if document.get("issuer") != issuer:
+            raise ProviderUnavailable(f"its document names the issuer {document.get('issuer')!r} instead of {issuer!r}")
+        urls = [document.get(name) for name in ("authorization_endpoint", "token_endpoint", "jwks_uri")]
+        user_info = document.get("userinfo_endpoint") or ""
+        for url in [*urls, user_info] if user_info else urls:
             if not isinstance(url, str) or not _is_safe(url, issuer):
                 raise ProviderUnavailable(f"its document has an endpoint that is no https URL: {url!r}")
         authorization, token, keys = map(str, urls)
-        methods = found.get("token_endpoint_auth_methods_supported", [_BASIC])
+        methods = document.get("token_endpoint_auth_methods_supported", [_BASIC])
         rules = BearerRules(
             keys,
             frozenset({self.rules.client_id}),
@@ -146,8 +192,9 @@ class OpenIdProvider:
             _KEYS_REFRESH,
             _KEYS_BACKOFF,
             _KEYS_LONGEST_BACKOFF,
+            self.rules.groups_claim,
         )
-        return _Endpoints(authorization, token, BearerTokens(rules, self._runtime), _BASIC in methods)
+        return _Endpoints(authorization, token, BearerTokens(rules, self._runtime), _BASIC in methods, user_info)
 
     async def _ask(
         self, url: str, form: bytes | None = None, headers: list[tuple[str, str]] | None = None
@@ -157,7 +204,7 @@ class OpenIdProvider:
         try:
             async with asyncio.timeout(_SECONDS):
                 if form is None:
-                    answer = await http_request(network, "GET", where, most_bytes=_MOST_BYTES)
+                    answer = await http_request(network, "GET", where, most_bytes=_MOST_BYTES, headers=headers or ())
                 else:
                     answer = await http_request(
                         network,
@@ -168,10 +215,15 @@ class OpenIdProvider:
                         headers=headers or (),
                         content_type=_FORM,
                     )
-            found = json.loads(answer.body)
-        except (OSError, TimeoutError, h11.ProtocolError, ValueError, RecursionError) as problem:
+        except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
             raise ProviderUnavailable(f"{url}: {str(problem) or type(problem).__name__}") from problem
-        return answer.status, found if isinstance(found, dict) else {}
+        try:
+            content = json.loads(answer.body)
+        except (ValueError, RecursionError):
+            if answer.status == 200:
+                raise ProviderUnavailable(f"{url} answers with something other than JSON") from None
+            content = {}
+        return answer.status, content if isinstance(content, dict) else {}
 
 
 def _is_safe(url: str, issuer: str) -> bool:

@@ -80,7 +80,7 @@ def _openid_login(logins: HttpLogins, config: BrokerConfig, runtime: Runtime) ->
     from sprawl.security.openid import OpenIdProvider
 
     secret = secret_in(runtime.files.read_bytes(config.secret_file), config.secret_file)
-    return OpenIdLogin(OpenIdProvider(rules, runtime), logins, runtime, secret)
+    return OpenIdLogin(OpenIdProvider(rules, runtime), logins, runtime, secret, config.http_path_prefix)
 
 
 def operations_of(

@@ -11,8 +11,10 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from sprawl import __version__
+from sprawl.api.admission import ConsoleAdmission
 from sprawl.api.front import LOOPBACK, HttpFront, HttpService
 from sprawl.api.http_logins import HttpLogins
+from sprawl.api.proxies import Proxies
 from sprawl.api.service import ApiService
 from sprawl.client_metrics.service import ClientTelemetry
 from sprawl.collectors.client_metrics import ClientMetrics, count_left_out
@@ -95,13 +97,23 @@ class HttpServer:
                 RegistryHttp(self._used_registry, self._identify, prefix="/v1/schema-registry"),
                 TablesHttp(lambda: self._services, self._identify, lambda request: self._logins.token(request)),
                 self.service,
+                needs_login=config.http_needs_login,
             )
         if config.http_listeners or config.sprawl_alerts_webhook_url or self._environment:
             node.on_built(self._built)
 
-    def _front(self, where: HttpAddress, *services: HttpService) -> HttpFront:
-        local = where.host in LOOPBACK and not self._config.http_needs_login
-        return HttpFront(*services, local=local, names=frozenset(map(str.lower, self._config.sprawl_http_names)))
+    def _front(self, where: HttpAddress, *services: HttpService, needs_login: bool) -> HttpFront:
+        config = self._config
+        return HttpFront(
+            *services,
+            local=where.host in LOOPBACK and not needs_login,
+            names=frozenset(map(str.lower, config.sprawl_http_names)),
+            proxies=Proxies(
+                config.sprawl_http_trusted_proxies,
+                config.http_path_prefix,
+                config.sprawl_openid_redirect_url if config.openid else "",
+            ),
+        )
 
     def read_certificate(self) -> ssl.SSLContext | None:
         """Returns None if the server speaks plain text. Raises `ConfigError`."""
@@ -140,7 +152,11 @@ class HttpServer:
 
     async def _open_registry_port(self, where: HttpAddress) -> None:
         """Raises `ConfigError`, `OSError`."""
-        front = self._front(where, RegistryHttp(self._registry, self._identify, alone=True))
+        needs_login = self._config.registry_needs_login
+        registry = RegistryHttp(
+            self._registry, lambda request: self._logins.identify(request, required=needs_login), alone=True
+        )
+        front = self._front(where, registry, needs_login=needs_login)
         tls = self._certificate().context if where.encrypted else None
         self._registry_port = StatusServer(self._runtime.network, {}, front, tls)
         port = await self._registry_port.start(where.host, where.port)
@@ -177,8 +193,6 @@ class HttpServer:
 
     def _built(self, services: Services, routes: dict[ApiKey, Handler], listeners: Listeners) -> None:
         config = self._config
-        if config.openid is not None:  # wrong settings stop the start
-            log.info("people log in to the console with %s", config.openid.issuer)
         self._logins = HttpLogins(
             config.logins,
             lambda: services.quorum.image.security,
@@ -188,6 +202,8 @@ class HttpServer:
             required=config.http_needs_login,
             secret=secret_in(self._runtime.files.read_bytes(config.secret_file), config.secret_file),
             cookie=f"sprawl-{services.identity.cluster_id}",
+            admission=_admission(config, services),
+            insecure=config.sprawl_insecure,
         )
         self._watch.installed(services, routes, listeners)
         self._services, self._routes, self._listeners = services, routes, listeners
@@ -208,6 +224,19 @@ class HttpServer:
             except (ImportError, ValueError):  # `start` logs it
                 return
             telemetry.add_receiver(export)
+
+
+def _admission(config: BrokerConfig, services: Services) -> ConsoleAdmission | None:
+    """Returns None without an identity provider."""
+    rules = config.openid
+    if rules is None:
+        return None
+    log.info("people log in to the console with %s", rules.issuer)
+    if config.has_authorizer:
+        return ConsoleAdmission(rules.allowed, config.super_principals, lambda: services.quorum.image.security.acls)
+    if not rules.allowed:
+        log.warning("no person of %s may log in: set sprawl.openid.allowed, such as Group:operators", rules.issuer)
+    return ConsoleAdmission(rules.allowed, frozenset(), dict)
 
 
 def _wants_otel(environment: Mapping[str, str]) -> bool:

@@ -255,7 +255,7 @@ class _NodeProcess:
         """Serves the status pages, from before the recovery until after the stop. Raises `ConfigError`, `OSError`."""
         if self._config.http is None:
             return None
-        from sprawl.console.pages import console_pages
+        from sprawl.console.pages import console_pages, with_prefix
         from sprawl.reporting.http import StatusServer, status_pages
 
         status = status_pages(
@@ -265,7 +265,8 @@ class _NodeProcess:
             registry=self._node.metrics,
         )
         tls, runtime, where = http_server.read_certificate(), self._runtime, self._config.http
-        server = StatusServer(runtime.network, {**console_pages(runtime.files), **status}, http_server.front, tls)
+        pages = with_prefix({**console_pages(runtime.files), **status}, self._config.http_path_prefix)
+        server = StatusServer(runtime.network, pages, http_server.front, tls)
         port = await server.start(where.host, where.port)
         log.info(
             "console, HTTP API and metrics on %s://%s", "http" if tls is None else "https", address(where.host, port)

@@ -23,6 +23,8 @@ class Issuer:
         self.url = ""
         self.claims: dict[str, Any] = {}
         """Replace those of the token."""
+        self.user_info: dict[str, Any] = {"sub": "ann"}
+        self.user_info_status = 200
         self._codes: dict[str, dict[str, str]] = {}
 
     def log_in(self, address: str) -> dict[str, str]:
@@ -54,9 +56,14 @@ class Issuer:
     def _answer(self, path: str, head: str, form: dict[str, str]) -> tuple[int, dict[str, Any]]:
         if path == "/.well-known/openid-configuration":
             paths = {"authorization_endpoint": "/authorize", "token_endpoint": "/token", "jwks_uri": "/keys"}
+            paths["userinfo_endpoint"] = "/me"
             return 200, {"issuer": self.url, **{name: f"{self.url}{path}" for name, path in paths.items()}}
         if path == "/keys":
             return 200, dict(KeySet([KEY]).as_dict(private=False))
+        if path == "/me":
+            return (self.user_info_status, self.user_info) if "Authorization: Bearer access" in head else (400, {})
+        if "client_id" in form and "Authorization" in head:  # as Okta
+            return 400, {"error": "invalid_request"}
         asked = self._codes.pop(form["code"], None)
         verified = (
             base64.urlsafe_b64encode(hashlib.sha256(form["code_verifier"].encode()).digest()).decode().rstrip("=")
@@ -66,4 +73,5 @@ class Issuer:
             return 400, {"error": "invalid_grant"}
         now = int(time.time())
         claims = {"iss": self.url, "aud": "console", "sub": "ann", "iat": now, "exp": now + 60, "nonce": asked["nonce"]}
-        return 200, {"id_token": jwt.encode({"alg": "ES256", "kid": "one"}, claims | self.claims, KEY)}
+        id_token = jwt.encode({"alg": "ES256", "kid": "one"}, claims | self.claims, KEY)
+        return 200, {"id_token": id_token, "access_token": "access"}

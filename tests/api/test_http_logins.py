@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import base64
+from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
+from sprawl.api.admission import ConsoleAdmission
 from sprawl.api.http_logins import IDLE_MS, LIFETIME_MS, HttpLogins, HttpSession, HttpSessions
 from sprawl.api.problems import Problem
 from sprawl.config.access import ListenerLogins
@@ -31,7 +34,11 @@ def scram(password: str) -> SecurityImage:
 def asked(user: str = "", password: str = "", certificate: bytes | None = None) -> HttpRequest:
     pair = base64.b64encode(f"{user}:{password}".encode()).decode()
     return HttpRequest(
-        "GET", "/v1/x", headers={"authorization": f"Basic {pair}"} if user else {}, client_certificate=certificate
+        "GET",
+        "/v1/x",
+        headers={"authorization": f"Basic {pair}"} if user else {},
+        client_host="127.0.0.1",
+        client_certificate=certificate,
     )
 
 
@@ -75,7 +82,7 @@ async def test_a_session_lasts_until_the_password_changes() -> None:
     )
 
     async def session() -> tuple[str, dict[str, str]]:
-        cookie = await logins.open_session("bea", "pencil", "192.0.2.7")
+        cookie = await logins.open_session("bea", "pencil", {}, "192.0.2.7")
         return cookie, {"cookie": f"other=1; {cookie.partition(';')[0]}"}
 
     async def refused(headers: dict[str, str]) -> str:
@@ -92,15 +99,15 @@ async def test_a_session_lasts_until_the_password_changes() -> None:
     now.image = scram("another")
     assert (await refused({**headers, "x-requested-with": "console"})).startswith("Session")
     with pytest.raises(Problem) as caught:
-        await logins.open_session("bea", "pencil", "192.0.2.7")
+        await logins.open_session("bea", "pencil", {}, "192.0.2.7")
     assert caught.value.status == 401
     in_plain_text = HttpLogins(
         listeners, lambda: now.image, runtime, LoginDelays(0.0), None, required=True, secret=SECRET
     )
     with pytest.raises(Problem) as caught:
-        await in_plain_text.open_session("bea", "another", "192.0.2.7")
+        await in_plain_text.open_session("bea", "another", {}, "192.0.2.7")
     assert caught.value.status == 403
-    assert await in_plain_text.open_session("bea", "another", "127.0.0.1")
+    assert await in_plain_text.open_session("bea", "another", {}, "127.0.0.1")
     runtime.close()
 
 
@@ -114,7 +121,7 @@ async def test_all_nodes_accept_a_session_and_keep_it_alive(monkeypatch: pytest.
         return HttpLogins(logins, SecurityImage, runtime, LoginDelays(0.0), None, required=True, secret=secret)
 
     first = HttpLogins(listeners, SecurityImage, runtime, LoginDelays(0.0), None, required=True, secret=SECRET)
-    headers = {"cookie": (await first.open_session("ann", "secret", "127.0.0.1")).partition(";")[0]}
+    headers = {"cookie": (await first.open_session("ann", "secret", {}, "127.0.0.1")).partition(";")[0]}
     assert await node().identify(HttpRequest("GET", "/v1/x", headers=headers)) == Principal("User", "ann")
     for other in (node(secret=b"of another cluster"), node(password="changed")):
         with pytest.raises(Problem):
@@ -161,6 +168,9 @@ def test_sessions_end_when_they_are_old_idle_closed_or_forged() -> None:
         ({"sprawl.http.listener": "0.0.0.0:9644", "sprawl.insecure": "true"}, False),
         ({"listeners": "SSL://127.0.0.1:1", "ssl.client.auth": "required"}, True),
         ({"listeners": "SSL://127.0.0.1:1"}, False),
+        ({"sprawl.openid.issuer": "https://id.example.com"}, True),
+        ({"sprawl.openid.issuer": "https://id.example.com", "sprawl.insecure": "true"}, True),
+        ({"sprawl.http.listener": "0.0.0.0:9644", "sprawl.http.trusted.proxies": "10.0.0.0/8"}, True),
     ],
 )
 def test_a_login_is_needed_where_kafka_clients_need_one(settings: dict[str, str], needed: bool) -> None:
@@ -175,7 +185,7 @@ async def test_a_bearer_token_is_valid_on_all_nodes_until_the_password_changes()
         return HttpLogins(listeners, SecurityImage, runtime, LoginDelays(0.0), None, required=True, secret=secret)
 
     def bearer(token: str) -> HttpRequest:
-        return HttpRequest("GET", "/v1/x", headers={"authorization": f"Bearer {token}"})
+        return HttpRequest("GET", "/v1/x", headers={"authorization": f"Bearer {token}"}, client_host="127.0.0.1")
 
     token = await node().token(asked("ann", "secret"))
     assert await node().identify(bearer(token)) == Principal("User", "ann")
@@ -192,4 +202,29 @@ async def test_a_bearer_token_is_valid_on_all_nodes_until_the_password_changes()
         await node().token(asked())
     with pytest.raises(Problem, match="wrong user name"):
         await node().token(asked("ann", "wrong"))
+    runtime.close()
+
+
+async def test_programs_on_other_machines_send_no_password_as_clear_text() -> None:
+    runtime = RealRuntime()
+    listeners = {"PUBLIC": ListenerLogins({"PLAIN": 0}, {"ann": "secret"})}
+    node = partial(HttpLogins, listeners, SecurityImage, runtime, LoginDelays(0.0), None, required=True, secret=SECRET)
+    remote = replace(asked("ann", "secret"), client_host="192.0.2.7")
+    with pytest.raises(Problem, match="passwords need TLS"):
+        await node().identify(remote)
+    behind_tls = replace(remote, headers={**remote.headers, "x-forwarded-proto": "https"})
+    assert await node().identify(behind_tls) == Principal("User", "ann")
+    assert await node(insecure=True).identify(remote) == Principal("User", "ann")
+    runtime.close()
+
+
+async def test_programs_have_a_way_in_where_only_a_provider_asks_for_logins() -> None:
+    runtime, image = RealRuntime(), scram("pencil")
+    admission = ConsoleAdmission(frozenset({"Group:staff"}), frozenset(), dict)
+    logins = HttpLogins(
+        {}, lambda: image, runtime, LoginDelays(0.0), None, required=True, secret=SECRET, admission=admission
+    )
+    assert await logins.identify(asked("bea", "pencil")) == Principal("User", "bea")
+    assert await logins.identify(asked(), required=False) == ANONYMOUS, "the registry's own address"
+    assert not BrokerConfig.of({"sprawl.openid.issuer": "https://id.example.com"}).registry_needs_login
     runtime.close()

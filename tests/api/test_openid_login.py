@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
 from urllib.parse import quote
+from uuid import UUID
 
 import pytest
 
+from sprawl.api.admission import ConsoleAdmission
 from sprawl.api.http_logins import HttpLogins
 from sprawl.api.openid_login import OpenIdLogin
+from sprawl.api.problems import Problem
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.quorum.security_image import SecurityImage
 from sprawl.reporting.http import HttpRequest
 from sprawl.runtime.real import RealRuntime
-from sprawl.security.access import Principal
+from sprawl.security.access import Operation, Principal, ResourceType
+from sprawl.security.acl import AclEntry, Pattern, Permission
 from sprawl.security.logins import LoginDelays
 from sprawl.security.openid import OpenIdProvider
 from tests.api.identity_provider import Issuer
@@ -26,7 +30,9 @@ CALLBACK = "http://127.0.0.1:9644/v1/session/openid/callback"
 
 
 @asynccontextmanager
-async def served() -> AsyncIterator[tuple[Issuer, OpenIdLogin, HttpLogins]]:
+async def served(
+    allowed: str = "User:ann", claim: str = "sub", acls: Callable[[], Mapping[UUID, AclEntry]] = dict
+) -> AsyncIterator[tuple[Issuer, OpenIdLogin, HttpLogins]]:
     issuer, runtime = Issuer(), RealRuntime()
     server = await asyncio.start_server(issuer.serve, "127.0.0.1", 0)
     async with server:
@@ -35,10 +41,21 @@ async def served() -> AsyncIterator[tuple[Issuer, OpenIdLogin, HttpLogins]]:
             "sprawl.openid.issuer": issuer.url,
             "sprawl.openid.client.id": "console",
             "sprawl.openid.client.secret": "hush",
+            "sprawl.openid.allowed": allowed,
+            "sasl.oauthbearer.sub.claim.name": claim,
         }
         rules = BrokerConfig.of(given).openid
         assert rules is not None
-        logins = HttpLogins({}, SecurityImage, runtime, LoginDelays(0.0), None, required=True, secret=b"of the cluster")
+        logins = HttpLogins(
+            {},
+            SecurityImage,
+            runtime,
+            LoginDelays(0.0),
+            None,
+            required=True,
+            secret=b"of the cluster",
+            admission=ConsoleAdmission(rules.allowed, frozenset(), acls),
+        )
         yield issuer, OpenIdLogin(OpenIdProvider(rules, runtime), logins, runtime, b"of the cluster"), logins
     runtime.close()
 
@@ -103,8 +120,96 @@ async def test_a_login_ends_in_the_browser_that_began_it() -> None:
         {"sprawl.openid.issuer": "id.example.com"},
         {"sprawl.openid.issuer": "https://id.example.com", "sprawl.openid.scopes": "profile"},
         {"sprawl.openid.issuer": "https://id.example.com", "sprawl.openid.redirect.url": "https://kafka.example.com/"},
+        {"sprawl.openid.issuer": "https://id.example.com", "sprawl.openid.allowed": "ann"},
+        {"sprawl.openid.issuer": "https://id.example.com", "sprawl.openid.allowed": "User:*example.com"},
+        {"sprawl.http.trusted.proxies": "ingress"},
+        {"sprawl.http.path.prefix": "kafka"},
+        {"sprawl.http.path.prefix": "/console"},
     ],
 )
 def test_wrong_settings_are_named(given: dict[str, str]) -> None:
     with pytest.raises(ConfigError):
-        _ = BrokerConfig.of(given).openid
+        BrokerConfig.of(given)
+
+
+async def logged_in(issuer: Issuer, login: OpenIdLogin) -> HttpRequest | str:
+    """Returns a request with the new session, or the reason for which the console shows a refusal."""
+    address, headers = await begun(login)
+    answer = await login.end(headers, issuer.log_in(address), "127.0.0.1")
+    if refusal := dict(answer)["Location"].partition("#/login/")[2]:
+        return refusal
+    cookie = next(value for name, value in answer if name == "Set-Cookie")
+    assert len(cookie) < 3500, "browsers and proxies take it"
+    return HttpRequest("GET", "/v1/x", headers={"cookie": cookie.partition(";")[0]})
+
+
+def reads_orders(principal: str, permission: Permission = Permission.ALLOW) -> AclEntry:
+    return AclEntry(ResourceType.TOPIC, "orders", Pattern.LITERAL, principal, "*", Operation.READ, permission)
+
+
+@pytest.mark.parametrize(
+    ("allowed", "claim", "claims", "user_info", "outcome"),
+    [
+        ("", "sub", {}, {}, "unwanted"),
+        ("User:bob;Group:ops", "sub", {"groups": ["staff"]}, {}, "unwanted"),
+        ("User:bob;Group:ops", "sub", {"groups": ["staff", "ops"]}, {}, "ann Group:ops Group:staff"),
+        ("Group:cn=ops,dc=org", "sub", {}, {"groups": "cn=ops,dc=org"}, "ann Group:cn=ops,dc=org"),
+        ("User:*", "preferred_username", {}, {"preferred_username": "anna"}, "anna"),
+        ("User:*", "preferred_username", {}, {"sub": "bob", "preferred_username": "bob"}, "refused"),
+        ("User:*", "preferred_username", {"preferred_username": "ANONYMOUS"}, {}, "unwanted"),
+        ("User:*@example.com", "email", {"email": "a@Example.com", "email_verified": True}, {}, "a@Example.com"),
+        ("User:*@example.com", "email", {"email": "a@notexample.com"}, {}, "unwanted"),
+        ("User:*", "email", {"email": "a@example.com", "email_verified": False}, {}, "refused"),
+        ("User:*", "email", {"email": "a@example.com"}, {"email_verified": "false"}, "refused"),
+        ("User:*", "upn", {"upn": "a@b.org", "email": "A@b.org", "email_verified": False}, {}, "refused"),
+        ("User:*", "sub", {"email": "a@example.com", "email_verified": False}, {}, "ann"),
+        ("User:*", "sub", {"_claim_names": {"groups": "src1"}}, {}, "refused"),
+    ],
+)
+async def test_only_proved_and_wanted_people_come_in(
+    allowed: str, claim: str, claims: dict[str, Any], user_info: dict[str, Any], outcome: str
+) -> None:
+    async with served(allowed, claim) as (issuer, login, logins):
+        issuer.claims = claims
+        issuer.user_info |= user_info
+        result = await logged_in(issuer, login)
+        if isinstance(result, HttpRequest):
+            person = await logins.identify(result)
+            result = " ".join([person.name, *sorted(person.groups)])
+        assert result == outcome
+
+
+async def test_no_person_comes_in_without_groups_because_user_info_has_failed() -> None:
+    async with served() as (issuer, login, _):
+        issuer.user_info_status = 503
+        assert await logged_in(issuer, login) == "unavailable"
+
+
+async def test_without_a_rule_people_are_in_as_long_as_an_acl_names_them() -> None:
+    acls = {UUID(int=1): reads_orders("User:*"), UUID(int=2): reads_orders("User:ann", Permission.DENY)}
+    async with served("", acls=lambda: acls) as (issuer, login, logins):
+        issuer.claims = {"groups": ["staff"]}
+        assert await logged_in(issuer, login) == "unwanted"
+        acls = {UUID(int=3): reads_orders("Group:staff")}
+        request = await logged_in(issuer, login)
+        assert isinstance(request, HttpRequest)
+        assert (await logins.identify(request)).groups == {"Group:staff"}
+        acls = {}
+        with pytest.raises(Problem):
+            await logins.identify(request)
+
+
+async def test_a_person_with_hundreds_of_groups_keeps_those_that_decide() -> None:
+    groups = [str(UUID(int=number)) for number in range(300)]
+    acls = {UUID(int=1): reads_orders(f"Group:{groups[7]}", Permission.DENY)}
+    async with served(f"Group:{groups[299]}", acls=lambda: acls) as (issuer, login, logins):
+        issuer.claims = {"groups": groups}
+        request = await logged_in(issuer, login)
+        assert isinstance(request, HttpRequest)
+        assert (await logins.identify(request)).groups == {f"Group:{groups[7]}", f"Group:{groups[299]}"}
+
+
+def test_the_name_of_a_kafka_user_is_not_enough_to_come_in() -> None:
+    admission = ConsoleAdmission(frozenset(), frozenset({"User:admin"}), dict)
+    assert admission.admits(Principal("User", "admin"), has_password=False)
+    assert not admission.admits(Principal("User", "admin"), has_password=True)

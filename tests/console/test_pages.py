@@ -9,6 +9,7 @@ import shutil
 import subprocess
 from importlib.resources import files
 from pathlib import Path
+from urllib.parse import urljoin
 
 import pytest
 
@@ -35,9 +36,12 @@ def test_every_file_that_a_page_names_is_served() -> None:
         text = page(path).body.decode()
         assert "{base}" not in text
         assert "<script>" not in text
-        own = [each for each in re.findall(r'(?:src|href)="([^"]+)"', text) if each.startswith(PATH)]
+        links = re.findall(r'(?:src|href)="([^"]+)"', text)
+        assert not any(link.startswith("/") for link in links), "a proxy may put a path before all"
+        own = [target for link in links if (target := urljoin(path, link)).startswith(PATH)]
+        assert own
         assert set(own) <= set(pages), path
-    assert page("/console").headers == (("Location", PATH),)
+    assert page("/console").headers == (("Location", "console/"),)
 
 
 def test_every_import_finds_its_module() -> None:

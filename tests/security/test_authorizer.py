@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from uuid import UUID
 
 import pytest
@@ -260,3 +260,17 @@ def test_the_index_a_plain_evaluation_and_acl_explain_agree(seed: int) -> None:
             found_any = acls.authorizer.authorize_any(who, operation, resource.type)
             assert found_any is (name == "root" or somewhere), (question, entries)
     assert answers == {True, False}
+
+
+def test_entries_for_a_group_count_for_its_members() -> None:
+    world = World()
+    of_groups = [entry("allow staff read orders*"), entry("deny guests read orders-secret")]
+    world.change(replace(acl, principal=acl.principal.replace("User:", "Group:")) for acl in of_groups)
+    staff = Asking(replace(ANN, groups=frozenset({"Group:staff"})))
+    guest = Asking(replace(ANN, groups=frozenset({"Group:staff", "Group:guests"})))
+    callers = [staff, guest, Asking(ANN), Asking(Principal("User", "staff"))]
+    secret = Resource(ResourceType.TOPIC, "orders-secret")
+    assert [world.may(Operation.READ, secret, caller) for caller in callers] == [True, False, False, False]
+    assert [world.may_any(Operation.READ, caller) for caller in callers] == [True, True, False, False]
+    scopes = [world.authorizer.scope(caller, Operation.READ, ResourceType.TOPIC) for caller in callers]
+    assert [scope is not None and secret.name in scope for scope in scopes] == [True, False, False, False]

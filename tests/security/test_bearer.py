@@ -276,3 +276,29 @@ def test_unsafe_settings_are_refused(changes: dict[str, str], words: str) -> Non
     with pytest.raises(ConfigError) as caught:
         BrokerConfig.of(GIVEN | changes)
     assert words in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("claim", "claims", "groups"),
+    [
+        ("groups", {"groups": ["a", "/b", 7, ""]}, {"Group:a", "Group:/b"}),
+        ("realm_access.roles", {"realm_access": {"roles": ["a"]}, "groups": ["b"]}, {"Group:a"}),
+        ("https://example.com/groups", {"https://example.com/groups": "a"}, {"Group:a"}),
+        ("realm_access.roles", {"realm_access": "a"}, set()),
+        ("", {"groups": ["a"]}, set()),
+    ],
+)
+def test_a_token_names_the_groups_of_its_user(claim: str, claims: dict[str, Any], groups: set[str]) -> None:
+    async def story(world: World) -> None:
+        assert (await world.log_in(world.token(**claims))).principal.groups == groups
+
+    play(story, sprawl_oauthbearer_groups_claim_name=claim)
+
+
+def test_an_unverified_email_address_names_no_user() -> None:
+    async def story(world: World) -> None:
+        with pytest.raises(LoginRefused, match="has not verified"):
+            await world.log_in(world.token(email="boss@example.com", email_verified=False))
+        assert await world.log_in(world.token(email="boss@example.com", email_verified=True))
+
+    play(story, sasl_oauthbearer_sub_claim_name="email")

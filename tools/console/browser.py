@@ -55,6 +55,13 @@ class Browser:
     def forget_logins(self) -> None:
         self._driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
 
+    def cookies(self) -> list[dict[str, Any]]:
+        """Returns the cookies of the present page."""
+        return list(self._driver.get_cookies())
+
+    def accept_any_certificate(self) -> None:
+        self._driver.execute_cdp_cmd("Security.setIgnoreCertificateErrors", {"ignore": True})
+
     def go(self, fragment: str) -> None:
         """Changes the view without loading the page."""
         self._driver.execute_script("location.hash = arguments[0]", fragment)

@@ -1,5 +1,6 @@
 // Sends requests to the HTTP API of the node that has served this page.
 
+export const ROOT = ".."; // as seen from /console/, because a proxy may put a path before both
 export const LOGIN_NEEDED = "login-needed";
 export const RETRY_MS = 3000;
 
@@ -35,7 +36,7 @@ export async function ask(method, path, body, signal) {
   const options = { method, headers, signal, cache: "no-store", credentials: "same-origin" };
   let response, text;
   try {
-    response = await fetch(path, { ...options, body: body === undefined ? undefined : JSON.stringify(body) });
+    response = await fetch(ROOT + path, { ...options, body: body === undefined ? undefined : JSON.stringify(body) });
     text = await response.text();
   } catch (problem) {
     if (signal?.aborted) throw problem;

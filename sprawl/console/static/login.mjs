@@ -1,7 +1,7 @@
 // Logs in with the name and password of a Kafka user, or with an identity provider. The node answers with a cookie that
 // scripts cannot read.
 
-import { ask } from "./api.mjs";
+import { ask, ROOT } from "./api.mjs";
 import { Field } from "./dialogs.mjs";
 import { html, useEffect, useState } from "./html.mjs";
 
@@ -12,7 +12,8 @@ const REASONS = {
   expired: "The login took too long, or began in another browser. Try again.",
   refused: "The identity provider did not confirm who you are. The node's log has the reason.",
   unavailable: "The identity provider does not answer as it should. The node's log has the reason.",
-  insecure: "Logins need TLS between machines: start the node with --http https://HOST:PORT.",
+  unwanted: "Your account may not use this console. Ask an administrator: the node's log has your name and groups.",
+  insecure: "Logins need TLS between machines: start the node with --http https://HOST:PORT, or name the proxy that ends TLS in sprawl.http.trusted.proxies.",
 };
 
 /** Returns the reason for which a login has failed, and shows the view from before a login. */
@@ -47,7 +48,7 @@ export function Login({ done, cancel, logo, failure }) {
     <div class="brand"><img src=${logo} alt="" />Log in to Sprawl</div>
     <form onSubmit=${submit}>
       ${state.error && html`<p class="error" role="alert">${state.error.message}</p>`}
-      ${methods?.provider && html`<a class="button ${methods.password ? "" : "primary"}" href="/v1/session/openid" onClick=${remember}>Log in with ${methods.provider}</a>`}
+      ${methods?.provider && html`<a class="button ${methods.password ? "" : "primary"}" href="${ROOT}/v1/session/openid" onClick=${remember}>Log in with ${methods.provider}</a>`}
       ${methods?.password &&
       html`<${Field} label="User"><input name="user" autocomplete="username" required autofocus /><//>
         <${Field} label="Password" note="The same as for Kafka clients">

@@ -113,13 +113,13 @@ function Frame({ session, again }) {
       <a class="brand" href="#/"><img src=${LOGO} alt="" />Sprawl</a>
       <${Menu} current=${id} />
       <div class="who">
-        <span><bdi>${visible(session.principal)}</bdi><span class="node"> on node ${session.node}</span></span>
+        <span title=${visible((session.groups ?? []).join(", "))}><bdi>${visible(session.principal)}</bdi><span class="node"> on node ${session.node}</span></span>
         ${session.logged_in
           ? html`<div><button class="small" onClick=${logOut}>Log out</button></div>`
           : session.has_users && html`<div><button class="small" onClick=${() => again(true)}>Log in</button></div>`}
         ${failure && html`<p class="error" role="alert">${visible(failure)}</p>`}
         <div class="links">
-          <a href="#/help">Help</a><a href="/">Start page</a><a href="#keys" onClick=${(event) => (event.preventDefault(), showKeys(true))}>Keys</a>
+          <a href="#/help">Help</a><a href="../">Start page</a><a href="#keys" onClick=${(event) => (event.preventDefault(), showKeys(true))}>Keys</a>
         </div>
       </div>
     </aside>

@@ -8,6 +8,8 @@ export const NO_GRANT = { read: "", group: "", write: "", prefixed: false };
 
 const names = (text) => text.split(",").map((each) => each.trim()).filter(Boolean);
 
+const principalOf = (name) => (/^(User|Group):/.test(name) ? name : `User:${name}`);
+
 /** Returns what the API takes; null for an empty form. */
 export function grantOf({ read, group, write, prefixed }) {
   const found = { read: names(read), write: names(write), prefixed };
@@ -35,11 +37,11 @@ export function Grant({ close, changed }) {
   const [grant, setGrant] = useState(NO_GRANT);
   const wanted = grantOf(grant);
   const give = async () => {
-    await ask("POST", "/v1/acls/grant", { principal: `User:${user.trim()}`, ...wanted });
+    await ask("POST", "/v1/acls/grant", { principal: principalOf(user.trim()), ...wanted });
     changed();
   };
   return html`<${FormDialog} title="Let a user read or write" verb="Allow" act=${give} close=${close} ready=${user.trim() !== "" && wanted !== null}>
-    <${Field} label="User" note="The name with which its clients log in">
+    <${Field} label="User" note="The name with which its clients log in, or Group:NAME for a group of the identity provider">
       <input value=${user} onInput=${(event) => setUser(event.target.value)} spellcheck="false" autocomplete="off" />
     <//>
     <${GrantFields} grant=${grant} change=${setGrant} />
