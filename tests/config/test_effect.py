@@ -16,6 +16,9 @@ from sprawl.config.topics import TOPIC_DEFINITIONS
 
 READ_THROUGH = {
     "sprawl.openid.issuer": ["openid"],
+    "sprawl.openid.allowed": ["openid"],
+    "sprawl.oauthbearer.groups.claim.name": ["logins"],
+    "sprawl.http.path.prefix": ["http_path_prefix"],
     "sprawl.openid.client.id": ["openid"],
     "sprawl.openid.client.secret": ["openid"],
     "sprawl.openid.scopes": ["openid"],
