@@ -116,7 +116,7 @@ HOT = obj(
         "now": integer("Bytes per second, in and out, in the last minute."),
         "bytes_in": nullable("number", "Bytes per second from producers; null: unknown."),
         "bytes_out": nullable("number", "Bytes per second to consumers and in-sync followers; null: unknown."),
-        "requests_in": nullable("number", "Produce requests per second with records; null: unknown."),
+        "requests_in": nullable("number", "Batches per second from producers; null: unknown."),
         "requests_out": nullable("number", "Fetch requests per second that returned records; null: unknown."),
         "lag": nullable(
             "integer",
@@ -125,7 +125,8 @@ HOT = obj(
         "cpu": nullable("number", "Used part of a core; null: unknown."),
         "median": array(integer(), "Expected bytes per second, by horizon (`minutes`): the median."),
         "upper": array(integer(), "Expected upper limit in bytes per second, exceeded with 10% probability."),
-    }
+    },
+    {"batches": array(number(), "Expected `requests_in` plus `requests_out`, by horizon: the median.")},
 )
 FORECAST = obj(
     {

@@ -84,6 +84,6 @@ class ForecastConfig:
         LONG,
         1_073_741_824,
         "Memory for the controller's forecaster process. It makes forecasts for the busiest partitions, about "
-        "3,500 with the default. The load of other partitions is expected to stay the same.",
+        "2,600 with the default. The load of other partitions is expected to stay the same.",
         at_least(536_870_912),
     )

@@ -35,8 +35,8 @@ _REPORTS_LATE_MS: Final = 20_000
 """Time to wait for the last reports after the end of a step."""
 _LEARN_EVERY_MS: Final = 6 * 3_600_000
 _TRY_AGAIN_MS: Final = 3_600_000
-_PARTITION_BYTES: Final = 190_000
-"""Peak memory of the forecaster per partition."""
+_PARTITION_BYTES: Final = 260_000
+"""Peak memory of the forecaster per partition; 70 KB of it are for batches."""
 _BASE_BYTES: Final = 400_000_000
 """Memory of the forecaster itself while it learns."""
 _REQUEST_TIMEOUT: Final = 5.0

@@ -9,14 +9,18 @@ from uuid import UUID
 import numpy as np
 import pytest
 
+from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.forecast import learning as lessons
 from sprawl.intelligence.forecast import messages, trees
 from sprawl.intelligence.forecast.forecaster import Forecaster, History
 from sprawl.intelligence.forecast.grid import Grid
 from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, Learn, Take
+from sprawl.intelligence.load.hottest import hottest
 from sprawl.intelligence.load.meter import Carried, Span
+from sprawl.intelligence.load.present import Present, looking_ahead
 from sprawl.intelligence.load.report import pack, parse
 from sprawl_protocol.records import Record, build_batch
+from tests.intelligence.test_load import image
 
 TOPIC = UUID(int=7)
 BEGIN = 29_000_000 // 1440 * 1440
@@ -192,3 +196,28 @@ def test_forecaster_without_history_learns_nothing() -> None:
     assert foresee(forecaster, BEGIN) is None
     assert messages.lesson(forecaster(messages.pack(Learn()))) == messages.Lesson(more=False)
     assert len(History(Grid(), 10).span) == 0
+
+
+def test_more_batches_with_the_same_bytes_are_expected_to_need_more_cpu() -> None:
+    def minute_report(minute: int) -> bytes:
+        """Each day, partition 0 gets its bytes in single records from noon on."""
+        batches = 60_000 if minute % DAY >= DAY // 2 else 600
+        carried = {(TOPIC, 0): Carried(6_000_000, 0, batches, 0), (TOPIC, 1): Carried(12_000_000, 0, 600, 0)}
+        return pack(1, minute, Span(60, 6.0, carried))
+
+    now = BEGIN + 3 * DAY + DAY // 2 - 10
+    records = [Record(0, 0, None, minute_report(minute), []) for minute in range(BEGIN, now, 5)]
+    forecaster = begun()
+    forecaster(messages.pack(Take(now * 60_000, bytes(build_batch(records)))))
+    expected = foresee(forecaster, now)
+    assert expected is not None
+    present = Present()
+    present.take(parse(minute_report(now - 1)))
+    outlook = present.outlook(now * 60_000, image(1, 1))
+    assert outlook is not None
+    outlook = looking_ahead(outlook, expected)
+    np.testing.assert_allclose(outlook.expected[Goal.NETWORK].median[-1], outlook.load[Goal.NETWORK], rtol=0.01)
+    growth = outlook.expected[Goal.CPU].median[-1] / outlook.load[Goal.CPU]
+    assert growth[0] > 20
+    assert growth[1] == pytest.approx(1, rel=0.01)
+    assert [row.partition for row in hottest(outlook, image(1, 1), 2)] == [0, 1]

@@ -195,3 +195,5 @@ class Outlook:
     """`[bytes in, bytes out, requests in, requests out; partition]` per second; None: not measured."""
     lag: Array | None = None
     """`[partition]`: largest lag of any group, in records; NaN: no group, or unknown. None: not measured."""
+    expected_batches: Expected | None = None
+    """Batches in and reads out, per second. None: not measured."""

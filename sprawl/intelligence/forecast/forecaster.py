@@ -7,6 +7,7 @@ no I/O. The node passes the time and stores the trees.
 from __future__ import annotations
 
 import logging
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -32,25 +33,27 @@ _FEWEST: Final = 64
 _NOBODY: Final = -1
 _AHEAD: Final = 2
 """Minutes that a node's clock may be ahead."""
+_BYTES: Final = slice(0, 2)
+_BATCHES: Final = slice(2, 4)
+"""Measures: the rows of `LoadReport.load` for in and out."""
 
 
 class Forecaster:
+    """Forecasts the bytes and the batches of each partition separately, because producers fill their batches more when
+    they have more to send. The trees learn from bytes and serve both, since their features have no unit."""
+
     def __init__(self) -> None:
         self._grid = Grid()
-        self._history = History(self._grid, _FEWEST)
-        self._online: Online | None = None
-        self._generation = -1
-        """Generation of the history for which `_online` was created."""
-        self._looked_at = -1
-        """The last step that `_online` has processed."""
-        self._answer = messages.NOTHING
+        self._bytes = MeasureForecaster(self._grid, _FEWEST, _BYTES)
+        self._batches = MeasureForecaster(self._grid, _FEWEST, _BATCHES)
         self._trees: Trees | None = None
         self._lesson: TrainingRun | None = None
 
     def __call__(self, message: bytes) -> bytes:
         match messages.question(message):
             case Begin() as begin:
-                self._history = History(self._grid, begin.most)
+                self._bytes = MeasureForecaster(self._grid, begin.most, _BYTES)
+                self._batches = MeasureForecaster(self._grid, begin.most, _BATCHES)
                 return messages.pack(self._remember(begin.trees))
             case Take() as take:
                 self._take(take)
@@ -78,53 +81,31 @@ class Forecaster:
                 continue
             try:
                 for record in records_of(batches, position):
-                    self._history.take(parse(bytes(record.value or b"")), take.now_ms // MINUTE_MS)
+                    report = parse(bytes(record.value or b""))
+                    for forecaster in (self._bytes, self._batches):
+                        forecaster.history.take(report, take.now_ms // MINUTE_MS)
             except (ProtocolError, ValueError) as problem:
                 log.debug("load report at offset %d skipped: %s", header.base_offset, problem)
 
     def _foresee(self, last: int) -> bytes:
         """Forecasts from `last`, the step that has just ended."""
-        online, history = self._online, self._history
-        if online is None or self._generation != history.generation:
-            online = self._online = Online(history.room, self._grid)
-            past = range(history.span.start, min(history.span.stop, last))
-            online.warm(history.values(past), past)
-            online.trees, self._generation, self._looked_at = self._trees, history.generation, last - 1
-        for step in range(max(self._looked_at + 1, last - self._grid.day), last + 1):
-            topics = history.topics() if step == last else None
-            forecast = online.step(history.at(step), float(step * self._grid.step_seconds), topics)
-            self._answer = self._packed(online, forecast, (step + 1) * self._grid.step_seconds * 1000)
-            self._looked_at = step
-        return self._answer
-
-    def _packed(self, online: Online, forecast: LoadForecast, at_ms: int) -> bytes:
-        rows = np.flatnonzero(online.known()[: len(self._history.keys)])
-        if not rows.size:
-            return messages.NOTHING
-        median, upper = forecast.median[:, rows], forecast.upper[:, rows]
-        learnt = np.where(forecast.source[:, rows] != ForecastSource.BASELINE, median, 0.0).sum()
-        return messages.pack_expectation(
-            Expectation(
-                at_ms,
-                tuple(self._history.keys[row] for row in rows),
-                median,
-                np.maximum(upper, median),
-                "model" if learnt > median.sum() / 2 else "baseline",
-                {whose.name.lower(): part for whose, part in online.errors().items()},
-            )
-        )
+        expected = self._bytes.foresee(last, self._trees)
+        batches = self._batches.foresee(last, self._trees)
+        return messages.NOTHING if expected is None else messages.pack_expectation(replace(expected, batches=batches))
 
     def _learn(self) -> messages.Lesson:
         """Continues to learn. The present, incomplete step is not used."""
-        online, history = self._online, self._history
+        online, history = self._bytes.online, self._bytes.history
         span, used = history.span, len(history.keys)
-        steps = range(span.start, min(span.stop, self._looked_at + 1))
+        steps = range(span.start, min(span.stop, self._bytes.looked_at + 1))
         if online is None or len(steps) < self._grid.day // 2:
             return messages.Lesson(more=False)
         try:
             if self._lesson is None:
                 load_library()
                 online.tune()
+                if self._batches.online is not None:
+                    self._batches.online.tune()
                 start, values = steps.start * self._grid.step_seconds, history.values(steps)[:used]
                 self._lesson = TrainingRun(self._grid, start, values, online.tuning, history.topics()[:used])
             if self._lesson.go_on():
@@ -135,20 +116,67 @@ class Forecaster:
         learnt, self._lesson = self._lesson.learnt, None
         if learnt is None:
             return messages.Lesson(more=False)
-        self._trees = online.trees = learnt
+        self._trees = learnt
         return messages.Lesson(more=False, trees=learnt.to_text())
+
+
+class MeasureForecaster:
+    """Forecasts one measure of all partitions from its history."""
+
+    def __init__(self, grid: Grid, most: int, measure: slice) -> None:
+        self._grid = grid
+        self.history = History(grid, most, measure)
+        self.online: Online | None = None
+        self.looked_at = -1
+        """The last step that `online` has processed."""
+        self._generation = -1
+        """Generation of the history for which `online` was created."""
+        self._latest: Expectation | None = None
+
+    def foresee(self, last: int, trees: Trees | None) -> Expectation | None:
+        """Returns None while too little is known."""
+        history = self.history
+        if self.online is None or self._generation != history.generation:
+            self.online = Online(history.room, self._grid)
+            past = range(history.span.start, min(history.span.stop, last))
+            self.online.warm(history.values(past), past)
+            self._generation = history.generation
+            self.looked_at = last - 1
+        self.online.trees = trees
+        for step in range(max(self.looked_at + 1, last - self._grid.day), last + 1):
+            topics = history.topics() if step == last else None
+            forecast = self.online.step(history.at(step), float(step * self._grid.step_seconds), topics)
+            self._latest = self._expectation(self.online, forecast, (step + 1) * self._grid.step_seconds * 1000)
+            self.looked_at = step
+        return self._latest
+
+    def _expectation(self, online: Online, forecast: LoadForecast, at_ms: int) -> Expectation | None:
+        rows = np.flatnonzero(online.known()[: len(self.history.keys)])
+        if not rows.size:
+            return None
+        median = forecast.median[:, rows]
+        learnt = np.where(forecast.source[:, rows] != ForecastSource.BASELINE, median, 0.0).sum()
+        return Expectation(
+            at_ms,
+            tuple(self.history.keys[row] for row in rows),
+            median,
+            np.maximum(forecast.upper[:, rows], median),
+            "model" if learnt > median.sum() / 2 else "baseline",
+            {whose.name.lower(): part for whose, part in online.errors().items()},
+        )
 
 
 class History:
     """The load of all partitions in the last week, in steps of five minutes, from the reports of all nodes.
 
-    Reports of one node must arrive in order; repeated ones are ignored. A value is the bytes per second, in and out, of
+    Reports of one node must arrive in order; repeated ones are ignored. A value is a measure per second, in and out, of
     a partition in one step; NaN if its leader sent no report. Rows stay the same until `generation` changes. Then there
     are more rows, or the partitions with the least traffic were dropped for others.
     """
 
-    def __init__(self, grid: Grid, most: int) -> None:
+    def __init__(self, grid: Grid, most: int, measure: slice = _BYTES) -> None:
         """`most` is the limit of rows."""
+        self._measure = measure
         self._grid = grid
         self._most = most
         self._minutes = grid.step_seconds // 60
@@ -186,7 +214,7 @@ class History:
         rows = self._rows_of(report)
         kept, column = rows != _NOBODY, step % self._grid.history
         rows, leads = rows[kept], report.leads[kept]
-        self._sums[rows, column] += (report.load[0] + report.load[1])[kept]
+        self._sums[rows, column] += report.load[self._measure].sum(axis=0)[kept]
         self._leader[rows[leads]] = node
         gone = rows[~leads]
         self._leader[gone[self._leader[gone] == node]] = _NOBODY

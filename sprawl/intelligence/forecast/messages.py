@@ -66,6 +66,8 @@ class Expectation:
     """Source of most of the expected load: `model` or `baseline`."""
     errors: dict[str, float] = field(default_factory=dict)
     """Recent errors of the `followed` forecasts, the `model` and the best `baseline`, as parts of the actual load."""
+    batches: Expectation | None = None
+    """The same for batches in and reads out, per second."""
 
 
 def pack(message: Question | Lesson) -> bytes:
@@ -96,6 +98,7 @@ def lesson(data: bytes) -> Lesson:
 
 
 def pack_expectation(fields: Expectation) -> bytes:
+    """The message about batches follows that about bytes."""
     arrays = io.BytesIO()
     np.savez(
         arrays,
@@ -104,7 +107,9 @@ def pack_expectation(fields: Expectation) -> bytes:
         median=fields.median,
         upper=fields.upper,
     )
-    return _line({"at_ms": fields.at_ms, "by": fields.by, "errors": fields.errors}) + arrays.getvalue()
+    body = arrays.getvalue()
+    line = _line({"at_ms": fields.at_ms, "by": fields.by, "errors": fields.errors, "size": len(body)})
+    return line + body + (NOTHING if fields.batches is None else pack_expectation(fields.batches))
 
 
 def expectation(data: bytes) -> Expectation | None:
@@ -112,12 +117,13 @@ def expectation(data: bytes) -> Expectation | None:
     fields, body = _split(data)
     if not body:
         return None
-    with np.load(io.BytesIO(body), allow_pickle=False) as arrays:
+    batches = expectation(body[fields["size"] :])
+    with np.load(io.BytesIO(body[: fields["size"]]), allow_pickle=False) as arrays:
         ids = arrays["topics"].tobytes()
         topics = (UUID(bytes=ids[at : at + 16]) for at in range(0, len(ids), 16))
         partitions = tuple(zip(topics, arrays["partitions"].tolist(), strict=True))
         return Expectation(
-            fields["at_ms"], partitions, arrays["median"], arrays["upper"], fields["by"], fields["errors"]
+            fields["at_ms"], partitions, arrays["median"], arrays["upper"], fields["by"], fields["errors"], batches
         )
 
 

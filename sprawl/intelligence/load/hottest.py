@@ -38,17 +38,20 @@ class PartitionLoad:
     """Expected median by horizon."""
     upper: tuple[float, ...]
     """Expected upper limit by horizon, exceeded one time in ten."""
+    batches: tuple[float, ...] | None = None
+    """Expected median of batches in and reads out per second, by horizon; None: unknown."""
 
 
 def hottest(outlook: Outlook, image: MetadataImage, most: int) -> list[PartitionLoad]:
-    """Returns the partitions ordered by their highest load within half an hour."""
+    """Returns the partitions ordered by their highest load within half an hour. Batches count as well as bytes."""
     from sprawl.intelligence.balancer.moves import Goal
 
     now, cpu = outlook.load[Goal.NETWORK].tolist(), outlook.load[Goal.CPU].tolist()
     median, upper = outlook.expected[Goal.NETWORK].median.T, outlook.expected[Goal.NETWORK].upper.T
     traffic = None if outlook.traffic is None else outlook.traffic.T
     lag = [nan] * len(now) if outlook.lag is None else outlook.lag.tolist()
-    worst = [max(here, *ahead) for here, ahead in zip(now, upper.tolist(), strict=True)]
+    worst = _highest_work(outlook)
+    batches = None if outlook.expected_batches is None else outlook.expected_batches.median.T
     rows = []
     for row in sorted(range(len(now)), key=worst.__getitem__, reverse=True):
         topic_id, partition = outlook.partitions[row]
@@ -64,11 +67,24 @@ def hottest(outlook: Outlook, image: MetadataImage, most: int) -> list[Partition
                     None if isnan(lag[row]) else round(lag[row]),
                     tuple(median[row].tolist()),
                     tuple(upper[row].tolist()),
+                    None if batches is None else tuple(batches[row].tolist()),
                 )
             )
         if len(rows) == most:
             break
     return rows
+
+
+def _highest_work(outlook: Outlook) -> list[float]:
+    from sprawl.intelligence.balancer.moves import Goal
+    from sprawl.intelligence.load.present import work_of  # needs NumPy, as an outlook does
+
+    now = outlook.load[Goal.NETWORK]
+    ahead = outlook.expected[Goal.NETWORK].upper
+    if outlook.traffic is not None and outlook.expected_batches is not None:
+        now = work_of(now, outlook.traffic[2] + outlook.traffic[3])
+        ahead = work_of(ahead, outlook.expected_batches.upper)
+    return [max(works) for works in zip(now.tolist(), *ahead.tolist(), strict=True)]
 
 
 class ForecastQueries:
@@ -110,4 +126,5 @@ def _as_json(row: PartitionLoad) -> dict[str, Any]:
         "cpu": None if row.cpu is None else round(row.cpu, 4),
         "median": [round(each) for each in row.median],
         "upper": [round(each) for each in row.upper],
+        **({} if row.batches is None else {"batches": [round(rate, 1) for rate in row.batches]}),
     }

@@ -4,7 +4,7 @@ The resulting `Outlook` expects the load to stay as it is. A partition missing f
 load. Partitions whose leader has not reported for a while, or that were never reported, are left out.
 
 CPU time is known for processes, not for partitions. The CPU time of a node is divided among the partitions that it
-leads, and those that it follows (`FOLLOWER`), by their traffic. One request counts as `_REQUEST` bytes.
+leads, and those that it follows (`FOLLOWER`), by their traffic. One batch or read counts as `_BATCH` bytes.
 """
 
 from __future__ import annotations
@@ -22,11 +22,12 @@ from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Array
 from sprawl.intelligence.forecast.messages import Expectation
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicIdPartition
+from sprawl.reporting.producer_traffic import BATCH_BYTES, REQUEST_BYTES
 
 LATE_MINUTES: Final = 3
 """Time without reports after which the load of a busy node is unknown."""
-_REQUEST: Final = 40_000.0
-"""Bytes; from 80 µs per request and 2.2 s per gigabyte (docs/inside/benchmarks.md)."""
+_BATCH: Final = BATCH_BYTES + REQUEST_BYTES
+"""A partition does not know whether its batches shared their requests with others."""
 _NOTHING: Final = np.zeros(4)
 _FRESH_MINUTES: Final = 65
 """An hour, plus the possible delay of reports."""
@@ -85,7 +86,8 @@ class Present:
             return None
         loads = np.stack([load for _, _, load in known], axis=1)
         network = loads[0] + loads[1]
-        cpu = self._cpu([partition for _, partition, _ in known], network + _REQUEST * (loads[2] + loads[3]))
+        batches = loads[2] + loads[3]
+        cpu = self._cpu([partition for _, partition, _ in known], work_of(network, batches))
         uses = {Goal.NETWORK: network, Goal.CPU: cpu}
         return Outlook(
             now_ms,
@@ -95,6 +97,7 @@ class Present:
             "now",
             loads,
             np.array([self._lags.of(key, now_ms // MINUTE_MS, image) for key, _, _ in known]),
+            unchanged(batches),
         )
 
     def _cpu(self, partitions: list[PartitionImage], work: Array) -> Array:
@@ -170,17 +173,40 @@ class PartitionLags:
 def looking_ahead(now: Outlook, expected: Expectation) -> Outlook:
     """Adds the forecast to the outlook.
 
-    Partitions without a forecast keep their present load. CPU is proportional to the traffic: a partition with twice
-    the expected traffic gets twice the CPU.
+    Partitions without a forecast keep their present load. CPU is proportional to the work, as at present: a partition
+    with twice the small batches gets nearly twice the CPU, even if its bytes stay the same.
     """
-    columns = {key: column for column, key in enumerate(expected.partitions)}
-    found = np.array([columns.get(key, -1) for key in now.partitions])
-    network, cpu = now.load[Goal.NETWORK], now.load[Goal.CPU]
-    ahead = Expected(*(np.where(found >= 0, each[:, found], network) for each in (expected.median, expected.upper)))
-    usual = np.nansum(cpu) / max(float(network[~np.isnan(cpu)].sum()), 1.0)
-    price = np.where(network > 0, cpu / np.maximum(network, 1e-9), np.where(np.isnan(cpu), np.nan, usual))
+    network = now.load[Goal.NETWORK]
+    cpu = now.load[Goal.CPU]
+    batches = np.zeros(len(network)) if now.traffic is None else now.traffic[2] + now.traffic[3]
+    bytes_ahead = _ahead(now, network, expected)
+    batches_ahead = _ahead(now, batches, expected.batches)
+    work = work_of(network, batches)
+    usual = np.nansum(cpu) / max(float(work[~np.isnan(cpu)].sum()), 1.0)
+    price = np.where(work > 0, cpu / np.maximum(work, 1e-9), np.where(np.isnan(cpu), np.nan, usual))
+    cpu_ahead = Expected(
+        price * work_of(bytes_ahead.median, batches_ahead.median),
+        price * work_of(bytes_ahead.upper, batches_ahead.upper),
+    )
     return replace(
         now,
-        expected={Goal.NETWORK: ahead, Goal.CPU: Expected(ahead.median * price, ahead.upper * price)},
-        foreseen_by=expected.by if (found >= 0).any() else now.foreseen_by,
+        expected={Goal.NETWORK: bytes_ahead, Goal.CPU: cpu_ahead},
+        expected_batches=batches_ahead,
+        foreseen_by=now.foreseen_by if set(expected.partitions).isdisjoint(now.partitions) else expected.by,
+    )
+
+
+def work_of(size: Array, batches: Array) -> Array:
+    """Returns the bytes that would cost a node as much in large batches."""
+    return size + _BATCH * batches
+
+
+def _ahead(now: Outlook, present: Array, expected: Expectation | None) -> Expected:
+    if expected is None:
+        return unchanged(present)
+    by_partition = {key: column for column, key in enumerate(expected.partitions)}
+    columns = np.array([by_partition.get(key, -1) for key in now.partitions])
+    return Expected(
+        np.where(columns >= 0, expected.median[:, columns], present),
+        np.where(columns >= 0, expected.upper[:, columns], present),
     )
