@@ -243,11 +243,11 @@ class GroupRoutes(HttpRoutes):
         if "partitions" in call.body and only is None:
             raise Problem(400, "`partitions` need a `topic`", ErrorCode.INVALID_REQUEST.name)
         found = await group_progress(cluster, group)
-        read = {topic for (topic, _), each in found.positions.items() if each.offset is not None}
+        share = found.group.type == SHARE
+        read = {topic for (topic, _), position in found.positions.items() if share or position.offset is not None}
         there = sorted(read & self._cluster.services.image().topics.keys() if only is None else read & {only})
         if not there:
             raise Problem(404, f"group {group} has committed no offsets" + (f" of topic {only}" if only else ""))
-        share = found.group.type == SHARE
         if "partitions" in call.body:
             there = [f"{only}:{','.join(map(str, call.body['partitions']))}"]
         aim = Aim(offset=call.body[_OFFSET]) if to == _OFFSET else Aim(timestamp=call.body.get(_TIME, _ENDS.get(to)))

@@ -49,24 +49,37 @@ class Aim:
 
 
 async def plan_seek(
-    cluster: ClusterQueries, group: str, topics: Sequence[str], aim: Aim, *, share: bool = False
+    cluster: ClusterQueries,
+    group: str,
+    topics: Sequence[str],
+    aim: Aim,
+    *,
+    share: bool = False,
+    only_committed: bool = False,
 ) -> list[dict[str, Any]]:
-    """Plans new offsets for these topics, or for all partitions that the group has read.
+    """Plans new offsets for these topics, or for all topics of the group.
 
-    A topic may name partitions: `orders:0,2`. Positions outside of the log are moved to its nearest end. Raises
+    A topic may name partitions: `orders:0,2`. Positions outside of the log are moved to its nearest end. Without
+    topics, `only_committed` and moves by a number leave out the partitions in which the group has no offset. Raises
     `ClusterRefusedError`.
     """
     coordinator = await cluster.coordinator(group)
     if share:
         starts = (await share_offsets(cluster, coordinator, [group])).get(group, {})
         places = {part: one.start_offset for part, one in starts.items() if one.start_offset >= 0}
+        own_topics = {topic for topic, _ in starts}
     else:
         commits = (await committed(cluster, coordinator, [group])).get(group, {})
         places = {part: one.committed_offset for part, one in commits.items()}
+        own_topics = {topic for topic, _ in commits}
     if aim.each is not None:
         parts = sorted(aim.each)
+    elif topics:
+        parts = await named_partitions(cluster, topics)
+    elif only_committed or aim.by is not None or not own_topics:
+        parts = sorted(places)
     else:
-        parts = await named_partitions(cluster, topics) if topics else sorted(places)
+        parts = sorted(await leaders_of(cluster, own_topics, all_there=False))
     if not parts:
         raise ClusterRefusedError(f"group {group} has no offsets yet: name the topics", NOT_FOUND)
     begins, ends = await offsets_at(cluster, parts, EARLIEST), await offsets_at(cluster, parts, LATEST)

@@ -103,3 +103,10 @@ def test_a_seek_without_a_place_is_wrong_usage(cluster: Cluster) -> None:
 def test_no_broker_is_exit_code_5(refused_address: str) -> None:
     words = ["group", "list", "--bootstrap-server", refused_address, "--timeout", "2"]
     assert CliRunner().invoke(cli.app, words).exit_code == UNREACHABLE
+
+
+def test_a_seek_also_moves_the_partitions_without_a_commit(cluster: Cluster) -> None:
+    commit(cluster, "half", 3)
+    assert [row["id"] for row in ask(cluster, "seek", "half", "--by", "1")[1]] == ["orders-0"]
+    assert ask(cluster, "seek", "half", "--to-latest", "--yes")[0] == 0
+    assert [row["committed"] for row in ask(cluster, "describe", "half")[1]["partitions"]] == [10, 10]

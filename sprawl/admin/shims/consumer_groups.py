@@ -242,7 +242,7 @@ def reset_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[To
             try:
                 await _refuse_if_active(session, group)
                 aim = Aim(each=planned.get(group) or planned.get(None) or {}) if planned else _aim(given, session)
-                found = await plan_seek(session, group, given.topic, aim)
+                found = await plan_seek(session, group, given.topic, aim, only_committed=True)
                 _refuse_shift_from_nowhere(given, found)
                 if given.execute:
                     await seek(session, group, found)
