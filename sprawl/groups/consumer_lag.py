@@ -16,7 +16,7 @@ import asyncio
 import contextlib
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Protocol
 from uuid import UUID
 
@@ -76,6 +76,32 @@ class LagMeasurement:
     """Partitions whose leader did not answer, by group."""
 
 
+class FinishedRecords:
+    """Remembers up to which offset share groups have finished all records.
+
+    A stored start offset is one write behind, as in Kafka. So the records at it may be long finished, and their age is
+    not that of the oldest unfinished record.
+    """
+
+    def __init__(self) -> None:
+        self._until: dict[tuple[str, PartitionKey], int] = {}
+
+    async def skipped(self, reads: Sequence[NextRead], ends: Mapping[PartitionKey, int]) -> list[NextRead]:
+        """Returns the reads with their offsets behind the records that are known to be finished."""
+        until = {}
+        moved = list(reads)
+        async for place, read in in_turns(enumerate(reads)):
+            if not read.finished:
+                continue
+            counted = read.offset + read.finished
+            known = counted if counted >= ends[read.key] else self._until.get((read.group, read.key), 0)
+            if read.offset < known <= counted:  # above `counted`, an operator has moved the group back
+                until[read.group, read.key] = known
+                moved[place] = replace(read, offset=known, finished=counted - known)
+        self._until = until
+        return moved
+
+
 class ConsumerLag:
     def __init__(
         self,
@@ -94,6 +120,7 @@ class ConsumerLag:
         self._cluster = NodeLane(dependencies, "readers", _REQUEST_TIMEOUT_S)
         self._now = now
         self._latest: LagMeasurement | None = None
+        self._finished = FinishedRecords()
 
     async def measure(self) -> LagMeasurement:
         """Reads all groups coordinated by this node, and the log ends of their partitions."""
@@ -141,7 +168,7 @@ class ConsumerLag:
                 known.append(read)
             elif read.topic in topics:  # offsets of a deleted topic are about to be deleted, too
                 unknown[read.group].add(read.key)
-        self._latest = LagMeasurement(self._now(), members, known, ends, unknown)
+        self._latest = LagMeasurement(self._now(), members, await self._finished.skipped(known, ends), ends, unknown)
         return self._latest
 
     async def _share_progress(self, group_id: str) -> list[tuple[PartitionKey, StoredProgress | ApiError]]:
