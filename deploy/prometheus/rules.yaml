@@ -101,6 +101,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.instance }} will be full in less than three days at the rate of the last hours: free or add disk space"
+      - alert: SprawlNodeOverloaded
+        expr: sprawl_loop_busy_ratio >= 0.9 and on (instance) changes(sprawl_starting[1m]) == 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded, so clients wait: raise linger.ms of the producers with small batches (`sprawl-admin broker load --clients`), or add nodes"
       - alert: SprawlLoopLate
         expr: histogram_quantile(0.99, rate(sprawl_loop_lag_seconds_bucket[1m])) > 0.25
         for: 1m

@@ -19,6 +19,7 @@ from sprawl.admin.http_api import address_at, request
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
 from sprawl.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
+from sprawl.operations.port_probe import is_port_closed
 from sprawl.operations.retries import patiently, refusal_of
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime
@@ -182,6 +183,16 @@ class Session:
             return None
         found: list[dict[str, Any]] = await self.http("GET", "/v1/alerts?of=cluster")
         return found
+
+    async def loads(self) -> list[dict[str, Any]] | None:
+        """Returns None if no broker serves HTTP. Raises `ClusterRefusedError`."""
+        if await self._http_address(None) is None:
+            return None
+        loads: list[dict[str, Any]] = await self.http("GET", "/v1/load")
+        return loads
+
+    async def is_port_closed(self, host: str, port: int) -> bool:
+        return await is_port_closed(self._runtime.network, host, port)
 
     async def http(
         self, method: str, path: str, body: Any = None, *, broker: int | None = None, timeout: float | None = None

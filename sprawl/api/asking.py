@@ -23,11 +23,13 @@ from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.handlers.encoded_metadata import plain
 from sprawl.handlers.forwarder import NOBODY, ask_controller, envelope_of, result_of
-from sprawl.handlers.local_queries import ALERTS, DELIVERIES, SEGMENTS, WAITING
+from sprawl.handlers.local_queries import ALERTS, DELIVERIES, LOAD, SEGMENTS, TRAFFIC, WAITING
 from sprawl.node.services import APIS, Services
-from sprawl.operations.alerts import merged
+from sprawl.operations.alerts import merged, unwatched_alert
 from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.loads import load_row
 from sprawl.operations.offsets import Partition, known_offsets
+from sprawl.operations.port_probe import is_port_closed
 from sprawl.operations.retries import patiently, refusal_of
 from sprawl.registry.service import OwnRegistry
 from sprawl.runtime import Runtime
@@ -172,10 +174,17 @@ class ClusterClient:
 
         Raises `ApiError` if the nodes refuse the caller.
         """
-        nodes = self.active_nodes()
-        asked = (self._ask_node(node, caller, method, timeout=timeout, **given) for node in nodes)
-        answers, missing = [], []
-        for node, answer in zip(nodes, await asyncio.gather(*asked, return_exceptions=True), strict=True):
+        answers, missing = await self.by_node(self.active_nodes(), caller, method, timeout=timeout, **given)
+        return list(answers.values()), missing
+
+    async def by_node(
+        self, nodes: Sequence[int], caller: Caller, method: str, *, timeout: float = _EVERY_TIMEOUT, **given: Any
+    ) -> tuple[dict[int, Any], list[int]]:
+        """Like `every_node` for some nodes. Returns the answers by node."""
+        calls = (self._ask_node(node, caller, method, timeout=timeout, **given) for node in nodes)
+        answers: dict[int, Any] = {}
+        missing = []
+        for node, answer in zip(nodes, await asyncio.gather(*calls, return_exceptions=True), strict=True):
             if isinstance(answer, ClientError) or (
                 isinstance(answer, ApiError) and answer.code not in _REFUSALS and node != self._me
             ):
@@ -183,7 +192,7 @@ class ClusterClient:
             elif isinstance(answer, BaseException):
                 raise answer
             else:
-                answers.append(answer)
+                answers[node] = answer
         return answers, missing
 
     async def silent(self) -> frozenset[int]:
@@ -312,9 +321,31 @@ class CallerQueries:
 
     async def alerts(self) -> list[dict[str, Any]]:
         """Raises `ApiError` if the caller may not describe the cluster."""
-        answers, silent = await self._cluster.every_node(self._caller, ALERTS)
+        answers, silent = await self._cluster.by_node(self._cluster.active_nodes(), self._caller, ALERTS)
         self.missed.update(silent)
-        return merged(answers, self._cluster.silences(), self.now_ms())
+        unwatched = await self._unwatched([node for node, alerts in answers.items() if not alerts])
+        return merged([*answers.values(), [*map(unwatched_alert, unwatched)]], self._cluster.silences(), self.now_ms())
+
+    async def _unwatched(self, nodes: Sequence[int]) -> list[int]:
+        """Returns the nodes that check no alerts. Before version 0.2.0, nodes without --http or a webhook do not.
+
+        Earlier versions do not know the question about the load. They have a history of traffic if they are watched.
+        """
+        _, earlier = await self._cluster.by_node(nodes, self._caller, LOAD)
+        now_ms = self.now_ms()
+        rates, _ = await self._cluster.by_node(earlier, self._caller, TRAFFIC, topic=None, times=[now_ms, now_ms + 1])
+        return [node for node, [rate] in rates.items() if rate is None]
+
+    async def loads(self) -> list[dict[str, Any]]:
+        """Raises `ApiError` if the caller may not describe the cluster."""
+        nodes = self._cluster.active_nodes()
+        answers, missing = await self._cluster.by_node(nodes, self._caller, LOAD)
+        silent = await self.silent(missing) if missing else []
+        self.missed.update(silent)
+        return [load_row(node, answers.get(node), is_silent=node in silent) for node in nodes]
+
+    async def is_port_closed(self, host: str, port: int) -> bool:
+        return await is_port_closed(self._cluster.runtime.network, host, port)
 
     def random_bytes(self, count: int) -> bytes:
         return self._cluster.runtime.token_bytes(count)

@@ -17,7 +17,7 @@ from sprawl.api.shapes import array, integer, nullable, number, obj, text
 from sprawl.config.definitions import text_of
 from sprawl.handlers.local_queries import ALERTS
 from sprawl.operations.alerts import alert_history, list_alerts, merged, silence_alert
-from sprawl.operations.doctor import CHECKS, MOST_LAG, SLOW, Facts, Finding, Level, diagnose
+from sprawl.operations.doctor import CHECKS, MOST_LAG, NOT_QUICK, Facts, Finding, Level, diagnose
 from sprawl.operations.doctor_facts import BEARING, facts_of
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.incidents import Incident, incidents_of
@@ -43,7 +43,7 @@ FINDING = obj(
 CHECKS_QUERY: Final = Parameter(
     "checks",
     text(pattern="^(all|quick)$"),
-    f"`quick` leaves out {', '.join(SLOW)}, which take a second on a cluster of 10,000 partitions.",
+    f"`quick` leaves out {', '.join(NOT_QUICK)}, which together take a second on a cluster of 10,000 partitions.",
     "all",
 )
 

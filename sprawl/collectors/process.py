@@ -1,4 +1,4 @@
-"""Metrics of the process: CPU, memory, open files and the lag of the event loop.
+"""Metrics of the process: CPU, memory, open files, and the lag and busy time of the event loop.
 
 The gauges are read on demand. A timer measures how late the event loop runs. `counts` supplies the load that gossip
 sends to other nodes.
@@ -18,6 +18,8 @@ from sprawl import __version__
 from sprawl.collectors.cpu_limit import cpu_limit
 from sprawl.node.load import ProcessCounts
 from sprawl.reporting.metrics import Registry
+from sprawl.reporting.node_load import BUSY_SECONDS, LoopUse
+from sprawl.runtime.real.loop_time import LoopClock, LoopTimes
 
 LAG_SECONDS: Final = 1.0
 """Time between measurements of the event loop's lag."""
@@ -42,8 +44,13 @@ class ProcessMetrics:
         self._timer: asyncio.TimerHandle | None = None
         self._worst_lag: float | None = None
         self._lags: deque[float] = deque(maxlen=_OF_LATE)
+        self._loop_clock: LoopClock | None = None
+        self._loop_times: deque[LoopTimes] = deque()
+        """One for each run of the timer, back to the last one that is `BUSY_SECONDS` old."""
 
     def start(self) -> None:
+        self._loop_clock = LoopClock()
+        self._loop_times.append(self._loop_clock.read())
         self._expect(asyncio.get_running_loop())
 
     def stop(self) -> None:
@@ -56,9 +63,13 @@ class ProcessMetrics:
         received, sent = _net_bytes()
         return ProcessCounts(capacity_seconds(), received, sent, _disk_bytes("write"), lag)
 
-    def recent_lag(self) -> float | None:
-        """Returns the longest recent lag in seconds; None before the first measurement."""
-        return max(self._lags, default=None)
+    def loop_use(self) -> LoopUse:
+        """Returns how the event loop has spent the last seconds. Call it on the loop."""
+        if self._loop_clock is None:
+            return LoopUse()
+        now = self._loop_clock.read()
+        earlier = self._loop_times[0]
+        return LoopUse(now.busy_since(earlier), now.cores_since(earlier), max(self._lags, default=None))
 
     def _expect(self, loop: asyncio.AbstractEventLoop) -> None:
         due = loop.time() + LAG_SECONDS
@@ -69,6 +80,11 @@ class ProcessMetrics:
         self._lag.observe(late)
         self._worst_lag = max(late, self._worst_lag or 0.0)
         self._lags.append(late)
+        assert self._loop_clock is not None, "`start` sets the timer"
+        now = self._loop_clock.read()
+        self._loop_times.append(now)
+        while now.wall - self._loop_times[1].wall >= BUSY_SECONDS:
+            self._loop_times.popleft()
         self._expect(loop)
 
 

@@ -2,7 +2,8 @@
 
 `count` wraps the request handlers; partitions count their appends themselves. A request is counted by the node that the
 client is connected to, even if another node answers it. Produced records are counted by the partition's leader, as in
-Kafka. Fetches by followers are counted separately. One request in 32 is timed.
+Kafka. Fetches by followers are counted separately. One request in 32 is timed. So are the first Produce and
+OffsetCommit requests after each measurement, because a quiet node has latencies, too.
 
 The hot path pays one call and one addition per request, and three additions per partition of a Produce request.
 docs/inside/benchmarks.md has the measured cost.
@@ -10,6 +11,7 @@ docs/inside/benchmarks.md has the measured cost.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from functools import partial
 from heapq import nlargest
@@ -32,6 +34,7 @@ from sprawl_protocol.message import Response
 
 SAMPLED: Final = 32
 """One request out of this many is timed."""
+_RECENT_TIMES: Final = 2000
 
 
 class TopicTraffic:
@@ -47,15 +50,20 @@ class TopicTraffic:
 class RequestTraffic:
     """Traffic of one API."""
 
-    __slots__ = ("_seconds", "failed", "name", "total")
+    __slots__ = ("_seconds", "failed", "name", "recent", "timed_until", "total")
 
     def __init__(self, name: str, seconds: Family[Histogram]) -> None:
         self.name = name
         self.total = 0
         self.failed = 0
         self._seconds = seconds
+        self.recent: deque[float] = deque(maxlen=_RECENT_TIMES)
+        """Seconds of the latest timed requests."""
+        self.timed_until = 0
+        """All requests up to this total are timed."""
 
     def took(self, seconds: float) -> None:
+        self.recent.append(seconds)
         self._seconds.of(self.name).observe(seconds)
 
 
@@ -83,7 +91,7 @@ class Traffic:
         self._counted: dict[tuple[UUID, int], tuple[Partition, int, int, int]] = {}
         """Counts of each partition at the last look. They are kept because a partition may be closed."""
         self._seconds = registry.histograms(
-            "sprawl_request_seconds", f"Time to an answer; one request in {SAMPLED} is timed.", "request"
+            "sprawl_request_seconds", f"Time to an answer; at least one request in {SAMPLED} is timed.", "request"
         )
         _register(registry, self)
 
@@ -118,6 +126,14 @@ class Traffic:
             topic.records_in += records - known[1]
             topic.bytes_in += size - known[2]
 
+    def take_times(self, key: ApiKey) -> list[float]:
+        """Returns the seconds of the requests that were timed since the last call."""
+        counts = self.requests[key]
+        times = list(counts.recent)
+        counts.recent.clear()
+        counts.timed_until = counts.total + SAMPLED
+        return times
+
     def forget_deleted(self, image: MetadataImage) -> None:
         """Drops deleted topics, to make room for others."""
         for name in [name for name in self.topics if name != OTHER and name not in image.topics]:
@@ -134,7 +150,7 @@ class Traffic:
 
         def handle(context: RequestContext, request: Any) -> Any:
             counts.total = total = counts.total + 1
-            is_sample = total % SAMPLED == 1
+            is_sample = total % SAMPLED == 1 or total <= counts.timed_until
             if look_at is not None and (is_sample or (context.connection or context).producer is None):
                 self._look_at_writer(context, request)
             try:

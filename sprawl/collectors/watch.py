@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 from sprawl.collectors.cluster import ClusterMetrics
 from sprawl.collectors.forecast import ExpectedLoadMetrics, measure_balance, measure_forecast
 from sprawl.collectors.groups import GroupLagMetrics, TransactionMetrics, UnreadRecords, measure_shares
+from sprawl.collectors.load import NodeLoadMetrics
 from sprawl.collectors.partitions import PartitionMetrics, measure_delays, measure_links, measure_tables, measure_upkeep
 from sprawl.collectors.traffic import QuotaMetrics, Traffic
 from sprawl.config.http_settings import AlertSilence, silenced_until
@@ -27,6 +28,7 @@ from sprawl.gossip.members import GossipMember, State
 from sprawl.reporting.alerts import NODE, Alert, AlertChange, Alerts, AudibleAlerts, ClusterSize, Readings
 from sprawl.reporting.conditions import built_in
 from sprawl.reporting.metrics import Registry
+from sprawl.reporting.node_load import LoopUse
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import finish_in_turns
@@ -52,19 +54,16 @@ class Watch:
         self,
         registry: Registry,
         runtime: Runtime,
-        cpu_seconds: Callable[[], float | None],
-        loop_lag: Callable[[], float | None] = lambda: None,
+        loop_use: Callable[[], LoopUse] = LoopUse,
         certificates: Callable[[], Mapping[str, float]] = dict,
         refused_certificates: Callable[[], Mapping[str, str]] = dict,
         gossip: Callable[[], Iterable[tuple[GossipMember, State]]] = tuple,
     ) -> None:
-        """`cpu_seconds` returns the CPU time of this process, `loop_lag` its longest recent lag; None if unknown.
-        `certificates` returns the seconds until the certificate of each listener expires, `refused_certificates` the
+        """`certificates` returns the seconds until the certificate of each listener expires, `refused_certificates` the
         reasons why listeners keep theirs, `gossip` the members that gossip knows."""
         self._registry = registry
         self._runtime = runtime
-        self._cpu_seconds = cpu_seconds
-        self._loop_lag = loop_lag
+        self._loop_use = loop_use
         self._certificates = certificates
         self._refused_certificates = refused_certificates
         self.alerts = Alerts(built_in())
@@ -75,8 +74,6 @@ class Watch:
         self._installed = False
         self._tasks: list[asyncio.Task[None]] = []
         self._starting: asyncio.Task[None] | None = None
-        self._idle = 1.0
-        self._cpu_before: tuple[float, float] | None = None
         registry.gauge("sprawl_starting", "1 until the node serves clients.", lambda: int(self._starting is not None))
 
     def installed(self, services: Services, routes: dict[ApiKey, Handler], listeners: Listeners) -> None:
@@ -91,6 +88,8 @@ class Watch:
             note_writer=lambda topic, writer: services.monitoring.history.writers.note(topic, writer, clock.wall_ms()),
         )
         self.traffic.count(routes)
+        self.load = NodeLoadMetrics(registry, services.producer_traffic, self.traffic, self._loop_use, clock.monotonic)
+        services.monitoring.history.load = self.load.latest
         self.partitions = PartitionMetrics(
             registry,
             lambda: services.records.partitions,
@@ -163,7 +162,7 @@ class Watch:
 
     async def measure(self) -> None:
         """Takes all measurements once, evaluates the alerts and reports their changes."""
-        self._measure_cpu()
+        self._services.monitoring.history.load = self.load.measure()
         await finish_in_turns(self.traffic.updating())
         self.traffic.forget_deleted(self._services.image())
         lags = await self.lag.measure()
@@ -238,7 +237,9 @@ class Watch:
             clock_alone=self._runtime.clock.memory is not None,
             clock_ahead_ms=self._runtime.clock.ahead_ms,
             disk_full=self._services.logs.full,
-            loop_lag=self._loop_lag(),
+            loop_lag=self._loop_use().longest_lag,
+            load=self.load.latest,
+            small_batches=self.load.small_batches,
             lag_seconds=behind,
             lag_records=records,
             deserted_groups=self.lag.deserted(),
@@ -268,29 +269,23 @@ class Watch:
 
     async def _run(self) -> None:
         while True:
+            began = self._runtime.clock.monotonic()
             try:
                 await self.measure()
             except Exception:
                 log.exception("monitoring: measurement failed, retrying in %.0f s", LOOK_SECONDS)
-            await self._until_next_look()
+            # An overloaded node measures slowly, and its alert must not come later for that.
+            await self._until_next_look(max(began + LOOK_SECONDS - self._runtime.clock.monotonic(), LOOK_SECONDS / 2))
 
-    async def _until_next_look(self) -> None:
-        """Waits for ten seconds, or until the disk is full, because that alert must not wait."""
+    async def _until_next_look(self, seconds: float) -> None:
+        """Waits for so long, or until the disk is full, because that alert must not wait."""
         logs = self._services.logs
         if logs.full:
-            await sleep(LOOK_SECONDS)
+            await sleep(seconds)
             return
         with suppress(TimeoutError):
-            async with asyncio.timeout(LOOK_SECONDS):
+            async with asyncio.timeout(seconds):
                 await logs.until_full()
-
-    def _measure_cpu(self) -> None:
-        now, used = self._runtime.clock.monotonic(), self._cpu_seconds()
-        if used is not None:
-            if self._cpu_before is not None and now > self._cpu_before[0]:
-                busy = (used - self._cpu_before[1]) / (now - self._cpu_before[0])
-                self._idle = min(max(1.0 - busy, 0.0), 1.0)
-            self._cpu_before = (now, used)
 
     def _register_node_metrics(self, services: Services, listeners: Listeners) -> None:
         registry, files = self._registry, self._runtime.files
@@ -301,11 +296,6 @@ class Watch:
             "Clients that wait until others disconnect, because too many are connected.",
             lambda: listeners.admission.waiting,
         )
-        for name in (
-            "kafka_network_socketserver_networkprocessoravgidle_percent",
-            "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
-        ):
-            registry.gauge(name, "Idle part of the event loop, 0 to 1.", lambda: self._idle)
         registry.table(
             "sprawl_alerts_firing",
             "Alerts of this node that are firing.",

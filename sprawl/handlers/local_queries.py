@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import asdict
 from heapq import nlargest
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
@@ -48,6 +49,7 @@ LAGS: Final = "lags"
 LAG_HISTORY: Final = "lag-history"
 LAG_SECONDS: Final = "lag-seconds"
 ALERTS: Final = "alerts"
+LOAD: Final = "load"
 TOPIC_ACTIVITY: Final = "topic-activity"
 TOPIC_WRITERS: Final = "topic-writers"
 _RATE_MS: Final = 60_000
@@ -172,7 +174,7 @@ def _segment(each: SegmentLocations) -> dict[str, Any]:
 
 
 class HistoryQueries:
-    """Recent traffic and alerts of this node, and the lag of the groups that it coordinates."""
+    """Recent traffic, load and alerts of this node, and the lag of the groups that it coordinates."""
 
     def __init__(self, history: NodeHistory, authorizer: Authorizer, node_id: int, now: Callable[[], float]) -> None:
         """`now` returns monotonic time in seconds."""
@@ -224,6 +226,12 @@ class HistoryQueries:
             }
             for each in self._history.alerts
         ]
+
+    async def load(self, requester: Requester, _: Mapping[str, Any]) -> dict[str, Any] | None:
+        """Returns the fields of `NodeLoad`; None if nothing watches this node. Raises `ApiError`."""
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        load = self._history.load
+        return None if load is None else asdict(load)
 
     def _described_group(self, requester: Requester, given: Mapping[str, Any]) -> str:
         """Returns the name of the given group. Raises `ApiError` if the requester may not describe it."""

@@ -17,12 +17,14 @@ from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import alter_settings, setting_of
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError
 from sprawl.operations.events import read_events, time_text
-from sprawl.reporting.alerts import Severity
+from sprawl.reporting.alerts import NODE, Severity
 from sprawl.reporting.conditions import built_in
 
 SETTING: Final = "sprawl.alerts.silenced"
 STARTED: Final = "alert"
 ENDED: Final = "alert-over"
+UNWATCHED: Final = "SprawlNodeUnwatched"
+"""The node that lists alerts raises this one for another node."""
 _ALL_BROKERS: Final = ""
 
 
@@ -46,6 +48,18 @@ def cause_and_step(alert: Mapping[str, Any]) -> tuple[str, str]:
     """Splits the text of an alert. The step is empty if the text has none."""
     found = None if alert["name"] in STEPLESS else _STEP.fullmatch(alert["text"])
     return (alert["text"], "") if found is None else (found[1], found[2])
+
+
+def unwatched_alert(node: int) -> dict[str, Any]:
+    return {
+        "node": node,
+        "name": UNWATCHED,
+        "severity": str(Severity.WARNING),
+        "subject": NODE,
+        "for_seconds": 0.0,
+        "value": 1,
+        "text": "this node checks no alerts, so a full disk would go unnoticed: upgrade it, or start it with --http",
+    }
 
 
 def merged(
@@ -75,7 +89,9 @@ async def list_alerts(cluster: ClusterQueries) -> list[dict[str, Any]]:
     """Returns the firing alerts of all nodes."""
     found = await cluster.alerts()
     if found is None:
-        raise ClusterRefusedError("no broker serves HTTP, so none has alerts: start them with --http HOST:PORT", USAGE)
+        raise ClusterRefusedError(
+            "no broker serves HTTP, so none lists alerts: start them with --http HOST:PORT", USAGE
+        )
     return found
 
 
@@ -92,7 +108,7 @@ async def silence_alert(cluster: ClusterQueries, name: str, subject: str, minute
 
     Returns the end of the silence in milliseconds since 1970.
     """
-    names = sorted(each.name for each in built_in())
+    names = sorted([UNWATCHED, *(rule.name for rule in built_in())])
     if name not in names:
         raise ClusterRefusedError(f"there is no alert {name}; there are: {', '.join(names)}", NOT_FOUND)
     present = await setting_of(cluster, "broker", _ALL_BROKERS, SETTING) or ""

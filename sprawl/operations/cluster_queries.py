@@ -72,6 +72,17 @@ class ClusterQueries(Protocol):
         """
         ...
 
+    async def loads(self) -> list[dict[str, Any]] | None:
+        """Returns the load of each active node, as `GET /v1/load` does; None if the cluster has none to tell.
+
+        Raises `ClusterRefusedError`.
+        """
+        ...
+
+    async def is_port_closed(self, host: str, port: int) -> bool:
+        """Returns True if no process listens there. A process that hangs still does."""
+        ...
+
     def random_bytes(self, count: int) -> bytes: ...
 
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 from sprawl.operations.alerts import cause_and_step
 from sprawl.operations.disks import Disk
 from sprawl.operations.layout import Placed
+from sprawl.operations.loads import load_sentence
 
 MOST_LAG: Final = 100_000
 """Records. A group with a larger lag is worth a warning."""
@@ -68,6 +69,10 @@ class Facts:
     """Commands that start the fenced brokers; empty for those that report none."""
     silent: tuple[int, ...] = ()
     """Active brokers that do not answer."""
+    hung: tuple[int, ...] = ()
+    """Fenced brokers whose port is not closed."""
+    loads: Sequence[Mapping[str, Any]] = ()
+    """Load of each active node, as `GET /v1/load` returns it."""
     unknown: Mapping[str, str] = field(default_factory=dict)
     """Checks whose facts could not be had, and why."""
     denied: Collection[str] = ()
@@ -108,10 +113,12 @@ CHECKS: Final = (
     "disk",
     "lag",
     "settings",
+    "load",
     "alerts",
 )
 _TOLD_MOST: Final = 5
 """Alerts of one name whose causes a finding tells."""
+_OVERLOADED: Final = "SprawlNodeOverloaded"
 _SAME: Final = {
     "SprawlBrokerLost": "brokers",
     "SprawlPartitionsLeaderless": "offline",
@@ -123,13 +130,16 @@ _SAME: Final = {
     "SprawlDiskFull": "disk",
     "SprawlDiskNearlyFull": "disk",
     "SprawlTooFewReplicas": "settings",
+    _OVERLOADED: "load",
 }
 """Alerts about problems that a check finds, too."""
-_ABOUT_BROKERS: Final = ("brokers", "controller", "clocks", "disk")
+_ABOUT_BROKERS: Final = ("brokers", "controller", "clocks", "disk", "load")
 RESTART_CHECKS: Final = ("brokers", "offline", "under-replicated", "controller")
 """Checks that tell whether another node may be restarted."""
 SLOW: Final = ("damage", "disk", "lag")
 """Checks that read something of each partition or group. With 10,000 partitions they take a second."""
+NOT_QUICK: Final = (*SLOW, "load")
+"""Checks that a quick examination leaves out. It learns of an overload from the alert."""
 WAKE: Final = "see why there is no answer from "
 PAGES: Final = {
     "silent": "docs/operations.md#a-node-hangs",
@@ -145,6 +155,7 @@ PAGES: Final = {
     "failed-disk": "docs/operations.md#a-disk-is-lost",
     "lag": "docs/operations.md#sprawllaggrowing",
     "settings": "docs/operations.md#a-setting-is-at-risk",
+    "load": "docs/operations.md#sprawlnodeoverloaded",
     "alerts": "docs/operations.md#alerts",
     "unknown": "docs/admin.md#doctor",
 }
@@ -159,7 +170,7 @@ def is_well(findings: Iterable[Finding], bad: Collection[Level], checks: Collect
 def diagnose(facts: Facts, *, most_lag: int = MOST_LAG) -> list[Finding]:
     """Returns at least one finding for each check that was not skipped."""
     found = [*_brokers(facts), *_partitions(facts), *_damage(facts), *_controller(facts), *_clocks(facts)]
-    found += [*_disks(facts), *_lags(facts, most_lag), *_settings(facts), *_features(facts)]
+    found += [*_disks(facts), *_lags(facts, most_lag), *_settings(facts), *_features(facts), *_loads(facts)]
     found += _alerts(facts, {each.check for each in found if each.level in (Level.CRITICAL, Level.WARNING)})
     found += [_unknown(facts, check, why) for check, why in facts.unknown.items()]
     judged = {*facts.skipped, *(each.check for each in found)}
@@ -197,6 +208,14 @@ def _brokers(facts: Facts) -> Iterator[Finding]:
             PAGES["silent"],
         )
     for broker in facts.fenced:
+        if broker in facts.hung:
+            message = "does not answer the controller, but its port is not closed: it hangs, starts, or is cut off"
+            remedy = (
+                f"{WAKE}broker {broker}: read its log, and check its machine and network. If its process hangs, end it "
+                "and start it again"
+            )
+            yield Finding("brokers", Level.CRITICAL, str(broker), message, remedy, PAGES["silent"])
+            continue
         start = f". On its machine, run: {facts.starts[broker]}" if facts.starts.get(broker) else ""
         yield Finding(
             "brokers",
@@ -238,7 +257,14 @@ def _revival(facts: Facts, ailing: Iterable[Placed], otherwise: str) -> str:
     """Names the brokers to start: those that are away and have replicas. Names all missing ones if none is away."""
     missing = {broker for each in ailing for broker in each.replicas if broker not in each.in_sync or each.leader < 0}
     away = missing.intersection(facts.fenced)
-    return f"start {_brokers_named(away)}" if away else f"{otherwise} {_brokers_named(missing)}"
+    return _bring_back(facts, away) if away else f"{otherwise} {_brokers_named(missing)}"
+
+
+def _bring_back(facts: Facts, away: Collection[int]) -> str:
+    """Returns the step for brokers that are away. A start does not help a broker whose process still runs."""
+    running = {broker for broker in away if broker in facts.hung or broker in facts.silent}
+    steps = (("start ", set(away) - running), (WAKE, running))
+    return ", and ".join(f"{step}{_brokers_named(brokers)}" for step, brokers in steps if brokers)
 
 
 def _room_for(facts: Facts, ailing: Iterable[Placed]) -> str:
@@ -289,7 +315,7 @@ def _controller(facts: Facts) -> Iterator[Finding]:
     needed = len(facts.voters) // 2 + 1
     behind = [voter.node for voter in facts.voters if voter not in current]
     late = ", ".join(map(str, behind))
-    remedy = f"start {_brokers_named(behind)}" if behind else "start voters until a majority runs"
+    remedy = _bring_back(facts, behind) if behind else "start voters until a majority runs"
     if len(current) < needed:
         told = f"{len(current)} of {len(facts.voters)} voters are current: no majority"
         yield Finding("controller", Level.CRITICAL, late or "-", told, remedy, PAGES["majority"])
@@ -357,6 +383,24 @@ def _lags(facts: Facts, most: int) -> Iterator[Finding]:
             told = f"{lag} records behind; more than {most}"
             remedy = f"add consumers, or find the slow one: sprawl-admin group describe {shlex.quote(group)} --members"
             yield Finding("lag", Level.WARNING, group, told, remedy, PAGES["lag"])
+
+
+def _loads(facts: Facts) -> Iterator[Finding]:
+    """Describes each node, even one that is well. Its alert decides whether it is overloaded, and what helps."""
+    alerts = {alert["node"]: alert for alert in facts.alerts if alert["name"] == _OVERLOADED}
+    for load in facts.loads:
+        node = load["node"]
+        if node in facts.silent:
+            continue  # `Facts.unknown` has it
+        if load["unknown"]:
+            remedy = f"check again, or upgrade broker {node}"
+            yield Finding("load", Level.UNKNOWN, str(node), load["unknown"], remedy, PAGES["unknown"])
+        elif node in alerts:
+            level = Level.WARNING if alerts[node].get("silenced_until") is None else Level.ADVICE
+            remedy = cause_and_step(alerts[node])[1]
+            yield Finding("load", level, str(node), load_sentence(load), remedy, PAGES["load"])
+        else:
+            yield Finding("load", Level.OK, str(node), load_sentence(load))
 
 
 def _alerts(facts: Facts, found: Container[str]) -> Iterator[Finding]:

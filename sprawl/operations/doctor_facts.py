@@ -7,12 +7,12 @@ from asyncio.tasks import sleep
 from collections.abc import Awaitable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import topic_settings
 from sprawl.operations.disks import disks_of
-from sprawl.operations.doctor import CHECKS, SLOW, Facts, Finding, Level, VoterLag, diagnose, is_well
+from sprawl.operations.doctor import CHECKS, NOT_QUICK, Facts, Finding, Level, VoterLag, diagnose, is_well
 from sprawl.operations.errors import DENIED, ClusterRefusedError
 from sprawl.operations.features import list_features
 from sprawl.operations.group_lags import GroupLagSummary, group_lags
@@ -88,6 +88,7 @@ async def facts_of(
     if skew is None:
         unknown["clocks"] = "the controller does not tell its time"
     alerts = await told("alerts", cluster.alerts(), ())
+    loads = None if quick or alerts is None else await told("load", cluster.loads(), ())
     if settings is None:
         settings = await told("settings", topic_settings(cluster, {each.topic for each in placed}, BEARING), {})
     found = Facts(
@@ -102,15 +103,17 @@ async def facts_of(
         lags={},
         settings=settings,
         silent=silent,
+        hung=await _hung(cluster, brokers),
+        loads=loads or (),
         unknown=unknown,
         denied=denied,
         features=[] if silent else await told("settings", list_features(cluster), []),
         alerts=alerts or (),
-        skipped=(*(SLOW if quick else ()), *(("alerts",) if alerts is None else ())),
+        skipped=(*(NOT_QUICK if quick else ()), *(("load", "alerts") if alerts is None else ())),
     )
     if silent:
         why = f"{'broker' if len(silent) == 1 else 'brokers'} {', '.join(map(str, silent))}: no answer"
-        unknown.update(dict.fromkeys(("alerts",) if quick else (*SLOW, "alerts"), why))
+        unknown.update(dict.fromkeys(("alerts",) if quick else (*NOT_QUICK, "alerts"), why))
     if quick:
         return found
     there = [each for each in active if each not in silent]
@@ -126,6 +129,19 @@ async def facts_of(
         lags={each.name: each.least for each in behind},
         deserted={each.name for each in behind if each.state in (EMPTY, DEAD)},
     )
+
+
+async def _hung(cluster: ClusterQueries, brokers: Sequence[Mapping[str, Any]]) -> tuple[int, ...]:
+    """Returns the fenced brokers whose port is not closed. An address that brokers share is a proxy's, and tells
+    nothing."""
+    addresses = [(broker["host"], broker["port"]) for broker in brokers]
+    fenced = {
+        broker["id"]: address
+        for broker, address in zip(brokers, addresses, strict=True)
+        if broker["state"] != "active" and addresses.count(address) == 1
+    }
+    closed = await asyncio.gather(*(cluster.is_port_closed(*address) for address in fenced.values()))
+    return tuple(broker for broker, is_closed in zip(fenced, closed, strict=True) if not is_closed)
 
 
 async def _start_command(cluster: ClusterQueries, broker: int) -> str:

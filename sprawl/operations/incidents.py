@@ -7,6 +7,7 @@ what to do.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
@@ -14,6 +15,7 @@ from typing import Any, Final
 from sprawl.operations.doctor import WAKE, Finding, Level
 
 _EFFECTS: Final = ("offline", "under-replicated", "controller")
+_BRING_BACK: Final = re.compile(rf"((start |{WAKE})brokers? \d+((, | and )\d+)*(, and )?)+")
 _FENCED: Final = "fenced"
 _UNFENCED: Final = "unfenced"
 
@@ -33,7 +35,7 @@ def incidents_of(findings: Iterable[Finding], events: Iterable[Mapping[str, Any]
     silent = {each.subject for each in bad if each.check == "brokers" and (each.remedy or "").startswith(WAKE)}
     stopped = {each.subject for each in bad if each.check == "brokers" and each.subject.isdecimal()}
     since = _fenced_since(events)
-    effects = [each for each in bad if each.check in _EFFECTS and set() < _brokers_to_start(each) <= stopped]
+    effects = [each for each in bad if each.check in _EFFECTS and set() < _brokers_away(each) <= stopped]
     found = []
     for each in bad:
         if each in effects or (silent and each.level is Level.UNKNOWN and (each.remedy or "").startswith(WAKE)):
@@ -41,7 +43,7 @@ def incidents_of(findings: Iterable[Finding], events: Iterable[Mapping[str, Any]
         if each.check != "brokers" or each.subject not in stopped:
             found.append(Incident(each))
             continue
-        own = [effect for effect in effects if each.subject in _brokers_to_start(effect)]
+        own = [effect for effect in effects if each.subject in _brokers_away(effect)]
         level = min((each, *own), key=lambda one: list(Level).index(one.level)).level
         told = [f"{effect.message} ({effect.title})" for effect in own]
         if each.subject in silent:
@@ -51,13 +53,10 @@ def incidents_of(findings: Iterable[Finding], events: Iterable[Mapping[str, Any]
     return found
 
 
-def _brokers_to_start(finding: Finding) -> set[str]:
-    """Returns the brokers whose start is the whole remedy."""
+def _brokers_away(finding: Finding) -> set[str]:
+    """Returns the brokers whose return is the whole remedy."""
     remedy = finding.remedy or ""
-    if not remedy.startswith(("start broker ", "start brokers ")):
-        return set()
-    names = remedy.split(" ", 2)[2].replace(" and ", ", ").split(", ")
-    return set(names) if all(each.isdecimal() for each in names) else set()
+    return set(re.findall(r"\d+", remedy)) if _BRING_BACK.fullmatch(remedy) else set()
 
 
 def _fenced_since(events: Iterable[Mapping[str, Any]]) -> dict[int, int]:

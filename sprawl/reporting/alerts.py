@@ -11,6 +11,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
+from sprawl.reporting.node_load import NodeLoad, SmallBatches
+
 
 class Severity(StrEnum):
     WARNING = "warning"
@@ -63,6 +65,8 @@ class Readings:
     """True while this node refuses records because its disk is full."""
     loop_lag: float | None = None
     """Seconds; the longest delay since the last readings."""
+    load: NodeLoad | None = None
+    small_batches: SmallBatches | None = None
     lag_seconds: Mapping[tuple[str, str], float] = field(default_factory=dict)
     """Largest lag of any partition, by group and topic."""
     lag_records: Mapping[tuple[str, str], int] = field(default_factory=dict)

@@ -10,12 +10,15 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final
 
 from sprawl.reporting.alerts import CLUSTER, NODE, ActiveCondition, AlertCondition, AlertRule, Readings, Severity
+from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, overload_text
 
 WARNING, CRITICAL = Severity
 DAY: Final = 86_400.0
 _NO_CONTROLLER_SECONDS: Final = 10.0
 _LEAST_FREE_PART: Final = 0.05
 _LATE_LOOP_SECONDS: Final = 0.25
+_RELIEVED: Final = 0.8
+"""Busy part below which an overload is over, so that the alert does not come and go."""
 _LATE_TABLE_FACTOR: Final = 10.0
 """Records may wait for their table this many times longer than its target."""
 _LATE_LINK_SECONDS: Final = 60.0
@@ -55,7 +58,9 @@ def leaderless(readings: Readings) -> Iterator[ActiveCondition]:
     """Holds if partitions have no leader. Names the brokers whose start would give them one."""
     count, homes = readings.leaderless, readings.homes_of_leaderless
     if count:
-        remedy = f"start {_brokers(homes)}" if homes else "their replicas do not open, see the logs of their brokers"
+        remedy = "their replicas do not open, see the logs of their brokers"
+        if homes:
+            remedy = f"start {_brokers(homes)}, after you have ended its process if it hangs"
         subject = "1 partition has" if count == 1 else f"{count} partitions have"
         text = f"{subject} no leader: clients cannot write or read there; {remedy}"
         yield ActiveCondition(CLUSTER, count, text)
@@ -82,8 +87,8 @@ def broker_lost(readings: Readings) -> Iterator[ActiveCondition]:
     """Holds for each broker that is registered and has no session."""
     for broker in readings.lost_brokers:
         text = (
-            f"broker {broker} has stopped or cannot reach the controller: start it, or remove it for good "
-            f"(`sprawl-admin broker unregister {broker}`)"
+            f"broker {broker} has stopped, hangs, or cannot reach the controller: end its process if it hangs and "
+            f"start it, or remove it for good (`sprawl-admin broker unregister {broker}`)"
         )
         yield ActiveCondition(f"broker {broker}", broker, text)
 
@@ -177,6 +182,25 @@ def loop_late(readings: Readings) -> Iterator[ActiveCondition]:
     late = readings.loop_lag
     if late is not None and late > _LATE_LOOP_SECONDS:
         yield ActiveCondition(NODE, late, f"event loop runs {late * 1000:.0f} ms late: this node is overloaded")
+
+
+class Overloaded:
+    """Holds from when the event loop hardly waits for events until it has room again. A node's start does not count."""
+
+    def __init__(self) -> None:
+        self._serving_since: float | None = None
+        self._holds = False
+
+    def __call__(self, readings: Readings) -> Iterator[ActiveCondition]:
+        load = readings.load
+        if load is None or load.busy is None:
+            return
+        if self._serving_since is None:
+            self._serving_since = readings.now
+        has_started = readings.now - self._serving_since >= BUSY_SECONDS
+        self._holds = has_started and load.busy >= (_RELIEVED if self._holds else OVERLOADED)
+        if self._holds:
+            yield ActiveCondition(NODE, load.busy, overload_text(load.busy, load.cores, readings.small_batches))
 
 
 class LagGrowing:
@@ -383,6 +407,7 @@ def built_in() -> list[AlertRule]:
         AlertRule("SprawlDiskFull", CRITICAL, 0.0, disk_full),
         AlertRule("SprawlDiskNearlyFull", WARNING, 60.0, disk_nearly_full),
         AlertRule("SprawlDiskFilling", WARNING, 600.0, DiskFilling(3.0)),
+        AlertRule("SprawlNodeOverloaded", WARNING, 0.0, Overloaded()),
         AlertRule("SprawlLoopLate", WARNING, 60.0, loop_late),
         AlertRule("SprawlCertificateExpiring", WARNING, 60.0, certificate_expiring),
         AlertRule("SprawlCertificateRefused", WARNING, 60.0, certificate_refused),

@@ -15,6 +15,7 @@ from itertools import pairwise
 from typing import Final
 
 from sprawl.reporting.alerts import Alert
+from sprawl.reporting.node_load import NodeLoad
 
 SAMPLES: Final = 120
 MOST_GROUPS: Final = 1000
@@ -88,6 +89,8 @@ class NodeHistory:
         self.writers = TopicWriters()
         self.alerts: Sequence[Alert] = ()
         """The alerts that fire on this node."""
+        self.load: NodeLoad | None = None
+        """None if nothing watches this node."""
 
     def note_traffic(self, at: float, topics: Mapping[str, Counts]) -> None:
         """Takes the counts of each topic. A count that went back belongs to a new topic of the same name."""

@@ -18,6 +18,7 @@ from sprawl.api.groups import GroupRoutes
 from sprawl.api.histories import HistoryRoutes
 from sprawl.api.http_logins import HttpLogins
 from sprawl.api.links import LinkRoutes
+from sprawl.api.loads import LoadRoutes
 from sprawl.api.login_routes import LoginRoutes
 from sprawl.api.nodes import NodeRoutes
 from sprawl.api.record_search import SearchRoutes
@@ -59,6 +60,7 @@ ROUTES: Final = (
     RightsRoutes,
     QuotaRoutes,
     HistoryRoutes,
+    LoadRoutes,
     AlertRoutes,
     LinkRoutes,
 )

@@ -1,6 +1,6 @@
 """Connects the HTTP API and the monitoring of a node with its services.
 
-A node without a status page, a webhook and OpenTelemetry has neither.
+A node without an HTTP address is monitored, too, because other nodes list its alerts and its load.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.registry.service import RegistryService
 from sprawl.reporting.http import HttpRequest, StatusServer
+from sprawl.reporting.node_load import LoopUse
 from sprawl.runtime import Runtime
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.turns import in_turns
@@ -57,8 +58,7 @@ class HttpServer:
         node: BrokerNode,
         config: BrokerConfig,
         runtime: Runtime,
-        cpu_seconds: Callable[[], float | None],
-        loop_lag: Callable[[], float | None],
+        loop_use: Callable[[], LoopUse],
         environment: Mapping[str, str],
     ) -> None:
         """`environment` holds OpenTelemetry's own variables."""
@@ -73,8 +73,7 @@ class HttpServer:
         self._watch = Watch(
             node.metrics,
             runtime,
-            cpu_seconds,
-            loop_lag,
+            loop_use,
             lambda: node.certificates.seconds_left() if config.uses_tls else {},
             lambda: node.certificates.refused if config.uses_tls else {},
             lambda: () if node.membership is None else node.membership.members(),
@@ -99,8 +98,7 @@ class HttpServer:
                 self.service,
                 needs_login=config.http_needs_login,
             )
-        if config.http_listeners or config.sprawl_alerts_webhook_url or self._environment:
-            node.on_built(self._built)
+        node.on_built(self._built)
 
     def _front(self, where: HttpAddress, *services: HttpService, needs_login: bool) -> HttpFront:
         config = self._config

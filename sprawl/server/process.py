@@ -129,6 +129,7 @@ class _NodeProcess:
 
     def __init__(self, config: BrokerConfig, runtime: Runtime, lifeline: int | None) -> None:
         from sprawl.node.node import BrokerNode
+        from sprawl.server.http_server import HttpServer
 
         self._config, self._runtime, self._began = config, runtime, runtime.clock.monotonic()
         self._stop = _on_signals(supervised=lifeline is not None)
@@ -140,7 +141,7 @@ class _NodeProcess:
         self._started = self._stopping = self._failed = False
         self._waiting = ""
         """The reason why a start waits."""
-        self._http_server = self._monitoring()
+        self._http_server = HttpServer(self._node, config, runtime, counts.loop_use, os.environ)
         self._pages: StatusServer | None = None
         send = None if lifeline is not None else notifier(os.environ)  # the supervisor speaks for its nodes
         self._manager = ServiceManager(send, watchdog_seconds(os.environ, os.getpid()), lambda: not self._failed)
@@ -148,16 +149,14 @@ class _NodeProcess:
 
     async def start(self) -> bool:
         """Returns False after a request to stop. Raises `ApiError`, `ConfigError`, `OSError`."""
-        if self._http_server is not None:
-            self._pages = await self._serve_pages(self._http_server)
-            self._http_server.watch_start(self._step)
+        self._pages = await self._serve_pages(self._http_server)
+        self._http_server.watch_start(self._step)
         self._process_metrics.start()
         if not await unless_stopped(self._node.start(), self._stop):
             log.info("stop requested during the start")
             return False
         self._started = True
-        if self._http_server is not None:
-            await self._http_server.start()
+        await self._http_server.start()
         self._telling.cancel()
         collector.calm()
         where = ", ".join(f"{name}://{address(host, port)}" for name, host, port in self._node.addresses)
@@ -196,8 +195,7 @@ class _NodeProcess:
     async def close(self) -> None:
         self._telling.cancel()
         self._process_metrics.stop()
-        if self._http_server is not None:
-            await self._http_server.stop()
+        await self._http_server.stop()
         self._manager.close()
         if self._pages is not None:
             await self._pages.stop()
@@ -238,18 +236,6 @@ class _NodeProcess:
             why = "failed" if self._failed else "stopping" if self._stopping else f"starting: {self._step()}"
             return HealthStatus(False, why)
         return HealthStatus(self._node.ready, self._node.successor or "not ready", "; ".join(self._node.faults()))
-
-    def _monitoring(self) -> HttpServer | None:
-        """Returns None for a node that serves no HTTP and reports to no webhook and no collector: it is not
-        monitored."""
-        config = self._config
-        reports = config.sprawl_alerts_webhook_url or any(name.startswith("OTEL_") for name in os.environ)
-        if not config.http_listeners and not reports:
-            return None
-        from sprawl.server.http_server import HttpServer
-
-        lag = self._process_metrics.recent_lag
-        return HttpServer(self._node, config, self._runtime, capacity_seconds, lag, os.environ)
 
     async def _serve_pages(self, http_server: HttpServer) -> StatusServer | None:
         """Serves the status pages, from before the recovery until after the stop. Raises `ConfigError`, `OSError`."""

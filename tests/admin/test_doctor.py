@@ -210,7 +210,7 @@ def test_a_running_cluster_is_examined_in_every_respect(cluster: Cluster) -> Non
     words = ["cluster", "doctor", "-b", cluster.bootstrap_servers, "--timeout", "60"]
     done = CliRunner().invoke(cli.app, words)
     rows = json.loads(done.stdout)
-    assert {row["check"] for row in rows} == {*CHECKS} - {"alerts"}, "only nodes with HTTP have alerts"
+    assert {row["check"] for row in rows} == {*CHECKS} - {"alerts", "load"}, "only nodes with HTTP have alerts"
     assert not [row for row in rows if row["level"] == "unknown"], "everything is served"
     critical = [row for row in rows if row["level"] == "critical" and row["check"] != "disk"]
     assert not critical

@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from sprawl.collectors.process import ProcessMetrics, cpu_seconds
+from sprawl.collectors.process import ProcessMetrics
 from sprawl.collectors.watch import Watch
 from sprawl.config.broker import BrokerConfig
 from sprawl.node.listeners import Listeners
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
+from sprawl.reporting.node_load import LoopUse
 from sprawl.runtime.real import RealRuntime
 from sprawl.wire.client import KafkaClient
 from sprawl.wire.dispatch import Handler
@@ -48,6 +49,7 @@ class Watched:
     client: KafkaClient
     runtime: RealRuntime
     built: Built
+    loop_use: LoopUse = field(default_factory=LoopUse)
 
     def values(self) -> dict[str, float]:
         """Returns the metrics as Prometheus reads them: name and labels, number."""
@@ -106,7 +108,8 @@ async def watched(directory: Path, **settings: str) -> AsyncIterator[Watched]:
     runtime = RealRuntime()
     node = BrokerNode(BrokerConfig.of(config), runtime)
     ProcessMetrics(node.metrics)
-    watch = Watch(node.metrics, runtime, cpu_seconds)
+    world = None
+    watch = Watch(node.metrics, runtime, lambda: LoopUse() if world is None else world.loop_use)
     built: list[Built] = []
 
     def when_built(services: Services, routes: dict[ApiKey, Handler], listeners: Listeners) -> None:
@@ -118,7 +121,8 @@ async def watched(directory: Path, **settings: str) -> AsyncIterator[Watched]:
     client = KafkaClient(runtime)
     try:
         await client.connect("127.0.0.1", node.addresses[0][2])
-        yield Watched(node, watch, client, runtime, built[0])
+        world = Watched(node, watch, client, runtime, built[0])
+        yield world
     finally:
         await client.close()
         await node.stop()

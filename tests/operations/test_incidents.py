@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from uuid import UUID
 
 from sprawl.operations.doctor import Facts, Level, VoterLag, diagnose
@@ -44,3 +45,19 @@ def test_problems_with_other_causes_stay_incidents_of_their_own() -> None:
     slow = facts((), {"orders": (1, (1, 2, 3), (1, 2))})
     [incident] = incidents(slow)
     assert (incident.cause.check, incident.effects, incident.since_ms) == ("under-replicated", (), None)
+
+
+def test_no_step_for_a_hung_broker_is_to_start_it() -> None:
+    hung = replace(facts((2,), {"orders": (1, (1, 2, 3), (1, 3)), "single": (-1, (2,), (2,))}), hung=(2,))
+    steps = [finding.remedy for finding in diagnose(hung) if finding.level is Level.CRITICAL]
+    assert len(steps) == 4
+    assert all(step.startswith("see why there is no answer from broker 2") for step in steps)
+    incident, _ = incidents(hung)
+    assert (incident.cause.docs, len(incident.effects)) == ("docs/operations.md#a-node-hangs", 3)
+
+
+def test_a_hung_and_a_stopped_broker_get_their_own_steps() -> None:
+    both = replace(facts((2, 3), {"orders": (1, (1, 2, 3), (1,))}), hung=(2,))
+    [thin] = [finding for finding in diagnose(both) if finding.check == "under-replicated"]
+    assert thin.remedy == "start broker 3, and see why there is no answer from broker 2"
+    assert [incident.cause.title for incident in incidents(both)] == ["broker 2", "broker 3"]

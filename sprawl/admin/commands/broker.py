@@ -1,19 +1,20 @@
-"""`sprawl-admin broker ...`: lists brokers, and drains a broker before it leaves."""
+"""`sprawl-admin broker ...`: lists brokers and their load, and drains a broker before it leaves."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from sprawl.admin import completion
-from sprawl.admin.options import OutputOption, Watch, Yes, listed, show, show_rows
-from sprawl.admin.session import run
+from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, for_people, listed, show, show_rows
+from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
 from sprawl.operations.brokers import describe_broker, drain, resume, unregister
 from sprawl.operations.listings import list_broker_versions
+from sprawl.operations.loads import client_name, costliest_clients, list_loads
 
 app = typer.Typer()
 Id = Annotated[int, typer.Argument(help="The broker's id.", min=0, autocompletion=completion.brokers)]
@@ -26,6 +27,55 @@ def broker_list(where: Target, output: OutputOption = None, watch: Watch = None)
     Example: `sprawl-admin broker list`
     """
     listed(where, list_broker_versions, output, watch)
+
+
+@app.command("load")
+def broker_load(
+    where: NodeTarget,
+    clients: Annotated[bool, typer.Option("--clients", help="List the costliest producers of each broker.")] = False,
+    output: OutputOption = None,
+    watch: Watch = None,
+) -> None:
+    """Show how busy each broker is, its batches a second and its latencies, over the last ten seconds.
+
+    Example: `sprawl-admin broker load --clients`
+    """
+
+    async def rows(session: Session) -> list[dict[str, Any]]:
+        loads = await list_loads(session)
+        for load in loads:
+            if load["unknown"]:
+                typer.echo(f"incomplete: broker {load['node']} {load['unknown']}", err=True)
+        if clients:
+            return [_client_row(client) if for_people(output) else client for client in costliest_clients(loads)]
+        return [_load_row(load) if for_people(output) else load for load in loads]
+
+    listed(where, rows, output, watch)
+
+
+def _load_row(load: dict[str, Any]) -> dict[str, Any]:
+    return {
+        "node": load["node"],
+        "busy": None if load["busy"] is None else f"{load['busy']:.0%}",
+        "batches/s": load["batches_per_second"],
+        "produce ms": load["produce_p50_ms"],
+        "produce p99": load["produce_p99_ms"],
+        "commit p99": load["commit_p99_ms"],
+        "costliest client": client_name(load["clients"][0]) if load["clients"] else None,
+    }
+
+
+def _client_row(client: dict[str, Any]) -> dict[str, Any]:
+    return {
+        "node": client["node"],
+        "client": client_name(client),
+        "user": client["principal"],
+        "host": client["host"],
+        "cost": f"{client['cost']:.0%}",
+        "batches/s": client["batches_per_second"],
+        "bytes/batch": round(client["batch_bytes"]),
+        "records/batch": client["batch_records"],
+    }
 
 
 @app.command("describe")

@@ -52,7 +52,7 @@ def cluster_doctor(
     ] = 600.0,
     output: OutputOption = None,
 ) -> None:
-    """Find problems of the cluster: brokers, partitions, controller, clocks, disks, lag, settings.
+    """Find problems of the cluster: brokers, partitions, controller, clocks, disks, lag, settings, load.
 
     Each finding has the next step and a page with an explanation. Exit code 7: there is a critical finding. Findings
     with the level unknown or advice do not change the exit code.
@@ -78,12 +78,18 @@ def _show(findings: Sequence[Finding]) -> None:
         if each.level is Level.OK:
             continue
         typer.secho(f"{each.level}: {visible(each.title)}", fg=colours.get(each.level), bold=True)
-        typer.echo(f"  {each.message}")
+        typer.echo(f"  {visible(each.message)}")
         typer.echo(f"  next: {visible(each.remedy)}")
         typer.echo(f"  page: {each.docs}\n")
-    well = ", ".join(each.check for each in findings if each.level is Level.OK)
-    if well:
-        typer.secho(f"ok: {well}", fg=colours[Level.OK])
+    for finding in findings:
+        if finding.check == "load" and finding.level is Level.OK:
+            typer.echo(f"{finding.title}: {visible(finding.message)}")
+    checked = {finding.check for finding in findings}
+    if unchecked := [check for check in CHECKS if check not in checked]:
+        typer.echo(f"not checked, because no broker serves HTTP: {', '.join(unchecked)}")
+    ailing = {finding.check for finding in findings if finding.level is not Level.OK}
+    if well := [check for check in CHECKS if check in checked - ailing]:
+        typer.secho(f"ok: {', '.join(well)}", fg=colours[Level.OK])
 
 
 @app.command("restore")

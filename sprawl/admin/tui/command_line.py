@@ -21,6 +21,7 @@ from sprawl.admin.tui.views.brokers import BrokersView, RingView
 from sprawl.admin.tui.views.groups import REBALANCES, GroupOffsetsView, GroupsView, RebalancesView, ShareGroupsView
 from sprawl.admin.tui.views.letters import LettersView
 from sprawl.admin.tui.views.listed import AclsView, FeaturesView, QuotasView, SecurityView, TransactionsView, UsersView
+from sprawl.admin.tui.views.loads import LOAD, LoadView
 from sprawl.admin.tui.views.messages import MessagesView
 from sprawl.admin.tui.views.partitions import SEGMENTS, PartitionsView, SegmentsView, TiersView
 from sprawl.admin.tui.views.pulse import DoctorView, EventsView, ProfilesView, PulseView, QuorumView
@@ -162,6 +163,7 @@ NAMES: Final[Mapping[str, Name]] = {
         ("c", "config"), "settings of a topic; `broker 1`: of a broker", ConfigsView.of, "topic", needed=True
     ),
     "alerts": Name(("a", "alert"), "alerts of all nodes, and their history", lambda _: AlertsView(), asks=ALERTS),
+    "load": Name((), "how busy each node is, and its costliest clients", lambda _: LoadView(), asks=LOAD),
     "events": Name(("e",), "actions of the cluster itself", lambda _: EventsView()),
     "ring": Name(("r",), "share of each node", lambda _: RingView()),
     "tiers": Name((), "cloud tier", lambda _: TiersView()),

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View, ViewContent, selected
+from sprawl.admin.tui.views.loads import LoadView
 from sprawl.admin.tui.views.partitions import PartitionsView
 from sprawl.admin.tui.views.topics import ConfigsView
 from sprawl.operations.brokers import check_drain, drain, is_drained, resume, unregister
@@ -26,7 +27,10 @@ class BrokersView(View):
         return PartitionsView(broker=int(row.key))
 
     def turns(self) -> Sequence[Turn]:
-        return (Turn("c", "configs", lambda row, _: ConfigsView("broker", selected(row).key)),)
+        return (
+            Turn("c", "configs", lambda row, _: ConfigsView("broker", selected(row).key)),
+            Turn("l", "load", lambda row, _: LoadView()),
+        )
 
     def changes(self) -> Sequence[Change]:
         return (

@@ -8,6 +8,7 @@ import { Badge, Fact, Facts, Heading, Loaded, Name, Panel } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { count, plural, visible } from "../text.mjs";
+import { Load } from "./load.mjs";
 import { Settings } from "./settings.mjs";
 
 const STATES = { fenced: ["bad", "down"], silent: ["bad", "no answer"], active: ["good", "running"] };
@@ -60,6 +61,7 @@ export function Brokers() {
   const live = useLive("/v1/brokers");
   return html`<${Heading} title="Brokers" />
     <${Loaded} live=${live} what="brokers">${(rows) => html`<${Panel}><${BrokerTable} rows=${rows} /><//>`}<//>
+    <${Load} clients />
     <${Features} />`;
 }
 
@@ -94,6 +96,7 @@ export function Broker({ at: [, id] }) {
           <${Fact} label="Leaders">${count(broker.leaders)}<//>
           <${Fact} label="Replicas">${count(broker.replicas)}<//>
         <//>
+        ${broker.state !== "fenced" && html`<${Load} broker=${broker.id} clients />`}
         <${Settings} path=${path`/v1/brokers/${id}/configs`} what=${`broker ${id}`} may=${may("cluster", "alter-configs")} />`}
     <//>
     ${removing && html`<${Remove} id=${id} close=${() => setRemoving(false)} />`}`;

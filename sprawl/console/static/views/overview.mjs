@@ -8,6 +8,7 @@ import { count, plural, rate } from "../text.mjs";
 import { FIRING, audible, toldOf } from "./alerts.mjs";
 import { BrokerTable } from "./brokers.mjs";
 import { Findings, urgent, useIncidents } from "./findings.mjs";
+import { Load } from "./load.mjs";
 
 /** Returns [tone, headline, advice], the worst first. `brokers` and `alerts` are undefined until the node has answered. */
 export function verdict(cluster, brokers, alerts) {
@@ -20,7 +21,7 @@ export function verdict(cluster, brokers, alerts) {
   }
   if (lost.length > 1) return ["bad", `B${named.slice(1)} are down`, "Start them again, or remove them from the cluster."];
   if (lost.length) {
-    return ["bad", `Broker ${lost[0]} is down`, "Other brokers have taken over its partitions. Start it again, or remove it from the cluster."];
+    return ["bad", `Broker ${lost[0]} is down`, "Other brokers have taken over its partitions. Start it again, or remove it from the cluster. If its process hangs, end it first."];
   }
   const silent = (brokers ?? []).filter((each) => each.state === "silent").map((each) => each.id);
   if (silent.length) {
@@ -86,5 +87,6 @@ export function Overview() {
       }}
     <//>
     <${TrafficChart} />
-    <${Panel} title="Brokers"><${Loaded} live=${brokers} what="brokers">${(rows) => html`<${BrokerTable} rows=${rows} />`}<//><//>`;
+    <${Panel} title="Brokers"><${Loaded} live=${brokers} what="brokers">${(rows) => html`<${BrokerTable} rows=${rows} />`}<//><//>
+    <${Load} />`;
 }

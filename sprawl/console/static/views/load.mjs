@@ -1,0 +1,70 @@
+// Shows how busy each broker is, and the producers that cost most.
+
+import { html } from "../html.mjs";
+import { useLive } from "../live.mjs";
+import { Badge, Empty, Loaded, Name, Panel, Under } from "../parts.mjs";
+import { Table } from "../table.mjs";
+import { bytes, count, percent, rate, visible } from "../text.mjs";
+
+const OVERLOADED = 0.9; // as in reporting/node_load.py
+const NEARLY_OVERLOADED = 0.75;
+
+const whole = (number) => count(number === null ? null : Math.round(number));
+const milliseconds = (ms) => (ms === null ? "–" : `${count(ms < 10 ? Number(ms.toFixed(1)) : Math.round(ms))} ms`);
+const nameOf = (client) => (client.client_id === null ? "(all further clients)" : client.client_id || "(no client id)");
+const brokerLink = (row) => html`<a href=${`#/brokers/${row.node}`}>${row.node}</a>`;
+
+function Busy({ load }) {
+  if (load.busy === null) return html`<span title=${load.unknown}><${Badge} tone="warn">unknown<//></span>`;
+  const tone = load.busy >= OVERLOADED ? "bad" : load.busy >= NEARLY_OVERLOADED ? "warn" : "good";
+  return html`<${Badge} tone=${tone}>${percent(load.busy)}<//>`;
+}
+
+const figure = (title, name, format, kind = "number") => ({ title, kind, by: (row) => row[name], of: (row) => format(row[name]) });
+
+const NODES = [
+  { title: "Broker", by: (row) => row.node, of: brokerLink },
+  { title: "Busy", by: (row) => row.busy, of: (row) => html`<${Busy} load=${row} />` },
+  figure("Batches/s", "batches_per_second", whole),
+  figure("Produced", "bytes_per_second", rate, "number wide"),
+  figure("Produce, median", "produce_p50_ms", milliseconds, "number wide"),
+  figure("Produce, 99%", "produce_p99_ms", milliseconds),
+  figure("Commit, 99%", "commit_p99_ms", milliseconds, "number wide"),
+];
+
+const CLIENTS = [
+  { title: "Client", kind: "lead", by: nameOf, of: (row) => html`<${Name}>${nameOf(row)}<//><${Under}>broker ${row.node}<//>` },
+  { title: "User", kind: "wide", by: (row) => row.principal, of: (row) => html`<${Name}>${row.principal}<//>` },
+  { title: "Address", kind: "wide", by: (row) => row.host, of: (row) => html`<${Name}>${row.host}<//>` },
+  { title: "Broker", kind: "wide", by: (row) => row.node, of: brokerLink },
+  figure("Cost", "cost", percent, "number wide"),
+  figure("Batches/s", "batches_per_second", whole),
+  figure("Batch size", "batch_bytes", bytes),
+  figure("Records/batch", "batch_records", count, "number wide"),
+];
+
+/** Returns the clients of all brokers. The first ones take the largest part of a broker's time. */
+const costliest = (loads) =>
+  loads
+    .flatMap((load) => load.clients.map((client) => ({ ...client, node: load.node, time: client.cost * (load.busy ?? 0) })))
+    .sort((first, second) => second.time - first.time);
+
+/** `broker`: shows only this one. `clients`: also lists the costliest producers. */
+export function Load({ broker, clients = false }) {
+  const live = useLive("/v1/load");
+  const loads = (live.data ?? []).filter((load) => broker === undefined || load.node === broker);
+  const producers = costliest(loads);
+  return html`<${Panel} title="Load" note="the last ten seconds">
+      <${Loaded} live=${live} what="the load">
+        ${() => html`<${Table} columns=${NODES} rows=${loads} label="Load" keyOf=${(row) => row.node} />
+          ${loads.filter((load) => load.unknown).map((load) => html`<p class="inside muted">Broker ${load.node} ${visible(load.unknown)}.</p>`)}`}
+      <//>
+    <//>
+    ${clients &&
+    loads.some((load) => !load.unknown) &&
+    html`<${Panel} title="Costliest producers" note="small batches cost most: linger.ms makes them larger">
+      ${producers.length
+        ? html`<${Table} columns=${CLIENTS} rows=${producers} label="Costliest producers" />`
+        : html`<${Empty} title="No producers">No producer has written in the last ten seconds.<//>`}
+    <//>`}`;
+}

@@ -1,0 +1,60 @@
+"""Lists how busy each node is, and which producers cost it most. The rows are those of `GET /v1/load`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict
+from typing import Any
+
+from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.errors import USAGE, ClusterRefusedError
+from sprawl.reporting.node_load import NodeLoad
+
+
+async def list_loads(cluster: ClusterQueries) -> list[dict[str, Any]]:
+    """Returns a row for each active node. Raises `ClusterRefusedError`."""
+    loads = await cluster.loads()
+    if loads is None:
+        raise ClusterRefusedError("no broker serves HTTP, so none tells its load: start one with --http", USAGE)
+    return loads
+
+
+def load_row(node: int, answer: Mapping[str, Any] | None, *, is_silent: bool) -> dict[str, Any]:
+    """`answer` has the fields of `NodeLoad`; None if the node has not told them."""
+    if answer is not None:
+        return {"node": node, "unknown": None, **answer}
+    reason = "does not answer" if is_silent else "did not tell its load: it is overloaded, or older than version 0.2.0"
+    return {"node": node, "unknown": reason, **dict.fromkeys(asdict(NodeLoad())), "clients": []}
+
+
+def costliest_clients(loads: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
+    """Returns the clients of all nodes. The first ones take the largest part of a node's time."""
+    ranked = [
+        (client["cost"] * (load["busy"] or 0.0), {"node": load["node"], **client})
+        for load in loads
+        for client in load["clients"]
+    ]
+    return [client for _, client in sorted(ranked, key=lambda pair: pair[0], reverse=True)]
+
+
+def client_name(client: Mapping[str, Any]) -> str:
+    if client["client_id"] is None:
+        return "(all further clients)"
+    return str(client["client_id"]) or "(no client id)"
+
+
+def load_sentence(load: Mapping[str, Any]) -> str:
+    """Describes a node whose load is known."""
+    parts = ["busy time not measured yet" if load["busy"] is None else f"{load['busy']:.0%} busy"]
+    parts.append(f"{load['batches_per_second']:,.0f} batches a second")
+    if load["produce_p50_ms"] is not None:
+        parts.append(f"produce takes {load['produce_p50_ms']:,.1f} ms, 99% within {load['produce_p99_ms']:,.1f} ms")
+    if load["commit_p99_ms"] is not None:
+        parts.append(f"99% of commits within {load['commit_p99_ms']:,.1f} ms")
+    clients = [
+        f"{client_name(client)} ({client['cost']:.0%}, batches of {client['batch_bytes']:,.0f} bytes)"
+        for client in load["clients"][:3]
+    ]
+    if clients:
+        parts.append(f"costliest producers: {', '.join(clients)}")
+    return "; ".join(parts)

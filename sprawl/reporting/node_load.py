@@ -1,0 +1,127 @@
+"""Describes the recent load of a node, and decides what helps when it is overloaded."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from heapq import nlargest
+from typing import Final
+
+from sprawl.reporting.producer_traffic import ProducerCounts
+
+BUSY_SECONDS: Final = 15.0
+"""Time over which `NodeLoad.busy` is measured."""
+OVERLOADED: Final = 0.9
+"""A node that is busier cannot take bursts, and its clients wait."""
+_CLIENTS_SHOWN: Final = 10
+_SMALL_BATCH_BYTES: Final = 8192
+"""Half of Java's `batch.size`. A larger batch gains little from more time."""
+_SECONDS_PER_BYTE: Final = 2.2e-9
+"""CPU time for records in large batches (docs/inside/benchmarks.md)."""
+_NOTABLE_PART: Final = 0.1
+"""Part of the node's CPU time from which small batches are worth the advice. The estimate is rough, and low."""
+_STARVED_PART: Final = 0.5
+"""A loop that computes for less of its busy time waits for a core or a disk."""
+
+
+@dataclass(frozen=True, slots=True)
+class LoopUse:
+    """The event loop in the last seconds; None: unknown."""
+
+    busy: float | None = None
+    cores: float | None = None
+    longest_lag: float | None = None
+    """Seconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClientLoad:
+    client_id: str | None
+    """None: all clients that were too many to count one by one."""
+    principal: str
+    host: str
+    cost: float
+    """Estimated part of the work that all producers give the node."""
+    batches_per_second: float
+    bytes_per_second: float
+    batch_bytes: float
+    batch_records: float
+    """Both are means."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeLoad:
+    """None: unknown. For latencies: there was no such request."""
+
+    busy: float | None = None
+    """Part of the time in which the event loop did not wait for events."""
+    cores: float | None = None
+    """Part of a core that the event loop has used."""
+    batches_per_second: float = 0.0
+    records_per_second: float = 0.0
+    bytes_per_second: float = 0.0
+    produce_p50_ms: float | None = None
+    produce_p99_ms: float | None = None
+    commit_p99_ms: float | None = None
+    loop_lag_ms: float | None = None
+    clients: Sequence[ClientLoad] = ()
+    """The costliest producers first."""
+
+
+def costliest(producers: Sequence[ProducerCounts], seconds: float) -> list[ClientLoad]:
+    total = sum(counts.cost for counts in producers)
+    return [
+        ClientLoad(
+            counts.client_id,
+            counts.principal,
+            counts.host,
+            cost=round(counts.cost / total, 4),
+            batches_per_second=round(counts.batches / seconds, 1),
+            bytes_per_second=round(counts.size / seconds, 1),
+            batch_bytes=round(counts.size / max(counts.batches, 1), 1),
+            batch_records=round(counts.records / max(counts.batches, 1), 1),
+        )
+        for counts in nlargest(_CLIENTS_SHOWN, producers, key=lambda counts: counts.cost)
+    ]
+
+
+def percentile_ms(seconds: Sequence[float], percent: int) -> float | None:
+    return round(sorted(seconds)[len(seconds) * percent // 100] * 1000, 2) if seconds else None
+
+
+@dataclass(frozen=True, slots=True)
+class SmallBatches:
+    """Producers whose small batches take a notable part of a node's time."""
+
+    costliest: ClientLoad
+    clients: int
+
+    @classmethod
+    def among(cls, producers: Sequence[ProducerCounts], seconds: float, cores: float | None) -> SmallBatches | None:
+        small = [counts for counts in producers if counts.size < _SMALL_BATCH_BYTES * counts.batches]
+        named = [counts for counts in small if counts.client_id is not None]
+        cost = sum(counts.cost for counts in small)
+        if not named or cost < sum(counts.cost for counts in producers) / 2:
+            return None
+        if cost * _SECONDS_PER_BYTE < _NOTABLE_PART * seconds * (1.0 if cores is None else cores):
+            return None
+        return cls(costliest(named, seconds)[0], len(named))
+
+
+def overload_text(busy: float, cores: float | None, small: SmallBatches | None) -> str:
+    """Returns the cause, a colon, and the steps that help."""
+    causes = [f"this node is {busy:.0%} busy, so clients wait"]
+    steps = []
+    if small is not None:
+        client = small.costliest
+        others = f" (the costliest of {small.clients:,} such clients)" if small.clients > 1 else ""
+        causes.append(
+            f"Client {client.client_id!r} at {client.host} sends {client.batches_per_second:,.0f} batches a second "
+            f"with only {client.batch_bytes:,.0f} bytes each{others}"
+        )
+        name = repr(client.client_id).replace(": ", ":").replace("; ", ";")  # `cause_and_step` splits at these
+        steps.append(f"raise linger.ms of client {name}, for example to 100")
+    if cores is not None and cores < _STARVED_PART * busy:
+        causes.append(f"The node gets only {cores:.0%} of a core, or waits for its disk")
+        steps.append("give the node a whole core")
+    return f"{'. '.join(causes)}: {', or '.join([*steps, 'add nodes'])}"

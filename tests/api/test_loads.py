@@ -1,0 +1,83 @@
+"""HTTP API, doctor, metrics and screens show the same load, and name the nodes that they know nothing about."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from sprawl.admin.tui.views.loads import ClientLoadView, LoadView
+from sprawl.api.asking import CallerQueries
+from sprawl.handlers.local_queries import ALERTS, LOAD, TRAFFIC
+from sprawl.operations.doctor import Level, diagnose
+from sprawl.reporting import conditions
+from sprawl.reporting.node_load import LoopUse
+from tests.api.asked import asked
+from tests.operations.test_incidents import facts
+
+SHOP = SimpleNamespace(client_id="shop", principal="User:app", client_host="10.0.0.5")
+
+
+async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypatch):
+    monkeypatch.setattr(conditions, "BUSY_SECONDS", 0.0)
+    async with asked(tmp_path) as api:
+        world = api.world
+        await world.create("orders")
+        await world.produce("orders", 1)
+        world.loop_use = LoopUse(busy=0.97, cores=0.1, longest_lag=0.2)
+        world.built[0].producer_traffic.produced(SHOP, 900_000, 1_800_000, 180_000_000)
+        await world.watch.measure()
+
+        [load] = await api.get("/v1/load")
+        assert (load["unknown"], load["busy"], load["loop_lag_ms"], load["commit_p99_ms"]) == (None, 0.97, 200, None)
+        assert load["produce_p99_ms"] >= load["produce_p50_ms"] > 0
+        client = load["clients"][0]
+        assert (client["client_id"], client["batch_bytes"], client["batch_records"]) == ("shop", 200, 2)
+
+        [alert] = await api.get("/v1/alerts?of=cluster")
+        assert "raise linger.ms of client 'shop'" in alert["text"]
+        [finding] = [finding for finding in await api.get("/v1/doctor") if finding["level"] == "warning"]
+        assert (finding["check"], finding["message"][:8]) == ("load", "97% busy")
+        assert alert["text"].endswith(finding["remedy"])
+
+        metrics = world.values()
+        assert metrics["kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent"] == pytest.approx(0.03)
+        assert metrics['sprawl_producer_batch_bytes{user="User:app",client_id="shop"}'] == 200
+
+        access = SimpleNamespace(session=SimpleNamespace(loads=lambda: api.get("/v1/load")))
+        [row] = (await LoadView().look(access)).rows
+        assert (row.cells[1], *row.cells[-2:]) == (97, "shop", 200)
+        assert (await ClientLoadView().look(access)).rows[0].cells[1:4] == ("shop", "User:app", "10.0.0.5")
+
+
+class MixedCluster:
+    """Node 1 is current, 2 and 3 are of an earlier version, 3 without --http. Node 4 hangs."""
+
+    runtime = SimpleNamespace(clock=SimpleNamespace(wall_ms=lambda: 0))
+
+    def active_nodes(self):
+        return [1, 2, 3, 4]
+
+    def silences(self):
+        return ()
+
+    async def silent(self):
+        return {4}
+
+    async def by_node(self, nodes, caller, method, **arguments):
+        known = {ALERTS: {1: [], 2: [], 3: []}, LOAD: {1: {}}, TRAFFIC: {1: [None], 2: [[0, 0, 0]], 3: [None]}}[method]
+        return {node: known[node] for node in nodes if node in known}, [node for node in nodes if node not in known]
+
+
+async def test_a_node_that_checks_no_alerts_is_named():
+    cluster = CallerQueries(MixedCluster(), None)
+    assert [(alert["name"], alert["node"]) for alert in await cluster.alerts()] == [("SprawlNodeUnwatched", 3)]
+    assert cluster.missed == {4}
+
+
+async def test_an_unknown_load_is_not_zero_and_not_well():
+    _, earlier, _, hanging = await CallerQueries(MixedCluster(), None).loads()
+    assert (earlier["busy"], earlier["batches_per_second"], hanging["unknown"]) == (None, None, "does not answer")
+    [finding] = [finding for finding in diagnose(replace(facts((), {}), loads=[earlier])) if finding.check == "load"]
+    assert (finding.level, finding.title) == (Level.UNKNOWN, "broker 2")

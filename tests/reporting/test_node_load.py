@@ -1,0 +1,77 @@
+"""Producers are ranked by their cost, and the alert of an overloaded node says what helps."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from sprawl.operations.alerts import cause_and_step
+from sprawl.reporting.alerts import Alerts, Readings
+from sprawl.reporting.conditions import built_in
+from sprawl.reporting.node_load import NodeLoad, SmallBatches, costliest, overload_text
+from sprawl.reporting.producer_traffic import MOST_PRODUCERS, ProducerCounts, ProducerTraffic
+
+SINGLE = ProducerCounts("shop: eu", "User:app", "10.0.0.5", 90_000, 90_000, 90_000, 18_000_000)
+BULK = ProducerCounts("backup", "User:app", "10.0.0.6", 1000, 1000, 1_000_000, 1_000_000_000)
+RARE = ProducerCounts("cron", "User:app", "10.0.0.7", 10, 10, 10, 1000)
+
+
+def client(client_id, principal="User:app"):
+    return SimpleNamespace(client_id=client_id, principal=principal, client_host="10.0.0.5")
+
+
+def test_small_batches_cost_more_than_many_bytes():
+    first, second = costliest([BULK, SINGLE], 10.0)
+    assert (first.client_id, first.batches_per_second, first.batch_bytes, first.batch_records) == (
+        "shop: eu",
+        9000,
+        200,
+        1,
+    )
+    assert (second.client_id, first.cost + second.cost) == ("backup", pytest.approx(1))
+
+
+def test_clients_with_ever_new_ids_are_counted_together():
+    traffic = ProducerTraffic()
+    for number in range(3 * MOST_PRODUCERS):
+        traffic.produced(client(f"{number}-" + "x" * 30_000), 2, 3, 100)
+    counts = traffic.end_period()
+    assert (len(counts), sum(producer.batches for producer in counts)) == (MOST_PRODUCERS + 1, 6 * MOST_PRODUCERS)
+    assert max(len(producer.client_id or "") for producer in counts) < 1000
+    assert traffic.end_period() == []
+
+
+def test_users_with_one_client_id_are_told_apart():
+    traffic = ProducerTraffic()
+    for principal in ("User:a", "User:b", "User:a"):
+        traffic.produced(client("rdkafka", principal), 1, 1, 100)
+    assert [(producer.principal, producer.requests) for producer in traffic.end_period()] == [
+        ("User:a", 2),
+        ("User:b", 1),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("producers", "cores", "step"),
+    [
+        ([SINGLE, BULK], 0.95, "raise linger.ms of client 'shop:eu', for example to 100, or add nodes"),
+        ([BULK, RARE], 0.95, "add nodes"),
+        ([RARE], 0.95, "add nodes"),
+        ([], 0.95, "add nodes"),
+        ([BULK], 0.1, "give the node a whole core, or add nodes"),
+    ],
+    ids=["small batches", "large batches", "producers are not the cause", "no producers", "a tenth of a core"],
+)
+def test_the_step_fits_the_cause(producers, cores, step):
+    text = overload_text(0.97, cores, SmallBatches.among(producers, 10.0, cores))
+    assert cause_and_step({"name": "SprawlNodeOverloaded", "text": text})[1] == step
+
+
+def test_the_alert_ignores_the_start_fires_at_once_and_does_not_flap():
+    alerts = Alerts(built_in())
+    firing = []
+    for look, busy in enumerate((1.0, 0.95, 0.85, 0.92, 0.85, 0.7)):
+        alerts.evaluate(Readings(10.0 * look, load=NodeLoad(busy=busy, cores=busy)))
+        firing.append([alert.name for alert in alerts.firing])
+    assert firing == [[], [], [], ["SprawlNodeOverloaded"], ["SprawlNodeOverloaded"], []]
