@@ -16,10 +16,11 @@ plugins: [search]
 hooks: [tools/docs/site.py]
 nav:
   - Home: [index.md]
-  - Start: [tour.md]
+  - Start: [tour.md, differences.md]
   - How to:
       - how-to/from-kafka.md
       - how-to/compose.md
+      - how-to/connect.md
       - how-to/three-nodes.md
       - how-to/cloud-tier.md
       - how-to/work-queue.md
@@ -37,6 +38,7 @@ nav:
       - testing.md
       - import.md
   - Operate:
+      - planning.md
       - operations.md
       - security.md
       - monitoring.md

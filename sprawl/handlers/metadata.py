@@ -19,7 +19,6 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.encoded_metadata import EncodedMetadata, EncodedTopics
 from sprawl.handlers.topics import Settled
-from sprawl.links.changes import is_expected
 from sprawl.quorum.controller_client import AnyController
 from sprawl.quorum.features import LINKS
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, PartitionImage, TopicImage
@@ -235,6 +234,8 @@ class MetadataHandlers(ApiHandlers):
             self._note_unmade(context, absent)
             return {}
         if absent and (links := self._quorum.image.configs.get(ConfigKind.LINK)):
+            from sprawl.links.changes import is_expected  # few clusters have links
+
             absent = [name for name in absent if not is_expected(links, name)]
         elif (
             self._broker.sprawl_follow or self._broker.sprawl_follow_config
