@@ -4,10 +4,22 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from sprawl.api.declarations import ApiCall, HttpRoutes, route
+import msgspec
+
+from sprawl.api.declarations import ApiCall, HttpRoutes, Parameter, route
 from sprawl.api.shapes import array, boolean, integer, nullable, obj, text
-from sprawl.node.links_feature import ORDERS, PROGRESS
-from sprawl.operations.links import summary, with_losses, with_progress
+from sprawl.links.verify.findings import FindingKind, LinkFinding, MoveStep, Verification
+from sprawl.node.links_feature import ORDERS, PROGRESS, VERIFY
+from sprawl.operations.links import (
+    obstacles_of,
+    refusal_of,
+    summary,
+    verification_report,
+    with_findings,
+    with_losses,
+    with_progress,
+)
+from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _SOURCE_ID: Final = nullable("string", "Cluster id of the source; null: it has not answered yet.")
@@ -48,6 +60,34 @@ WRITTEN_BACK = obj(
         "next_steps": array(text(), "Commands that copy records which only the former source has."),
     }
 )
+LINK_FINDING = obj(
+    {
+        "kind": text(enum=[kind.value for kind in FindingKind]),
+        "subject": text("Such as `topic orders` or `group billing`."),
+        "text": text(),
+        "remedy": text(),
+        "topics": array(text(), "The topics that are concerned; empty: all may be."),
+        "matters": boolean("True: clients can lose records, or behave differently after a move. False: a note."),
+        "stops": array(text(enum=[step.value for step in MoveStep]), "Steps that are not safe now."),
+    }
+)
+RECORD_RANGE = obj(
+    {
+        "topic": text(),
+        "partition": integer(minimum=0, maximum=2**31 - 1),
+        "start": integer(minimum=0, maximum=2**63 - 1),
+        "end": integer(minimum=0, maximum=2**63 - 1),
+    }
+)
+VERIFICATION = obj(
+    {
+        "findings": array(LINK_FINDING),
+        "topics": integer("Number of topics that were compared."),
+        "groups": integer("Number of groups that were compared."),
+        "equal_records": integer("Number of records that were compared and are equal."),
+        "unread": array(RECORD_RANGE, "Offsets whose records are not compared yet. `compare` takes them."),
+    }
+)
 LINK = obj(
     {
         "name": text(),
@@ -59,11 +99,16 @@ LINK = obj(
         "topics": array(MIRROR),
         "promoted": array(text(), "Topics whose home is here by now."),
         "without_login": array(text(), "Principals of copied ACLs that have no SCRAM password here."),
+        "findings": {
+            **array(LINK_FINDING, "As `verify` has found lately; null: not verified yet."),
+            "type": ["array", "null"],
+        },
         "next_step": obj(
             {
                 "text": text(),
                 "action": text(
-                    "Empty: no command does it.", enum=["", "resume", "refresh", "forward", "promote", "delete"]
+                    "Empty: no command does it.",
+                    enum=["", "resume", "refresh", "verify", "forward", "promote", "delete"],
                 ),
                 "topics": array(text()),
                 "command": text(),
@@ -123,7 +168,17 @@ _PROMOTION: Final = obj(
     _TOPICS,
     {
         "quiet": integer("Seconds for which no record may have come but through the link; 60 if absent.", minimum=0),
-        "force": boolean("True: abort open transactions, and accept stale topics and equal producer ids."),
+        "force": boolean("True: abort open transactions, and accept stale topics, equal producer ids and findings."),
+    },
+)
+_ACCEPTS_FINDINGS: Final = "True: also if findings of `verify` stop this step."
+_RETURN: Final = obj(_TOPICS, {"force": boolean(_ACCEPTS_FINDINGS)})
+_FORCE: Final = Parameter("force", text(enum=["true", "false"]), _ACCEPTS_FINDINGS, "false")
+_VERIFY: Final = obj(
+    {},
+    {
+        "topics": array(text(), "Empty or absent: everything that the source has."),
+        "accept_gaps": boolean("True: forget the records that the source deleted before they were copied."),
     },
 )
 _REFRESH: Final = obj(
@@ -135,12 +190,13 @@ class LinkRoutes(HttpRoutes):
     @route("GET", "/v1/links", array(SUMMARY))
     async def list_links(self, call: ApiCall) -> Any:
         """Links to other clusters."""
-        return [summary(each) for each in await self._order(call, "list")]
+        return [summary(link) for link in await self._order(call, "list")]
 
     @route("POST", "/v1/links", {"oneOf": [PLAN, LINK]}, body=_NEW, problems=(409,))
     async def create_link(self, call: ApiCall) -> Any:
         """Follow topics of another cluster. Returns the plan, or the new link."""
-        name, settings = call.body["name"], call.body["settings"]
+        name = call.body["name"]
+        settings = call.body["settings"]
         planned = await self._order(call, "plan", link_name=name, settings=settings)
         if call.body["plan"]:
             return planned
@@ -152,12 +208,32 @@ class LinkRoutes(HttpRoutes):
     async def describe_link(self, call: ApiCall) -> Any:
         """A link, and the lag of each of its topics."""
         name = call.path["link"]
-        found = await self._order(call, "describe", link_name=name)
-        return with_progress(found, *await self._cluster.every_node(call.caller, PROGRESS, link_name=name))
+        try:
+            verification = await self._verified(call, "recent")
+        except ClientError:
+            verification = None
+        link = await self._order(call, "describe", link_name=name)
+        nodes, silent = await self._cluster.every_node(call.caller, PROGRESS, link_name=name)
+        return with_progress(link, nodes, silent, None if verification is None else verification.findings)
 
-    @route("DELETE", "/v1/links/{link}")
+    @route("POST", "/v1/links/{link}/verify", VERIFICATION, body=_VERIFY)
+    async def verify_link(self, call: ApiCall) -> Any:
+        """List each difference between both clusters, and all that is not copied. Of the records, this compares the
+        last batch of each partition."""
+        return verification_report(await self._verification(call, "verify", **call.body))
+
+    @route("POST", "/v1/links/{link}/compare", VERIFICATION, body=obj({"ranges": array(RECORD_RANGE, maxItems=1000)}))
+    async def compare_records(self, call: ApiCall) -> Any:
+        """Compare the records of both clusters for a few seconds. Repeat it with the ranges that are left."""
+        return verification_report(await self._verification(call, "compare", **call.body))
+
+    @route("DELETE", "/v1/links/{link}", query=(_FORCE,), problems=(409,))
     async def delete_link(self, call: ApiCall) -> None:
         """Stop following. The topics stay here as read-only copies."""
+        if call.query["force"] != "true":
+            obstacles = obstacles_of(await self._verification(call, "verify"), MoveStep.DELETE)
+            if obstacles:
+                raise ApiError(ErrorCode.POLICY_VIOLATION, refusal_of(obstacles, "The link was not deleted"))
         await self._order(call, "delete", link_name=call.path["link"])
 
     @route("PATCH", "/v1/links/{link}", LINK, body=_CHANGES)
@@ -193,12 +269,41 @@ class LinkRoutes(HttpRoutes):
     async def promote_topics(self, call: ApiCall) -> Any:
         """Make copies ordinary topics, which no longer follow the source. Producers that write here wait for less than
         a second."""
-        return await self._order(call, "promote", link_name=call.path["link"], **call.body)
+        return await self._change_home(call, MoveStep.PROMOTE, "Nothing was promoted")
 
-    @route("POST", "/v1/links/{link}/return", array(PROMOTED), body=obj(_TOPICS), problems=(409,))
+    @route("POST", "/v1/links/{link}/return", array(PROMOTED), body=_RETURN, problems=(409,))
     async def return_topics(self, call: ApiCall) -> Any:
         """Make the former source of promoted topics their home again. Producers may write to them meanwhile."""
-        return await self._order(call, "return", link_name=call.path["link"], **call.body)
+        return await self._change_home(call, MoveStep.RETURN, "Nothing was returned")
+
+    async def _change_home(self, call: ApiCall, step: MoveStep, outcome: str) -> Any:
+        """Verifies the topics first."""
+        topics = call.body["topics"]
+        verification = await self._verification(call, "verify", topics=topics)
+        obstacles = [] if call.body.get("force") else obstacles_of(verification, step, topics)
+        if obstacles and not call.body["plan"]:
+            raise ApiError(ErrorCode.POLICY_VIOLATION, refusal_of(obstacles, outcome))
+        rows = await self._order(call, step.value, link_name=call.path["link"], **call.body)
+        return with_findings(rows, verification, obstacles)
+
+    async def _verification(self, call: ApiCall, order: str, **fields: Any) -> Verification:
+        verification = await self._verified(call, order, **fields)
+        assert verification is not None, "only the order `recent` may have no answer"
+        return verification
+
+    async def _verified(self, call: ApiCall, order: str, **fields: Any) -> Verification | None:
+        """An older controller cannot verify, nor can a link whose settings are unusable. Both are a finding."""
+        name = call.path["link"]
+        try:
+            answer = await self._cluster.controller(
+                call.caller, VERIFY, lane=f"{VERIFY} {order}", order=order, link_name=name, **fields
+            )
+        except ApiError as refusal:
+            if refusal.code not in (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_CONFIG):
+                raise
+            reason = f"is not verified, because the controller answers: {refusal.message}"
+            return Verification([LinkFinding(FindingKind.NOT_VERIFIED, f"link {name}", reason)])
+        return None if answer is None else msgspec.convert(answer, Verification)
 
     async def _alter(self, call: ApiCall, settings: dict[str, str | None]) -> Any:
         altered = await self._order(
@@ -206,5 +311,5 @@ class LinkRoutes(HttpRoutes):
         )
         return with_progress(altered)
 
-    async def _order(self, call: ApiCall, order: str, **given: Any) -> Any:
-        return await self._cluster.controller(call.caller, ORDERS, lane=f"{ORDERS} {order}", order=order, **given)
+    async def _order(self, call: ApiCall, order: str, **fields: Any) -> Any:
+        return await self._cluster.controller(call.caller, ORDERS, lane=f"{ORDERS} {order}", order=order, **fields)

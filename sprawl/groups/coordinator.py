@@ -143,6 +143,8 @@ class GroupCoordinator:
     async def share_heartbeat(self, group_id: str, beat: ShareHeartbeat) -> ShareHeartbeatAnswer:
         """Raises `ApiError`."""
         _check_storable(group_id, beat.member_id, beat.rack_id, beat.client_id, *(beat.topics or ()))
+        if self.before_first_member is not None and beat.epoch == JOINING:
+            await self._prepare(group_id)
         return await self._led.shard_of(group_id).shares.heartbeat(group_id, beat)
 
     def share_group(self, group_id: str) -> ShareGroup:

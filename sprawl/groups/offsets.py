@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
+from enum import IntEnum
 from typing import Final
 from uuid import UUID
 
@@ -15,6 +16,14 @@ from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.rebalance import GroupState
 
 UNKNOWN_TOPIC_ID: Final = UUID(int=0)
+
+
+class OffsetOrigin(IntEnum):
+    """The writer of a committed offset. Links decide by it which offsets they exchange."""
+
+    CLIENT = 0
+    LINK = 1
+    TRANSACTION = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +36,7 @@ class CommittedOffset:
     """Set only if the client chose a retention time (OffsetCommit up to version 4)."""
     topic_id: UUID = UNKNOWN_TOPIC_ID
     """Id of the topic at the time of the commit. A new topic of the same name starts without offsets."""
+    origin: OffsetOrigin = field(default=OffsetOrigin.CLIENT, compare=False)
 
     def is_of(self, topic_id: UUID) -> bool:
         """Returns False if the offset was committed for another topic of the same name."""
@@ -131,7 +141,7 @@ class TransactionalOffsets:
         either is empty."""
 
     def put(self, producer_id: int, group_id: str, at: TopicNamePartition, offset: CommittedOffset) -> None:
-        self._by_producer[producer_id][(group_id, at)] = offset
+        self._by_producer[producer_id][(group_id, at)] = replace(offset, origin=OffsetOrigin.TRANSACTION)
         producers = self._by_group[group_id].setdefault(at, [])
         if producer_id in producers:
             producers.remove(producer_id)

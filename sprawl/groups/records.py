@@ -13,13 +13,13 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.groups.consumer.records import CONSUMER_FORMATS, ConsumerGroupRecord, TargetRecord
-from sprawl.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset
+from sprawl.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset, OffsetOrigin
 from sprawl.groups.requests import StoredGroup, StoredMember
 from sprawl.groups.share.records import SHARE_FORMATS, ShareGroupRecord
 from sprawl.groups.state_records import RecordFormats
 from sprawl.groups.streams.records import STREAMS_FORMATS, StreamsGroupRecord, StreamsTargetRecord
 from sprawl.routing.keyed_log import KeyValue
-from sprawl_protocol.message import StoredRecord, Struct, array, binary, field, int32, int64, string, uuid
+from sprawl_protocol.message import StoredRecord, Struct, array, binary, boolean, field, int32, int64, string, uuid
 from sprawl_protocol.primitives import Buffer
 
 TOPIC: Final = "__consumer_offsets"
@@ -38,6 +38,8 @@ class OffsetCommitValue(StoredRecord, versions="0-4", flexible="4+"):
     commit_timestamp: int = field(int64, default=0)
     expire_timestamp: int = field(int64, "1", default=-1, ignorable=True)
     topic_id: UUID = field(uuid, "4+", default=UNKNOWN_TOPIC_ID, tagged="4+", tag=0, ignorable=True)
+    copied: bool = field(boolean, "4+", default=False, tagged="4+", tag=100, ignorable=True)
+    """Sprawl's own field, which other readers skip: a link has written the offset."""
 
 
 class GroupMetadataKey(StoredRecord, versions="2", flexible="none"):
@@ -142,6 +144,7 @@ def _encode_offset(committed: CommittedOffset) -> bytes:
         commit_timestamp=committed.committed_ms,
         expire_timestamp=-1 if committed.expires_ms is None else committed.expires_ms,
         topic_id=committed.topic_id,
+        copied=committed.origin is OffsetOrigin.LINK,
     )
     return value.stored(_OFFSET_VALUE_WRITTEN if committed.expires_ms is None else _OFFSET_VALUE_WITH_EXPIRY)
 
@@ -155,6 +158,7 @@ def _decode_offset(value: bytes) -> CommittedOffset:
         committed_ms=found.commit_timestamp,
         expires_ms=None if found.expire_timestamp < 0 else found.expire_timestamp,
         topic_id=found.topic_id,
+        origin=OffsetOrigin.LINK if found.copied else OffsetOrigin.CLIENT,
     )
 
 

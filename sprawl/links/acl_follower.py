@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Set
 from dataclasses import astuple
+from functools import partial
 from typing import Final
 from uuid import NAMESPACE_URL, UUID, uuid5
 
@@ -25,7 +26,7 @@ from sprawl_protocol.messages import DescribeAclsRequest, DescribeAclsResponse
 _EVERY: Final = 10.0
 _AT_ONCE: Final = 200
 """Entries in one change of the metadata."""
-_ALL: Final = DescribeAclsRequest(
+ALL_ACLS: Final = DescribeAclsRequest(
     resource_type_filter=ResourceType.ANY,
     resource_name_filter=None,
     pattern_type_filter=Pattern.ANY,
@@ -56,56 +57,58 @@ class AclFollower:
     def without_login(self) -> list[str]:
         """Returns copied principals that have no SCRAM password here, because passwords cannot be copied."""
         users = {f"User:{name}" for name, _ in self._image().security.scram}
-        return sorted({each.principal for each in self._wanted or ()} - users - {"User:*"})
+        return sorted({entry.principal for entry in self._wanted or ()} - users - {"User:*"})
 
     async def look(self) -> None:
         """Raises `ApiError`, `ClientError`."""
-        news = await self._source.news("acls", _ALL, self._read)
+        news = await self._source.news("acls", ALL_ACLS, partial(read_acls, self._source.settings.follows_acls))
         if news is not None:
             self._wanted, self._done = news, None
-        wanted, settings = self._wanted, self._source.settings
+        wanted = self._wanted
+        settings = self._source.settings
         assert wanted is not None, "the first answer is news"
         while self._done is not (before := self._image().security.acls):
             await self._controller.commit(lambda ground: follow_acls(ground.image, self._link, settings, wanted))
             self._done = before
 
-    def _read(self, answer: DescribeAclsResponse) -> Set[AclEntry]:
-        """Raises `ApiError` rather than leave out an entry, which might forbid something."""
-        if answer.error_code:
-            error = ErrorCode(answer.error_code)
-            raise ApiError(error, f"the source does not tell its ACLs: {answer.error_message or error.name}")
-        try:
-            found = {
-                AclEntry(
-                    ResourceType(resource.resource_type),
-                    resource.resource_name,
-                    Pattern(resource.pattern_type),
-                    each.principal,
-                    each.host,
-                    Operation(each.operation),
-                    Permission(each.permission_type),
-                )
-                for resource in answer.resources
-                for each in resource.acls
-                if self._source.settings.follows_acls(each.principal)
-            }
-        except ValueError as problem:
-            raise ApiError(ErrorCode.INVALID_REQUEST, f"the source has an unknown kind of ACL: {problem}") from None
-        for entry in found:
-            check_new_entry(entry)
-        return found
+
+def read_acls(follows: Callable[[str], bool], answer: DescribeAclsResponse) -> Set[AclEntry]:
+    """Returns the entries of followed principals. Raises `ApiError` rather than leave out one, which might forbid."""
+    if answer.error_code:
+        error = ErrorCode(answer.error_code)
+        raise ApiError(error, f"the source does not tell its ACLs: {answer.error_message or error.name}")
+    try:
+        entries = {
+            AclEntry(
+                ResourceType(resource.resource_type),
+                resource.resource_name,
+                Pattern(resource.pattern_type),
+                acl.principal,
+                acl.host,
+                Operation(acl.operation),
+                Permission(acl.permission_type),
+            )
+            for resource in answer.resources
+            for acl in resource.acls
+            if follows(acl.principal)
+        }
+    except ValueError as problem:
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"the source has an unknown kind of ACL: {problem}") from None
+    for entry in entries:
+        check_new_entry(entry)
+    return entries
 
 
 def follow_acls(image: MetadataImage, link: str, settings: LinkSettings, wanted: Set[AclEntry]) -> list[MetadataRecord]:
     """Returns the next changes. Entries that forbid are created first and removed last."""
     present = image.security.acls
-    missing = sorted(wanted - set(present.values()), key=lambda each: (each.permission, str(each)))
+    missing = sorted(wanted - set(present.values()), key=lambda entry: (entry.permission, str(entry)))
     gone = [
-        (each.permission is Permission.DENY, id_)
-        for id_, each in present.items()
-        if each not in wanted and settings.follows_acls(each.principal) and id_ == _id_of(link, each)
+        (entry.permission is Permission.DENY, id_)
+        for id_, entry in present.items()
+        if entry not in wanted and settings.follows_acls(entry.principal) and id_ == _id_of(link, entry)
     ]
-    records: list[MetadataRecord] = [acl_record(_id_of(link, each), each) for each in missing[:_AT_ONCE]]
+    records: list[MetadataRecord] = [acl_record(_id_of(link, entry), entry) for entry in missing[:_AT_ONCE]]
     return records + [RemoveAccessControlEntryRecord(id=id_) for _, id_ in sorted(gone)[: _AT_ONCE - len(records)]]
 
 

@@ -12,6 +12,7 @@ from uuid import UUID
 
 import msgspec
 
+from sprawl.config.definitions import split_list
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.records import ConfigRecord, MetadataRecord
 
@@ -22,7 +23,7 @@ _GAP: Final = "gap "
 
 
 class SourceIdentity(msgspec.Struct, frozen=True):
-    bootstrap_servers: str
+    bootstrap_servers: tuple[str, ...]
     """The link's setting at that time. Other addresses may lead to another cluster on purpose."""
     cluster_id: str
     brokers: tuple[tuple[str, int], ...]
@@ -47,13 +48,9 @@ def source_identity(image: MetadataImage, link: str) -> SourceIdentity | None:
     return identity if identity.bootstrap_servers == _bootstrap_servers(image, link) else None
 
 
-def remember_source(
-    image: MetadataImage, link: str, cluster_id: str, brokers: Iterable[tuple[str, int]]
-) -> list[MetadataRecord]:
-    identity = SourceIdentity(_bootstrap_servers(image, link), cluster_id, tuple(sorted(brokers)))
-    if not identity.bootstrap_servers or identity == source_identity(image, link):
-        return []
-    return [_record(link, _SOURCE, identity)]
+def remember_source(image: MetadataImage, link: str, identity: SourceIdentity) -> list[MetadataRecord]:
+    """Stores nothing if the link has got other addresses meanwhile, or was deleted."""
+    return [_record(link, _SOURCE, identity)] if identity.bootstrap_servers == _bootstrap_servers(image, link) else []
 
 
 def forget_source(image: MetadataImage, link: str) -> list[MetadataRecord]:
@@ -86,8 +83,8 @@ def forget_facts(image: MetadataImage, link: str) -> list[MetadataRecord]:
     return forget_source(image, link) + forget_gaps(image, link)
 
 
-def _bootstrap_servers(image: MetadataImage, link: str) -> str:
-    return image.config(ConfigKind.LINK, link).get("bootstrap.servers", "")
+def _bootstrap_servers(image: MetadataImage, link: str) -> tuple[str, ...]:
+    return tuple(split_list(image.config(ConfigKind.LINK, link).get("bootstrap.servers", "")))
 
 
 def _record(link: str, name: str, fact: msgspec.Struct | None) -> ConfigRecord:

@@ -10,11 +10,13 @@ import logging
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 from uuid import UUID
 
 from sprawl.links.arrivals import Arrivals
 from sprawl.links.epoch_shift import EpochShift
+from sprawl.links.facts import MirrorGap
 from sprawl.links.mirror_steps import (
     Append,
     AskBounds,
@@ -31,6 +33,7 @@ from sprawl.links.mirror_steps import (
     next_step,
     within_bounds,
 )
+from sprawl.links.old_formats import converted, has_old_format
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
 from sprawl.links.staleness import why_stale
@@ -39,10 +42,10 @@ from sprawl.partitions.fetcher import append_fetched, begin_with_batch, fill_gap
 from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.routing.topic_client import EARLIEST, LATEST, Leader, check, offsets_of
+from sprawl.routing.topic_client import EARLIEST, LATEST, Leader, check, fetch_of, offsets_of
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
-from sprawl_protocol.batches import end_of_whole, headers, stamp
+from sprawl_protocol.batches import LOG_OVERHEAD, end_of_whole, headers, stamp
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.messages import (
     FetchRequest,
@@ -80,6 +83,8 @@ class MirrorEvents:
     """Returns True if the source decides which old records the topic keeps."""
     stale: Callable[[Partition, str], Awaitable[None]]
     """Marks a mirror that may have missed deletions. Raises `ApiError`, `ClientError`."""
+    gap: Callable[[MirrorGap], Awaitable[None]]
+    """Lets the controller remember a gap. Raises `ApiError`, `ClientError`."""
 
 
 @dataclass(slots=True)
@@ -212,9 +217,19 @@ class MirrorFetcher:
                 await sleep(0)
             partition = mirror.partition
             try:
-                step, bounds = next_step(_end_of(mirror), data), None
+                is_old = has_old_format(data.records)
+                if is_old:
+                    epoch = mirror.shift.to_there(max(partition.log.last_epoch, 0))  # these records have none
+                    data.records = await self._source.in_thread(
+                        partial(converted, data.records or b"", place.offset, epoch)
+                    )
+                step = next_step(_end_of(mirror), data)
+                bounds = None
                 if isinstance(step, AskBounds):  # without the lock, for which all changes of the metadata here wait
                     bounds = await self._bounds(partition, mirror.source_epoch)
+                    if await self._ends_in_old_format(mirror, *bounds):
+                        mirror.last_epoch = -1
+                        continue
                 async with partition.replica.lock:
                     follows = partition.leading and partition.config.sprawl_link  # it may have been promoted
                     if follows and mirror.next_offset == place.offset:
@@ -224,11 +239,13 @@ class MirrorFetcher:
                             self._followed.pause(key)  # the source's log has changed meanwhile
                         else:
                             await self._carry_out(key, mirror, step, data)
+                        if is_old:
+                            mirror.last_epoch = -1
             except (ApiError, ClientError, ProtocolError, OSError, ValueError) as problem:
-                told = problem.message if isinstance(problem, ApiError) else str(problem)
-                if mirror.problem != told:
-                    log.warning("%s: not taken from the source, retrying: %s", partition, told)
-                mirror.problem = told
+                reason = problem.message if isinstance(problem, ApiError) else str(problem)
+                if mirror.problem != reason:
+                    log.warning("%s: not taken from the source, retrying: %s", partition, reason)
+                mirror.problem = reason
                 self._followed.pause(key)
 
     async def _carry_out(self, key: TopicIdPartition, mirror: MirrorPartition, step: Step, data: PartitionData) -> None:
@@ -237,13 +254,16 @@ class MirrorFetcher:
         match step:
             case Append():
                 records = whole_batches(memoryview(data.records or b""))
-                if records:
-                    records, mirror.last_epoch = _with_epochs_here(records, mirror.shift), None
+                if not records:
+                    _refuse_unreadable(memoryview(data.records or b""))
+                else:
+                    records = _with_epochs_here(records, mirror.shift)
+                    mirror.last_epoch = None
                     if reason := await why_stale(partition, records, mirror.current_ms, self._clock.wall_ms()):
                         await self._events.stale(partition, reason)
                     await begin_with_batch(partition, records)
                     if mirror.skip_to > partition.log.log_end_offset:
-                        self._fill_gap(partition, read_header(records).base_offset)
+                        await self._fill_gap(partition, read_header(records).base_offset)
                     await append_fetched(partition, records, fills_gaps=True)
                 mirror.source_end = max(data.high_watermark, -1)
                 mirror.arrivals.note_end(mirror.source_end, self._clock.monotonic())
@@ -258,13 +278,12 @@ class MirrorFetcher:
             case BeginAt(offset):
                 if offset < partition.log.log_end_offset:
                     await self._events.new_epoch(partition)
-                begin = partition.log.log_end_offset
+                await self._note_gap(partition, partition.log.log_end_offset, offset)
                 await partition.replica.reset_to(offset)
-                self._note_gap(partition, begin, offset)
             case SkipTo(offset):
                 mirror.skip_to = offset
             case FillGap(offset):
-                self._fill_gap(partition, offset)
+                await self._fill_gap(partition, offset)
             case LocateAgain(error):
                 self._followed.pause(key)
                 self._events.moved(key)
@@ -305,15 +324,16 @@ class MirrorFetcher:
         await partition.replica.truncate_to(offset)
         self._events.note("mirror-truncated", str(partition), f"{lost}, because the source has lost them")
 
-    def _fill_gap(self, partition: Partition, offset: int) -> None:
-        """Raises `ApiError`."""
-        begin = partition.log.log_end_offset
+    async def _fill_gap(self, partition: Partition, offset: int) -> None:
+        """Raises `ApiError`, `ClientError`."""
+        await self._note_gap(partition, partition.log.log_end_offset, offset)
         fill_gap(partition, offset)
-        self._note_gap(partition, begin, offset)
 
-    def _note_gap(self, partition: Partition, begin: int, offset: int) -> None:
+    async def _note_gap(self, partition: Partition, begin: int, offset: int) -> None:
+        """Comes before the log changes, which hides the gap from a later leader. Raises `ApiError`, `ClientError`."""
         if not 0 < begin < offset:
             return  # records before the first copied one are no gap
+        await self._events.gap(MirrorGap(partition.topic_id, partition.index, begin, offset - 1))
         reason = (
             f"offsets {begin} to {offset - 1} are missing: the source deleted these records before they were copied"
         )
@@ -321,11 +341,31 @@ class MirrorFetcher:
 
     async def _bounds(self, partition: Partition, epoch: int) -> tuple[int, int]:
         """Returns where the source's log begins and ends. Raises `ApiError`, `ClientError`."""
-        place, leader = (partition.topic, partition.index), Leader(self._broker, epoch)
-        start, end = [(await offsets_of(self._source, {place: leader}, each))[place] for each in (EARLIEST, LATEST)]
-        for told in (start, end):
-            check(told.error_code, "the source does not tell its offsets")
+        place = partition.topic, partition.index
+        leaders = {place: Leader(self._broker, epoch)}
+        start, end = [(await offsets_of(self._source, leaders, which))[place] for which in (EARLIEST, LATEST)]
+        check(start.error_code or end.error_code, "the source does not tell its offsets")
         return start.offset, end.offset
+
+    async def _ends_in_old_format(self, mirror: MirrorPartition, first: int, last: int) -> bool:
+        """Returns True if the source refuses a fetch only because its records have no leader epochs.
+
+        Raises `ApiError`, `ClientError`."""
+        if mirror.last_fetched_epoch < 0 or not first <= mirror.next_offset <= last:
+            return False
+        place = mirror.partition.topic, mirror.partition.index
+        offsets = {place: max(mirror.next_offset - 1, first)}
+        answer = await fetch_of(
+            self._source, {place: Leader(self._broker)}, offsets, committed=False, partition_bytes=1
+        )
+        return has_old_format(answer[place].records)
+
+
+def _refuse_unreadable(records: memoryview) -> None:
+    """Raises `ProtocolError` if records begin with a whole batch, which `whole_batches` has not accepted."""
+    if len(records) >= LOG_OVERHEAD + max(int.from_bytes(records[8:LOG_OVERHEAD], signed=True), 1):
+        header = read_header(records)
+        raise ProtocolError(f"the batch at offset {header.base_offset} is damaged")
 
 
 def whole_batches(records: memoryview) -> memoryview:
@@ -344,6 +384,7 @@ def _with_epochs_here(records: memoryview, shift: EpochShift) -> memoryview:
 
 
 def _end_of(mirror: MirrorPartition) -> MirrorEnd:
-    partition, log_ = mirror.partition, mirror.partition.log
-    is_empty, is_diskless = log_.log_start_offset == log_.log_end_offset, log_.config.diskless_enable
-    return MirrorEnd(log_.log_end_offset, is_empty, partition.whole_log.epoch_end, is_diskless, mirror.shift)
+    log_ = mirror.partition.log
+    is_empty = log_.log_start_offset == log_.log_end_offset
+    epoch_end = mirror.partition.whole_log.epoch_end
+    return MirrorEnd(log_.log_end_offset, is_empty, epoch_end, log_.config.diskless_enable, mirror.shift)

@@ -16,6 +16,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.links.epoch_shift import EpochShift
+from sprawl.links.facts import MirrorGap
 from sprawl.links.fetcher import MirrorEvents, MirrorFetcher, MirrorPartition
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
@@ -54,6 +55,7 @@ class FollowerServices:
     note: Callable[[str, str, str], None]
     follows_start: Callable[[str], bool]
     stale: Callable[[Partition, str], Awaitable[None]]
+    gap: Callable[[MirrorGap], Awaitable[None]]
 
 
 class LinkFollower:
@@ -61,7 +63,13 @@ class LinkFollower:
         self._source = source
         self._services = services
         self._events = MirrorEvents(
-            self.locate_again, self._new_epoch, services.stop, services.note, services.follows_start, services.stale
+            self.locate_again,
+            self._new_epoch,
+            services.stop,
+            services.note,
+            services.follows_start,
+            services.stale,
+            services.gap,
         )
         self.mirrors: dict[TopicIdPartition, MirrorPartition] = {}
         """All partitions to follow."""
@@ -141,9 +149,9 @@ class LinkFollower:
         """Raises `ApiError`, `ClientError`."""
         answer = await self._source.metadata(topics)
         leaders: dict[tuple[UUID, int], tuple[int, int]] = {
-            (topic.topic_id, each.partition_index): (each.leader_id, each.leader_epoch)
+            (topic.topic_id, partition.partition_index): (partition.leader_id, partition.leader_epoch)
             for topic in answer.topics
-            for each in topic.partitions
+            for partition in topic.partitions
         }
         await self._leave_out_old({key: leaders[key][0] for key in keys if leaders.get(key, (-1,))[0] >= 0})
         too_low: dict[TopicIdPartition, int] = {}
@@ -163,14 +171,18 @@ class LinkFollower:
         """Lets new mirrors begin at the link's `start`. Raises `ApiError`, `ClientError`."""
         start_ms = self._source.settings.start_ms
         known = {key: self.mirrors[key] for key in brokers if key in self.mirrors}
-        new = {key: each for key, each in known.items() if not each.next_offset and not each.partition.config.compacts}
+        new = {
+            key: mirror for key, mirror in known.items() if not (mirror.next_offset or mirror.partition.config.compacts)
+        }
         if start_ms is None or not new:
             return
-        leaders = {(each.partition.topic, key[1]): Leader(brokers[key]) for key, each in new.items()}
-        ends, found = await offsets_of(self._source, leaders, LATEST), await offsets_of(self._source, leaders, start_ms)
+        leaders = {(mirror.partition.topic, key[1]): Leader(brokers[key]) for key, mirror in new.items()}
+        ends = await offsets_of(self._source, leaders, LATEST)
+        starts = await offsets_of(self._source, leaders, start_ms)
         for place, mirror in zip(leaders, new.values(), strict=True):
-            check(ends[place].error_code or found[place].error_code, "the source does not tell where to start")
-            partition, first = mirror.partition, found[place].offset
+            check(ends[place].error_code or starts[place].error_code, "the source does not tell where to start")
+            partition = mirror.partition
+            first = starts[place].offset
             async with partition.replica.lock:
                 if mirror.next_offset or not partition.leading or not partition.config.sprawl_link:
                     continue
@@ -182,7 +194,8 @@ class LinkFollower:
                     mirror.skip_to = first
 
     def _fetch_from(self, key: TopicIdPartition, broker: int, epoch: int) -> None:
-        before, mirror = self._at.get(key), self.mirrors[key]
+        before = self._at.get(key)
+        mirror = self.mirrors[key]
         if before is not None and before != broker:
             self._fetchers[before][0].leave(key)
         mirror.source_epoch = epoch

@@ -1,61 +1,66 @@
-"""Copies the committed offsets of a source's groups, as far as this node coordinates the groups here.
+"""Copies the positions of a source's groups, as far as this node coordinates the groups here.
 
-It looks at them every few seconds. When the first member of a group joins here, the group's offsets are brought up to
-date before (`bring_up_to_date`), so that a consumer that changes sides reads no record twice. With
-`writes=forward`, offsets that were committed here also go to the source. `group_offsets.py` decides.
+It looks at them every few seconds. When the first member of a group joins here, the group's positions are brought up to
+date before (`bring_up_to_date`), so that a consumer that changes sides reads no record twice. With `writes=forward`,
+positions also go to the source. `group_offsets.py` decides.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from sprawl.coordinators.topic import CoordinatorTopic
-from sprawl.groups.coordinator import GroupCoordinator, GroupListing
+from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import Committer, GroupCoordinatorShard
-from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
-from sprawl.links.group_offsets import Ends, GroupHere, SourceOffsets, offsets_seen, offsets_to_copy, offsets_to_send
+from sprawl.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
+from sprawl.links.group_offsets import (
+    Ends,
+    GroupHere,
+    SourceOffsets,
+    offsets_seen,
+    offsets_to_copy,
+    offsets_to_send,
+    share_start,
+)
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster, keep_looking
+from sprawl.links.source_groups import (
+    SHARE,
+    SourceGroup,
+    SourcePositions,
+    coordinator_of,
+    list_groups,
+    read_positions,
+    write_positions,
+)
+from sprawl.links.verify.findings import FindingKind, LinkFinding
+from sprawl.links.verify.groups import ComparedGroup, group_findings, refusal_finding
+from sprawl.links.verify.topics import promoted_at
 from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.mirrors import EPOCHS, LINK, PROMOTED, STOPPED, has_failed_over, promoted_from
+from sprawl.quorum.mirrors import EPOCHS, LinkedTopic, MirrorState
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
+from sprawl.share.state_client import ShareStateClient
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.messages import (
-    FindCoordinatorRequest,
-    FindCoordinatorResponse,
-    ListedGroup,
-    ListGroupsRequest,
-    ListGroupsResponse,
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-    OffsetFetchRequest,
-    OffsetFetchRequestGroup,
-    OffsetFetchResponse,
-    OffsetFetchResponseTopic,
-    OffsetFetchResponseTopics,
-)
 
 log = logging.getLogger(__name__)
 
 _EVERY: Final = 5.0
 """Seconds between two looks."""
-_AT_ONCE: Final = 100
-"""Groups whose offsets are asked for in one request."""
-_BY_NAME: Final = 9
-"""The last version of OffsetFetch and OffsetCommit that identifies topics by name."""
-_SEVERAL_GROUPS: Final = 8
-_SEVERAL_COORDINATORS: Final = 4
-_SHARE: Final = "share"
-_WITHOUT_MEMBERS: Final = ("Empty", "Dead")
-_HAS_MEMBERS: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS)
+_ACTIVE_SECONDS: Final = 60.0
+"""Time after a commit at the source for which a group without members counts as reading there."""
+_HAS_MEMBERS: Final = (
+    ErrorCode.UNKNOWN_MEMBER_ID,
+    ErrorCode.ILLEGAL_GENERATION,
+    ErrorCode.REBALANCE_IN_PROGRESS,
+    ErrorCode.NON_EMPTY_GROUP,
+)
 _WAIT: Final = 0.05
 
 
@@ -66,6 +71,7 @@ class GroupServices:
     node_id: int
     coordinator: GroupCoordinator
     topic: CoordinatorTopic[GroupCoordinatorShard]
+    share_states: ShareStateClient
     ends: Callable[[Iterable[tuple[str, int]]], Awaitable[Mapping[tuple[str, int], int]]]
     """Returns high watermarks of partitions, without those of leaders that did not answer."""
     written: Callable[[str], Awaitable[Ends]]
@@ -74,220 +80,394 @@ class GroupServices:
     clock: Clock
 
 
+@dataclass(slots=True)
+class _FollowedGroup:
+    """What the latest look has seen of a group."""
+
+    group: SourceGroup
+    is_listed: bool = False
+    at_source: SourceOffsets | None = None
+    """The positions that count as seen; None before the first exchange."""
+    here: SourceOffsets = field(default_factory=dict)
+    latest: SourceOffsets = field(default_factory=dict)
+    """All positions at the source."""
+    ends: Ends = field(default_factory=dict)
+    """The limits of the latest exchange."""
+    changed_at: float | None = None
+    """Time at which the group itself last changed a position at the source."""
+    share_starts: dict[TopicNamePartition, tuple[int, int]] = field(default_factory=dict)
+    """The start offsets that the source told, each with the result of `share_start`."""
+    share_copies: dict[TopicNamePartition, int] = field(default_factory=dict)
+    """The start offsets that the link has set here."""
+    failure: LinkFinding | None = None
+
+
 class GroupFollower:
     def __init__(self, link: str, source: SourceCluster, services: GroupServices) -> None:
         self._link = link
         self._source = source
         self._services = services
-        self._told: dict[str, SourceOffsets] = {}
-        """Offsets at the source, as of the latest look."""
-        self._here: dict[str, SourceOffsets] = {}
-        """The same here."""
-        self._asked_again: set[str] = set()
-        """Groups whose offsets in the present look are out of date, because a member has joined meanwhile."""
+        self._groups: dict[str, _FollowedGroup] = {}
+        """Groups that this node coordinates here."""
+        self._uncoordinated: list[str] = []
+        """Groups that no node coordinates here now."""
+        self._read_again: set[str] = set()
+        """Groups whose positions in the present look are out of date, because a member has joined meanwhile."""
         self._written: Ends | None = None
         """Ends of the records that were written back; None: not asked for in this look."""
-        self._active: dict[str, bool] = {}
-        """Groups that this node coordinates here, and whether they had members at the source at the latest look."""
+        self._looking = asyncio.Lock()
         self.problem = ""
         """Reason why the latest look failed."""
 
     async def run(self) -> None:
         """Looks until it is cancelled."""
-        await keep_looking(self, _EVERY, f"link {self._link}: offsets of groups not copied")
+        await keep_looking(self, _EVERY, f"link {self._link}: positions of groups not copied")
 
     async def look(self) -> None:
         """Raises `ApiError`, `ClientError`."""
-        topic, me = self._services.topic, self._services.node_id
-        self._asked_again.clear()
-        active: dict[str, bool] = {}
-        told: dict[str, SourceOffsets] = {}
-        for broker in await self._source.brokers():
-            listed = await self._source.ask(ListGroupsRequest(), ListGroupsResponse, broker)
-            if listed.error_code:
-                raise ApiError(ErrorCode(listed.error_code), "the source does not list its groups")
-            groups = {each.group_id: each.group_state for each in listed.groups if self._follows(each)}
-            if groups and topic.partition_count() is None:
-                await topic.ensure_topic()
-            mine = [each for each in groups if topic.leader_of(each) == me]
-            active.update((each, groups[each] not in _WITHOUT_MEMBERS) for each in mine)
-            for start in range(0, len(mine), _AT_ONCE):
-                told |= await self._offsets(mine[start : start + _AT_ONCE], broker)
-        self._active, self._written = active, None
-        if self._source.settings.writes == FORWARD:
-            told |= await self._unlisted(active)
-        problem: ApiError | None = None
-        async for group in in_turns(told):
-            try:
-                if group not in self._asked_again:
-                    await self._exchange(group, told[group], sends=not active.get(group))
-            except ApiError as refusal:  # the other groups need not wait for this one
-                problem = ApiError(refusal.code, f"group {group}: {refusal.message}")
-        self._told = {group: each for group, each in self._told.items() if group in told}
-        self._here = {group: each for group, each in self._here.items() if group in told}
-        if problem is not None:
-            raise problem
+        async with self._looking:
+            await self._exchange_all()
+        for followed in self._groups.values():
+            if followed.failure is not None:
+                raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, str(followed.failure))
 
-    async def _unlisted(self, listed: Collection[str]) -> dict[str, SourceOffsets]:
-        """Returns the source's offsets of groups that read its topics here, although it does not list them: its
-        coordinator may have been changing. Raises `ApiError`, `ClientError`."""
-        coordinator, image, found = self._services.coordinator, self._services.image(), dict[str, SourceOffsets]()
-        async for each in in_turns(coordinator.each_group()[0]):
-            if each.group_id not in listed and self._follows(each):
-                with suppress(ApiError):  # a coordinator changes, here or there; the next look asks again
-                    offsets = await coordinator.offsets(each.group_id, stable=False)
-                    if any(self._has(image, topic) for topic in offsets.topics()):
-                        found |= await self._offsets([each.group_id], await self._coordinator_of(each.group_id))
-        return found
+    async def verify(self) -> tuple[int, list[LinkFinding]]:
+        """Exchanges the positions now, and then compares them. Returns the number of groups, and their findings.
 
-    def _follows(self, group: ListedGroup | GroupListing) -> bool:
-        return group.group_type.lower() != _SHARE and self._source.settings.follows_group(group.group_id)
+        Raises `ApiError`, `ClientError`."""
+        async with self._looking:
+            await self._exchange_all()
+            findings = [_unchecked(name, "no node coordinates it here now") for name in self._uncoordinated]
+            async for followed in in_turns(list(self._groups.values()), 32):
+                try:
+                    findings += [followed.failure] if followed.failure else []
+                    if followed.failure is None or followed.failure.kind is FindingKind.WAY_BACK_BROKEN:
+                        findings += group_findings(await self._compared(followed))
+                except ApiError as refusal:
+                    findings.append(_unchecked(followed.group.name, refusal.message))
+            return sum(followed.is_listed for followed in self._groups.values()), findings
 
     def sides(self) -> list[dict[str, Any]]:
         """Returns the groups that this node coordinates, and on which sides they have members."""
-        found = []
-        for group, at_source in self._active.items():
+        sides = []
+        for name, followed in self._groups.items():
             with suppress(ApiError):  # another node coordinates it by now
-                listing = self._services.coordinator.listing_of(group)
-                found.append(
-                    {"group": group, "at_source": at_source, "here": listing is not None and listing.members > 0}
-                )
-        return found
+                if followed.is_listed:
+                    at_source = followed.group.has_members
+                    sides.append({"group": name, "at_source": at_source, "here": self._members_here(name) > 0})
+        return sides
 
-    async def bring_up_to_date(self, group: str) -> None:
+    async def bring_up_to_date(self, name: str) -> None:
         """Takes over what the group has committed at the source. Waits until its records are here.
 
-        Raises `ApiError`, `ClientError`.
-        """
-        if not self._source.settings.follows_group(group):
+        Raises `ApiError`, `ClientError`."""
+        if not self._source.settings.follows_group(name):
             return
-        told = (await self._offsets([group], await self._coordinator_of(group))).get(group, {})
+        coordinator = await coordinator_of(self._source, name)
+        followed = self._groups.setdefault(name, _FollowedGroup(SourceGroup(name, coordinator)))
+        followed.group = replace(followed.group, coordinator=coordinator)
+        self._written = None
+        positions = await self._stable_positions(followed)
+        if not followed.group.kind and (isinstance(positions, ErrorCode) or not positions):
+            share = replace(followed, group=replace(followed.group, kind=SHARE))  # it may be too new for the last look
+            if (starts := await self._stable_positions(share)) and not isinstance(starts, ErrorCode):
+                followed.group = share.group
+                positions = starts
+        if isinstance(positions, ErrorCode):
+            raise ApiError(positions, f"the source answers {positions.name}")
         while True:
             self._written = None
-            ends = await self._ends(told)
-            if all(each.offset <= ends.get((at.topic, at.partition), -1) for at, each in told.items()):
+            ends = await self._ends(positions)
+            if all(position.offset <= ends.get((at.topic, at.partition), -1) for at, position in positions.items()):
                 break
             await sleep(_WAIT)
-        self._asked_again.add(group)
-        await self._exchange(group, told, sends=False)
+        self._read_again.add(name)
+        await self._exchange(followed, positions, sends=False)
 
-    async def _exchange(self, group: str, told: SourceOffsets, *, sends: bool) -> None:
-        """Copies the offsets of a group. `sends`: its own ones may go back. Raises `ApiError`, `ClientError`."""
-        coordinator, before, image = self._services.coordinator, self._told.get(group), self._services.image()
+    async def _stable_positions(self, followed: _FollowedGroup) -> SourceOffsets | ErrorCode:
+        """Waits for the end of a transaction that has committed offsets. Raises `ClientError`."""
+        while True:
+            positions = (await self._read([followed], stable=True))[followed.group.name]
+            if positions is not ErrorCode.UNSTABLE_OFFSET_COMMIT:
+                return positions
+            await sleep(_WAIT)
+
+    # -- one look ---------------------------------------------------------------------------------------------------
+
+    async def _exchange_all(self) -> None:
+        """Notes the failure of a group, and goes on with the others. Raises `ApiError`, `ClientError`."""
+        self._read_again.clear()
+        self._written = None
+        groups = await self._coordinated_here()
+        answers = await self._read(groups)
+        self._written = None
+        async for followed in in_turns(groups):
+            name = followed.group.name
+            positions = answers[name]
+            if isinstance(positions, ErrorCode):
+                followed.failure = refusal_finding(name, positions)
+            elif name not in self._read_again:
+                try:
+                    followed.failure = await self._exchange(followed, positions, sends=not followed.group.has_members)
+                except ApiError as refusal:
+                    followed.failure = _not_copied(name, refusal, positions)
+
+    async def _coordinated_here(self) -> list[_FollowedGroup]:
+        """Raises `ApiError`, `ClientError`."""
+        topic = self._services.topic
+        follows = self._source.settings.follows_group
+        listed = {name: group for name, group in (await list_groups(self._source)).items() if follows(name)}
+        if listed and topic.partition_count() is None:
+            await topic.ensure_topic()
+        coordinators = {name: topic.leader_of(name) async for name in in_turns(listed)}
+        self._uncoordinated = [name for name, node in coordinators.items() if node is None or node < 0]
+        groups = [listed[name] for name, node in coordinators.items() if node == self._services.node_id]
+        if self._source.settings.writes == FORWARD:
+            groups += await self._unlisted(listed)
+        known = {name: self._groups[name] for name in self._read_again if name in self._groups}
+        for group in groups:
+            followed = known[group.name] = self._groups.get(group.name) or _FollowedGroup(group)
+            followed.group = group
+            followed.is_listed = group.name in listed
+        self._groups = known
+        return [known[group.name] for group in groups]
+
+    async def _unlisted(self, listed: Collection[str]) -> list[SourceGroup]:
+        """Returns groups that read the link's topics here, and that the source does not list. Raises `ClientError`."""
+        groups = []
+        async for listing in in_turns(self._services.coordinator.each_group()[0]):
+            name = listing.group_id
+            if name not in listed and self._source.settings.follows_group(name):
+                with suppress(ApiError):  # a coordinator changes, here or there; the next look asks again
+                    group = SourceGroup(name, -1, listing.group_type)
+                    if await self._positions_here(_FollowedGroup(group)):
+                        groups.append(replace(group, coordinator=await coordinator_of(self._source, name)))
+        return groups
+
+    async def _exchange(self, followed: _FollowedGroup, at_source: SourceOffsets, *, sends: bool) -> LinkFinding | None:
+        """Copies the positions of a group. `sends`: its own may go back. Returns the source's refusal of them.
+
+        Raises `ApiError`, `ClientError`."""
+        name = followed.group.name
+        before = followed.at_source
+        if before is not None and _numbers(at_source) != _numbers(followed.latest):
+            followed.changed_at = self._services.clock.monotonic()
+        followed.latest = at_source
         sends = sends and self._source.settings.writes == FORWARD
-        if not sends and (listing := coordinator.listing_of(group)) is not None and listing.members:
-            self._told[group] = told
-            return
-        offsets = await coordinator.offsets(group, stable=False)
-        own = {at: each for at, each in offsets if self._has(image, at.topic) and each.is_of(image.topics[at.topic].id)}
-        ends, listing = await self._ends({*told, *own}), coordinator.listing_of(group)
-        here = GroupHere(0 if listing is None else listing.members, bool(listing and listing.protocol_type), offsets)
-        copied = offsets_to_copy(told, before, here, ends)
+        if not sends and self._members_here(name):
+            followed.at_source = at_source
+            return None
+        own = await self._positions_here(followed)
+        ends = followed.ends = await self._ends({*at_source, *own})
+        own = await self._positions_here(followed)  # a client may have committed meanwhile
+        here = self._group_here(followed, own)
+        copied = offsets_to_copy(at_source, before, here, ends)
         if copied:
-            try:
-                await coordinator.commit(group, Committer(), copied, ErrorCode.ILLEGAL_GENERATION)
-            except ApiError as refusal:
-                if refusal.code not in _HAS_MEMBERS:
-                    raise
-                log.debug("group %s has members here now, and keeps its offsets: %s", group, refusal)
-        self._told[group] = told if here.members else offsets_seen(told, before, ends)
-        here_before = self._here.get(group, {})
-        if sends and (back := offsets_to_send(told, before, own | copied, here_before, ends)):
-            await self._send(group, back)
-        self._here[group] = (
-            copied if before is None else {**here_before, **offsets_seen(own | copied, here_before, ends)}
+            await self._commit_here(followed, copied)
+        followed.at_source = at_source if here.members else offsets_seen(at_source, before, ends)
+        here_before = followed.here
+        back = offsets_to_send(at_source, before, own | copied, here_before, ends) if sends else {}
+        if back and (refusal := await self._send(followed, back)):
+            return refusal
+        followed.here = copied if before is None else {**here_before, **offsets_seen(own | copied, here_before, ends)}
+        return None
+
+    async def _send(self, followed: _FollowedGroup, positions: SourceOffsets) -> LinkFinding | None:
+        """Sets positions at the source, unless the group has members there. Raises `ClientError`."""
+        results = await write_positions(self._source, followed.group, positions)
+        taken = {at: positions[at] for at, error in results.items() if not error}
+        followed.at_source = {**(followed.at_source or {}), **taken}
+        followed.latest = {**followed.latest, **taken}
+        refused = {at: error for at, error in results.items() if error and error not in _HAS_MEMBERS}
+        error = next(iter(refused.values()), None)
+        if error is None:
+            return None
+        if error.retriable:
+            return _unchecked(followed.group.name, f"the source answers {error.name} to its positions")
+        return LinkFinding(
+            FindingKind.WAY_BACK_BROKEN,
+            f"group {followed.group.name}",
+            f"its positions do not go back, because the source answers {error.name}",
+            "grant the link's user READ on the group there, or add the group to groups.exclude",
+            tuple(sorted({at.topic for at in refused})),
         )
 
-    async def _send(self, group: str, offsets: SourceOffsets) -> None:
-        """Commits offsets at the source, unless the group has members there. Raises `ApiError`, `ClientError`."""
-        topics: dict[str, OffsetCommitRequestTopic] = {}
-        for at, each in offsets.items():
-            part = OffsetCommitRequestPartition(
-                partition_index=at.partition, committed_offset=each.offset, committed_metadata=each.metadata
-            )
-            topics.setdefault(at.topic, OffsetCommitRequestTopic(name=at.topic)).partitions.append(part)
-        request = OffsetCommitRequest(group_id=group, topics=list(topics.values()))
-        answer = await self._source.ask(
-            request, OffsetCommitResponse, await self._coordinator_of(group), version=_BY_NAME
+    async def _compared(self, followed: _FollowedGroup) -> ComparedGroup:
+        """Raises `ApiError`."""
+        changed_at = followed.changed_at
+        return ComparedGroup(
+            followed.group,
+            followed.latest,
+            await self._positions_here(followed),
+            self._members_here(followed.group.name),
+            followed.ends,
+            self._promoted_at,
+            changed_at is not None and self._services.clock.monotonic() - changed_at < _ACTIVE_SECONDS,
         )
-        errors = {
-            TopicNamePartition(topic.name, each.partition_index): ErrorCode(each.error_code)
-            for topic in answer.topics
-            for each in topic.partitions
-        }
-        self._told[group] = {**self._told.get(group, {}), **{at: offsets[at] for at in errors if not errors[at]}}
-        if error := next((each for each in errors.values() if each and each not in _HAS_MEMBERS), None):
-            raise ApiError(error, f"the source answers {error.name} to its offsets; the link's user needs READ on it")
+
+    # -- positions at the source ------------------------------------------------------------------------------------
+
+    async def _read(
+        self, groups: Collection[_FollowedGroup], *, stable: bool = False
+    ) -> dict[str, SourceOffsets | ErrorCode]:
+        """Returns the positions in the link's topics, as they are stored here. Raises `ClientError`."""
+        if new := [followed for followed in groups if followed.group.kind == SHARE and not followed.share_starts]:
+            await self._read_once(new)  # tells the partitions, whose ends must be known before the question
+        return await self._read_once(groups, stable=stable)
+
+    async def _read_once(
+        self, groups: Collection[_FollowedGroup], *, stable: bool = False
+    ) -> dict[str, SourceOffsets | ErrorCode]:
+        shared = {at for followed in groups for at in followed.share_starts}
+        ends = await self._ends(shared) if shared else {}
+        answers = await read_positions(self._source, [followed.group for followed in groups], stable=stable)
+        positions: dict[str, SourceOffsets | ErrorCode] = {}
+        async for followed in in_turns(groups):
+            answer = answers.get(followed.group.name, ErrorCode.COORDINATOR_NOT_AVAILABLE)
+            if not isinstance(answer, ErrorCode) and followed.group.kind == SHARE:
+                answer = self._finished(followed, answer, ends)
+            positions[followed.group.name] = answer if isinstance(answer, ErrorCode) else self._as_here(answer)
+        return positions
+
+    def _finished(self, followed: _FollowedGroup, starts: SourcePositions, ends: Ends) -> SourcePositions:
+        """Moves the start offsets of a share group behind the records that it has surely finished."""
+        finished = {}
+        for at, position in starts.items():
+            start, earlier = followed.share_starts.get(at, (-1, -1))
+            end = ends.get((at.topic, at.partition), -1)
+            offset = share_start(position.offset, position.lag, end, earlier if start == position.offset else None)
+            followed.share_starts[at] = position.offset, offset
+            finished[at] = position._replace(offset=offset)
+        return finished
+
+    def _as_here(self, positions: SourcePositions) -> SourceOffsets:
+        image = self._services.image()
+        now_ms = self._services.clock.agreed_ms()
+        forwards = self._source.settings.writes == FORWARD
+        offsets = {}
+        for at, position in positions.items():
+            if not self._has(image, at.topic):
+                continue
+            promotion = self._promoted_at(at)
+            shifted = promotion is not None or EPOCHS in image.config(ConfigKind.TOPIC, at.topic)
+            offsets[at] = CommittedOffset(
+                position.offset if promotion is None or forwards else min(position.offset, promotion),
+                -1 if shifted else position.leader_epoch,
+                position.metadata,
+                now_ms,
+                topic_id=image.topics[at.topic].id,
+                origin=OffsetOrigin.LINK,
+            )
+        return offsets
+
+    # -- positions here ---------------------------------------------------------------------------------------------
+
+    async def _positions_here(self, followed: _FollowedGroup) -> dict[TopicNamePartition, CommittedOffset]:
+        """Returns the positions in the link's topics. Raises `ApiError`."""
+        if followed.group.kind == SHARE:
+            return await self._start_offsets_here(followed)
+        offsets = await self._services.coordinator.offsets(followed.group.name, stable=False)
+        image = self._services.image()
+        return {at: own for at, own in offsets if self._has(image, at.topic) and own.is_of(image.topics[at.topic].id)}
+
+    async def _start_offsets_here(self, followed: _FollowedGroup) -> dict[TopicNamePartition, CommittedOffset]:
+        """Share groups do not store who set a start offset. After a restart, one below the source's counts as a copy.
+
+        Raises `ApiError`."""
+        name = followed.group.name
+        listing = self._services.coordinator.listing_of(name)
+        if listing is None or listing.group_type != SHARE:
+            return {}
+        image = self._services.image()
+        topics = image.topics_by_id
+        stored = self._services.coordinator.share_group(name).state.states.initialized
+        linked = [key for key in stored if key[0] in topics and self._has(image, topics[key[0]].name)]
+        positions = {}
+        for (topic_id, index), state in (await self._services.share_states.summaries(name, linked)).items():
+            if isinstance(state, ApiError):
+                raise state
+            at = TopicNamePartition(topics[topic_id].name, index)
+            if (
+                followed.at_source is None
+                and at in followed.latest
+                and state.start_offset <= followed.latest[at].offset
+            ):
+                followed.share_copies[at] = state.start_offset
+            origin = OffsetOrigin.LINK if followed.share_copies.get(at) == state.start_offset else OffsetOrigin.CLIENT
+            if state.start_offset >= 0:
+                now_ms = self._services.clock.agreed_ms()
+                positions[at] = CommittedOffset(state.start_offset, -1, "", now_ms, topic_id=topic_id, origin=origin)
+        return positions
+
+    def _group_here(self, followed: _FollowedGroup, own: SourceOffsets) -> GroupHere:
+        """Raises `ApiError`."""
+        offsets = GroupOffsets()
+        for at, position in own.items():
+            offsets.put(at.topic, at.partition, position)
+        listing = self._services.coordinator.listing_of(followed.group.name)
+        if listing is None:
+            return GroupHere(0, False, offsets)
+        return GroupHere(listing.members, bool(listing.protocol_type) and followed.group.kind != SHARE, offsets)
+
+    async def _commit_here(self, followed: _FollowedGroup, positions: SourceOffsets) -> None:
+        """Does nothing if the group has got members here. Raises `ApiError`."""
+        coordinator = self._services.coordinator
+        name = followed.group.name
+        try:
+            if followed.group.kind != SHARE:
+                await coordinator.commit(name, Committer(), positions, ErrorCode.ILLEGAL_GENERATION)
+                return
+            followed.share_copies |= {at: position.offset for at, position in positions.items()}
+            starts = {(position.topic_id, at.partition): position.offset for at, position in positions.items()}
+            for refusal in filter(None, (await coordinator.reset_share_offsets(name, starts)).values()):
+                raise refusal
+        except ApiError as refusal:
+            if refusal.code not in _HAS_MEMBERS:
+                raise
+            log.debug("group %s has members here now, and keeps its positions: %s", name, refusal)
+
+    def _members_here(self, name: str) -> int:
+        """Raises `ApiError`."""
+        listing = self._services.coordinator.listing_of(name)
+        return 0 if listing is None else listing.members
+
+    # -- topics -----------------------------------------------------------------------------------------------------
 
     async def _ends(self, places: Iterable[TopicNamePartition]) -> Ends:
         """Returns the offsets below which both clusters have the same records, as far as leaders tell them."""
-        image, asked = self._services.image(), [(at.topic, at.partition) for at in places]
-        ends = dict(await self._services.ends(asked))
-        promoted = [place for place in ends if PROMOTED in image.config(ConfigKind.TOPIC, place[0])]
+        ends = dict(await self._services.ends([(at.topic, at.partition) for at in places]))
+        promoted = [place for place in ends if self._promoted_at(TopicNamePartition(*place)) is not None]
         if promoted and self._source.settings.writes == FORWARD:
             if self._written is None:
                 self._written = await self._services.written(self._link)
-            known = self._written
-            ends |= {place: min(ends[place], known.get(place, -1)) for place in promoted}
+            written = self._written
+            ends |= {place: min(ends[place], written.get(place, -1)) for place in promoted}
         return {place: end for place, end in ends.items() if end >= 0}
 
-    def _has(self, image: MetadataImage, topic: str) -> bool:
+    def _promoted_at(self, at: TopicNamePartition) -> int | None:
+        return promoted_at(self._services.image(), at.topic, at.partition)
+
+    def _has(self, image: MetadataImage, name: str) -> bool:
         """Returns True if a topic here is the same as at the source."""
-        own = image.config(ConfigKind.TOPIC, topic)
-        return self._link in (own.get(LINK), promoted_from(own)[0]) and STOPPED not in own and not has_failed_over(own)
+        topic = LinkedTopic.of(image.config(ConfigKind.TOPIC, name))
+        return topic.link == self._link and topic.state in (MirrorState.FOLLOWING, MirrorState.PROMOTED)
 
-    async def _coordinator_of(self, group: str) -> int:
-        """Returns the coordinator at the source. Raises `ApiError`, `ClientError`."""
-        several = await self._source.version_of(FindCoordinatorRequest) >= _SEVERAL_COORDINATORS
-        request = FindCoordinatorRequest(key="" if several else group, key_type=0)
-        if several:
-            request.coordinator_keys = [group]
-        answer = await self._source.ask(request, FindCoordinatorResponse)
-        found = answer.coordinators[0] if answer.coordinators else answer
-        if found.error_code:
-            raise ApiError(ErrorCode(found.error_code), f"the source does not tell the coordinator of group {group}")
-        return found.node_id
 
-    async def _offsets(self, groups: Sequence[str], broker: int) -> dict[str, SourceOffsets]:
-        """Returns the offsets of groups, as far as their topics follow through this link. Raises `ClientError`."""
-        version = min(await self._source.version_of(OffsetFetchRequest, broker), _BY_NAME)
-        found: dict[str, SourceOffsets] = {}
-        if version >= _SEVERAL_GROUPS:
-            asked = [OffsetFetchRequestGroup(group_id=each, topics=None) for each in groups]
-            answer = await self._source.ask(
-                OffsetFetchRequest(groups=asked), OffsetFetchResponse, broker, version=version
-            )
-            for told in answer.groups:
-                if not told.error_code:
-                    found[told.group_id] = self._known(told.topics)
-            return found
-        for each in groups:
-            request = OffsetFetchRequest(group_id=each, topics=None)
-            one = await self._source.ask(request, OffsetFetchResponse, broker, version=version)
-            if not one.error_code:
-                found[each] = self._known(one.topics)
-        return found
+def _numbers(positions: SourceOffsets) -> dict[TopicNamePartition, int]:
+    return {at: position.offset for at, position in positions.items()}
 
-    def _known(self, topics: Iterable[OffsetFetchResponseTopic | OffsetFetchResponseTopics]) -> SourceOffsets:
-        image, now_ms = self._services.image(), self._services.clock.agreed_ms()
-        found: dict[TopicNamePartition, CommittedOffset] = {}
-        forwards = self._source.settings.writes == FORWARD
-        for told in topics:
-            own = image.config(ConfigKind.TOPIC, told.name)
-            former, ends = promoted_from(own)
-            if not self._has(image, told.name):
-                continue
-            topic_id = image.topics[told.name].id
-            for each in told.partitions:
-                if former and each.partition_index >= len(ends):
-                    continue
-                if not each.error_code and each.committed_offset >= 0:
-                    end = ends[each.partition_index] if former and not forwards else each.committed_offset
-                    found[TopicNamePartition(told.name, each.partition_index)] = CommittedOffset(
-                        min(each.committed_offset, end),
-                        -1 if former or EPOCHS in own else each.committed_leader_epoch,
-                        each.metadata or "",
-                        now_ms,
-                        topic_id=topic_id,
-                    )
-        return found
+
+def _unchecked(group: str, reason: str) -> LinkFinding:
+    return LinkFinding(FindingKind.UNCHECKED, f"group {group}", reason, "try again")
+
+
+def _not_copied(group: str, refusal: ApiError, positions: SourceOffsets) -> LinkFinding:
+    if refusal.code.retriable:
+        return _unchecked(group, refusal.message)
+    return LinkFinding(
+        FindingKind.GROUP_NOT_COPIED,
+        f"group {group}",
+        f"its positions are not copied: {refusal.message}",
+        "remove the cause here, or add the group to groups.exclude",
+        tuple(sorted({at.topic for at in positions})),
+    )

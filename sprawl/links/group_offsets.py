@@ -1,8 +1,8 @@
-"""Decides which committed offsets of a group are taken over from the source, and which go back to it.
+"""Decides which positions of a group are taken over from the source, and which go back to it.
 
-Pure. A group that never had members here gets all of them. Once it had members here, its offsets here are its own: only
-what the group commits at the source after that is taken over, while it has no members here. So a group may change sides
-in both directions, and offsets that were set on purpose stay.
+Pure. A position that the link has copied follows the source. A position that a consumer or an operator has committed
+here is the group's own: only what the group commits at the source after that is taken over, while it has no members
+here. So a group may change sides in both directions, and offsets that were set on purpose stay.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
+from sprawl.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
 
 _RENEWED_MS: Final = 86_400_000
 """Age at which an unchanged offset is written again. It would expire here otherwise, also if the group is active at the
@@ -29,63 +29,93 @@ class GroupHere:
 
 
 def offsets_to_copy(
-    told: SourceOffsets, before: SourceOffsets | None, here: GroupHere, ends: Ends
+    at_source: SourceOffsets, before: SourceOffsets | None, here: GroupHere, ends: Ends
 ) -> dict[TopicNamePartition, CommittedOffset]:
-    """`told`: what the source has now. `before`: what it had at the last look; None: there was none."""
+    """`before`: the offsets at the source at the last look; None: there was no look."""
     if here.members:
         return {}
-    found: dict[TopicNamePartition, CommittedOffset] = {}
-    for at, committed in told.items():
+    copied: dict[TopicNamePartition, CommittedOffset] = {}
+    for at, committed in at_source.items():
         end = ends.get((at.topic, at.partition))
         if end is None:
             continue
         present = here.offsets.get(at.topic, at.partition, committed.topic_id)
-        if present is not None and not _is_new(at, told, before):
-            reads_here = before is not None and committed.offset < present.offset <= end  # as Flink does: no members
+        if present is not None and not _is_new(at, at_source, before):
+            reads_here = _is_own(present, committed, end)  # as Flink and Spark do, which join no group
             if here.had_members or reads_here:
                 continue
         if present is not None and here.had_members and end < min(present.offset, committed.offset):
             continue  # both sides have read on after their logs had parted
         wanted = committed if committed.offset <= end else replace(committed, offset=end, leader_epoch=-1)
         if present is None or not _is_same(present, wanted):
-            found[at] = wanted
-    return found
+            copied[at] = wanted
+    return copied
 
 
-def offsets_seen(told: SourceOffsets, before: SourceOffsets | None, ends: Ends) -> SourceOffsets:
+def _is_own(present: CommittedOffset, at_source: CommittedOffset, end: int) -> bool:
+    """An offset above the end is not kept, because the source has lost its records, unless a transaction wrote it."""
+    if present.origin is OffsetOrigin.CLIENT:
+        return present.offset != at_source.offset and present.offset <= end
+    return present.origin is OffsetOrigin.TRANSACTION
+
+
+def offsets_seen(at_source: SourceOffsets, before: SourceOffsets | None, ends: Ends) -> SourceOffsets:
     """Returns `before` for the next look. A new offset stays new until its records are here."""
-    late = {at for at, each in told.items() if _is_new(at, told, before) and each.offset > _end_at(ends, at)}
-    return {at: each for at, each in told.items() if at not in late}
+    return {
+        at: committed
+        for at, committed in at_source.items()
+        if not _is_new(at, at_source, before) or committed.offset <= _end_at(ends, at)
+    }
 
 
 def offsets_to_send(
-    told: SourceOffsets, before: SourceOffsets | None, here: SourceOffsets, here_before: SourceOffsets, ends: Ends
+    at_source: SourceOffsets, before: SourceOffsets | None, here: SourceOffsets, here_before: SourceOffsets, ends: Ends
 ) -> dict[TopicNamePartition, CommittedOffset]:
-    """Returns the offsets that go back to the source. `here_before`: those here at the last look.
+    """Returns the offsets that go back to the source. `here_before`: the offsets here at the last look.
 
     An offset that has just changed there stays. A lower offset goes back only if it has just changed here."""
-    found = {}
+    if commits_in_transactions(here):
+        return {}
+    sent = {}
     for at, own in here.items():
-        end, there = _end_at(ends, at), told.get(at)
-        if before is None or end < 0 or _is_new(at, told, before):
+        end = _end_at(ends, at)
+        if before is None or end < 0 or _is_new(at, at_source, before):
             continue
+        there = at_source.get(at)
         offset = min(own.offset, end)
         moved_back = at in here_before and own.offset < here_before[at].offset
         if there is None:
             if at not in here_before or own.offset != here_before[at].offset:  # otherwise it was deleted there
-                found[at] = replace(own, offset=offset)
+                sent[at] = replace(own, offset=offset)
         elif offset > there.offset or (moved_back and offset < there.offset):
-            found[at] = replace(own, offset=offset)
-    return found
+            sent[at] = replace(own, offset=offset)
+    return sent
+
+
+def commits_in_transactions(here: SourceOffsets) -> bool:
+    """The output of a transaction never reaches the source. With its offsets, the group would skip input there."""
+    return any(own.origin is OffsetOrigin.TRANSACTION for own in here.values())
+
+
+def share_start(start: int, lag: int, end: int, earlier: int | None) -> int:
+    """Returns an offset below which a share group has finished all records at the source.
+
+    Kafka stores a start offset only with the next acknowledgement, so `start` is before the last finished records. The
+    `lag` of unfinished records tells more. `end`: the end here before the source answered. `earlier`: the result at the
+    last look, if `start` was the same."""
+    if lag == 0:
+        return max(start, end)
+    still_finished = earlier is not None and 0 < lag <= end - earlier
+    return earlier if earlier is not None and still_finished else start
 
 
 def _end_at(ends: Ends, at: TopicNamePartition) -> int:
     return ends.get((at.topic, at.partition), -1)
 
 
-def _is_new(at: TopicNamePartition, told: SourceOffsets, before: SourceOffsets | None) -> bool:
+def _is_new(at: TopicNamePartition, at_source: SourceOffsets, before: SourceOffsets | None) -> bool:
     """Returns True if the source has got this offset since the last look."""
-    return before is not None and at in told and (at not in before or before[at].offset != told[at].offset)
+    return before is not None and at in at_source and (at not in before or before[at].offset != at_source[at].offset)
 
 
 def _is_same(present: CommittedOffset, wanted: CommittedOffset) -> bool:

@@ -42,7 +42,7 @@ class MirrorEnd:
     offset: int
     is_empty: bool
     epoch_end: Callable[[int], tuple[int, int]]
-    """Returns the largest leader epoch that is not above the given one, and the offset at which it ends."""
+    """Returns the largest leader epoch that is not above its argument, and the offset at which it ends."""
     is_diskless: bool = False
     """True if the records are in a journal. That has no gaps, and loses no records from its end."""
     shift: EpochShift = _SAME_EPOCHS
@@ -84,7 +84,7 @@ class SkipTo:
 
 @dataclass(frozen=True, slots=True)
 class FillGap:
-    """The same, but the source has no records at all. An empty batch takes the missing offsets."""
+    """Lets an empty batch take the offsets up to this one, because the source has deleted all its records."""
 
     offset: int
 
@@ -146,8 +146,8 @@ def _common_end(end: MirrorEnd, epoch: int, end_offset: int) -> int:
     if end.shift and epoch <= end.shift.there:
         return min(end_offset, end.offset)  # until the return, both logs were equal
     wanted = end.shift.to_here(epoch) if end.shift else epoch
-    found, own_end = end.epoch_end(wanted)
-    return min(own_end, end_offset, end.offset) if found == wanted else own_end
+    own_epoch, own_end = end.epoch_end(wanted)
+    return min(own_end, end_offset, end.offset) if own_epoch == wanted else own_end
 
 
 def within_bounds(end: MirrorEnd, first: int, last: int) -> Step:

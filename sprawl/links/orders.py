@@ -12,14 +12,14 @@ from uuid import UUID
 
 import msgspec
 
-from sprawl.links import changes
+from sprawl.links import changes, facts
 from sprawl.links.homes.messages import AskLeader, parse
 from sprawl.links.homes.orders import HomeOrders, Rows, refuse_any
 from sprawl.links.producer_ids import has_older_ids, why_not_forwarded
 from sprawl.links.refresh import plan_refresh
 from sprawl.links.secrets import LinkSecrets, without_secrets
 from sprawl.links.service import LinkService
-from sprawl.links.settings import FORWARD, LinkSettings, check_link_name, with_start_time
+from sprawl.links.settings import FORWARD, LinkSettings, check_link_name, in_usual_case, with_start_time
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import missing_rights, survey
 from sprawl.quorum.controller import Controller
@@ -31,6 +31,7 @@ from sprawl.routing.topic_client import BrokerRequests
 from sprawl.runtime import Runtime
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.wire.client import ClientError
+from sprawl.wire.sasl import AWS_MSK_IAM
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 
@@ -60,9 +61,11 @@ class LinkOrders:
         nodes: BrokerRequests,
         ask_leader: AskLeader,
         note: Callable[[Requester, str, Sequence[str]], None],
+        older_nodes: Callable[[], Sequence[int]] = tuple,
     ) -> None:
         """`service` returns None while the cluster has no links. `note` gets the acts that the audit records."""
         self._note = note
+        self._older_nodes = older_nodes
         self._nodes = nodes
         self._homes = HomeOrders(quorum, controller, nodes, ask_leader, runtime.clock)
         self._secrets = secrets
@@ -124,7 +127,7 @@ class LinkOrders:
             **watched,
             "left_out": {topic: why for topic, why in watched.get("left_out", {}).items() if topic not in promoted},
             "topics": topics,
-            "stale": {topic: why for topic in topics if (why := changes.linked_topic(image, topic).stale)},
+            "stale": {topic: stale for topic in topics if (stale := changes.linked_topic(image, topic).stale)},
             "promoted": sorted(promoted),
             "refusals": {topic: why for topic in topics if (why := self._homes.refusals.get((name, topic)))},
         }
@@ -134,7 +137,9 @@ class LinkOrders:
         """Connects with these settings, or with those of the link. Raises `ApiError`."""
         if settings is None:
             settings = self._secrets.open(changes.link_settings(self._quorum.proposed, name))
-        source = SourceCluster(name, LinkSettings.of(settings), self._runtime)
+        exists = self._quorum.proposed.config(ConfigKind.LINK, name)
+        image = (lambda: self._quorum.image) if exists else None
+        source = SourceCluster(name, LinkSettings.of(settings), self._runtime, image)
         try:
             yield source
         except ClientError as problem:
@@ -148,13 +153,16 @@ class LinkOrders:
         wanted = LinkSettings.of(settings)
         image = self._quorum.proposed
         await self._runtime.in_thread(wanted.check_security)
+        if wanted.sasl_mechanism == AWS_MSK_IAM and (older := self._older_nodes()):
+            why = f"Broker {', '.join(map(str, older))} runs an older version without {AWS_MSK_IAM}: upgrade it first."
+            raise ApiError(ErrorCode.UNSUPPORTED_VERSION, why)
         if wanted.writes == FORWARD and before.get("writes") != FORWARD and has_older_ids(image):
             first = "This cluster has producers whose ids the source may give out, too: set writes=forward later."
             if reason := why_not_forwarded(await self._homes.low_ids()) if image.features.get(LINKS) else first:
                 raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
 
     def _settings(self, fields: Mapping[str, Any]) -> dict[str, Any]:
-        return with_start_time(fields["settings"], self._runtime.clock.wall_ms())
+        return with_start_time(in_usual_case(fields["settings"]), self._runtime.clock.wall_ms())
 
     async def _plan(self, fields: Mapping[str, Any]) -> dict[str, Any]:
         """Asks the source for its topics, and changes nothing."""
@@ -170,14 +178,19 @@ class LinkOrders:
         settings = self._settings(fields)
         await self._checked(name, settings, {})
         await self._controller.commit(
-            lambda ground: changes.create_link(ground.image, name, self._secrets.seal(settings))
+            lambda ground: (
+                changes.create_link(ground.image, name, self._secrets.seal(settings))
+                + facts.forget_source(ground.image, name)
+            )
         )
         return self._describe_now(name)
 
     async def _delete(self, fields: Mapping[str, Any]) -> dict[str, Any]:
         name = str(fields["link_name"])
         description = self._describe_now(name)
-        await self._controller.commit(lambda ground: changes.delete_link(ground.image, name))
+        await self._controller.commit(
+            lambda ground: changes.delete_link(ground.image, name) + facts.forget_facts(ground.image, name)
+        )
         return description
 
     async def _alter(self, fields: Mapping[str, Any]) -> dict[str, Any]:
@@ -192,7 +205,12 @@ class LinkOrders:
                 await self._check_rights(name, after)
         sealed = dict.fromkeys(wanted) | self._secrets.seal(values)
         if not fields.get("plan"):
-            await self._controller.commit(lambda ground: changes.alter_link(ground.image, name, sealed))
+            await self._controller.commit(
+                lambda ground: (
+                    changes.alter_link(ground.image, name, sealed)
+                    + (facts.forget_source(ground.image, name) if "bootstrap.servers" in wanted else [])
+                )
+            )
         return self._describe_now(name)
 
     async def _check_rights(self, name: str, settings: Mapping[str, str]) -> None:
@@ -213,7 +231,11 @@ class LinkOrders:
             rows = await plan_refresh(image, name, topics, source, self._nodes, force=bool(fields.get("force")))
         if not fields.get("plan"):
             refuse_any({row["topic"]: row["problem"] for row in rows}, "deleted")
-            await self._controller.commit(lambda ground: changes.refresh_topics(ground.image, image, topics))
+            await self._controller.commit(
+                lambda ground: (
+                    changes.refresh_topics(ground.image, image, topics) + facts.forget_gaps(ground.image, name, topics)
+                )
+            )
         return rows
 
     async def _promote(self, fields: Mapping[str, Any]) -> Rows:

@@ -38,6 +38,8 @@ from sprawl.links.secrets import LinkSecrets
 from sprawl.links.settings import FORWARD, LinkSettings
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import Survey, until_room
+from sprawl.links.verify.findings import NodeFindings
+from sprawl.links.verify.topics import way_back_findings
 from sprawl.links.watcher import LinkWatcher
 from sprawl.links.writes.back_writer import BackWriter
 from sprawl.links.writes.forwarder import WriteForwarder
@@ -51,7 +53,7 @@ from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)
 
@@ -196,7 +198,9 @@ class LinkService:
         for name, stored in wanted.items():
             if name not in self._links:
                 try:
-                    source = SourceCluster(name, LinkSettings.of(self._secrets.open(stored)), self._runtime)
+                    source = SourceCluster(
+                        name, LinkSettings.of(self._secrets.open(stored)), self._runtime, lambda: self._quorum.image
+                    )
                 except ApiError as problem:
                     log.error("link %s cannot run with its settings: %s", name, problem)
                     self._unusable[name] = problem.message
@@ -379,6 +383,14 @@ class LinkService:
             for each in link.back_writer.partitions.values()
             if each.stopped
         }
+
+    async def findings(self, name: str) -> NodeFindings:
+        """Returns this node's part of `link verify`. Raises `ApiError`, `ClientError`."""
+        link = self._links.get(name)
+        if link is None:
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "the link does not run on this node")
+        groups, findings = await link.groups.verify()
+        return NodeFindings(findings + way_back_findings((await self.progress(name))["written_back"]), groups)
 
     async def progress(self, name: str) -> dict[str, Any]:
         """Returns the partitions that this node follows through a link, and the groups that it coordinates."""

@@ -172,6 +172,10 @@ class LinkSettings(_DerivesPatterns):
     def follows_group(self, group: str) -> bool:
         return self._groups.match(group) and not group.startswith(_OWN_GROUPS)
 
+    def excludes_group(self, group: str) -> bool:
+        """Returns True for a group of clients that the settings leave out."""
+        return not self._groups.match(group) and not group.startswith(_OWN_GROUPS)
+
 
 @dataclass(frozen=True, slots=True)
 class _Names:

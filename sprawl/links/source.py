@@ -112,6 +112,7 @@ class SourceCluster:
         self.settings = settings
         self._link = link
         self._runtime = runtime
+        self.in_thread = runtime.in_thread
         self._image = image
         self._addresses: dict[int, tuple[str, int]] = {}
         """Addresses of the brokers, from the latest metadata."""
@@ -168,7 +169,7 @@ class SourceCluster:
             return read(cast("R", type(request).RESPONSE.parse(memoryview(body), version)))
 
         try:
-            return await self._runtime.in_thread(parse)
+            return await self.in_thread(parse)
         except ProtocolError as problem:
             raise ClientError(f"the source sent an answer that cannot be read: {problem}") from problem
 
@@ -322,5 +323,5 @@ class SourceCluster:
 
     async def _tls(self) -> ssl.SSLContext | None:
         if self.settings.encrypted and self._context is None:
-            self._context = await self._runtime.in_thread(partial(client_context, self._for_client))
+            self._context = await self.in_thread(partial(client_context, self._for_client))
         return self._context

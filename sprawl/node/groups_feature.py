@@ -38,6 +38,7 @@ class GroupsFeature(NodeFeature):
     ) -> None:
         self._node, self._metadata, self._shares = node, metadata, shares
         self._lifecycle, runtime = records.lifecycle, node.runtime
+        self.share_states = shares.states
         self.service = GroupService(
             runtime,
             GroupSettings.of(node.config),

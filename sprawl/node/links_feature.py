@@ -16,6 +16,7 @@ import msgspec
 from sprawl.config.identity import secret_in
 from sprawl.handlers.forwarder import ask_controller
 from sprawl.links.homes.messages import LeaderQuestion, ListWrittenEnds, WrittenEnd, parse
+from sprawl.links.verify.findings import NodeFindings
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
@@ -29,9 +30,12 @@ from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
+    from sprawl.links.facts import MirrorGap
     from sprawl.links.orders import LinkOrders
     from sprawl.links.secrets import LinkSecrets
     from sprawl.links.service import LinkService
+    from sprawl.links.verify.orders import VerifyOrders
+    from sprawl.links.verify.verifier import LinkVerifier
     from sprawl.partitions.partition import Partition
     from sprawl.partitions.waiting import Appended
     from sprawl_protocol.records import BatchHeader
@@ -44,6 +48,10 @@ ORDERS: Final = "links"
 """Internal method of the controller, for all requests about links."""
 PROGRESS: Final = "link-progress"
 """Internal method of each node, for the partitions that it follows."""
+VERIFY: Final = "link-verify"
+"""Internal method of the controller, which compares both clusters."""
+_NODE_FINDINGS: Final = "link-findings"
+"""Internal method of each node, for its part of that comparison."""
 FIRST_LINK: Final = "source"
 """Name of the link that `sprawl.follow` creates."""
 _PAUSE: Final = 1.0
@@ -60,6 +68,9 @@ class LinksFeature(NodeFeature):
         self._node, self._metadata, self._records, self._groups = node, metadata, records, groups
         self.service: LinkService | None = None
         """Follows other clusters; None if this cluster has no links."""
+        self.verifier: LinkVerifier | None = None
+        self._verify_orders: VerifyOrders | None = None
+        self._running = asyncio.Event()
         self._orders: LinkOrders | None = None
         self._changed = asyncio.Event()
         self._asking: set[tuple[int, int]] = set()
@@ -67,6 +78,8 @@ class LinksFeature(NodeFeature):
         node.quorum.subscribe(lambda before, after: self._changed.set())
         node.quorum.on_leadership(lambda in_charge: self._changed.set())
         metadata.internal_rpc.add(ORDERS, self._order)
+        metadata.internal_rpc.add(VERIFY, self._verify)
+        metadata.internal_rpc.add(_NODE_FINDINGS, self._tell_findings, any_node=True)
         metadata.internal_rpc.add(PROGRESS, self._progress, any_node=True)
         metadata.internal_rpc.add(_PROMOTION, self._answer_node, any_node=True)
 
@@ -79,10 +92,13 @@ class LinksFeature(NodeFeature):
             await self._create_first()
         await node.quorum.until(lambda image: bool(image.configs.get(ConfigKind.LINK)))
         await import_in_thread(node.runtime.in_thread, "sprawl.links.service")
+        await import_in_thread(node.runtime.in_thread, "sprawl.links.verify.orders")
         from sprawl.links.follower import FollowerServices  # few clusters have links
         from sprawl.links.group_follower import GroupServices
         from sprawl.links.service import LinkService
         from sprawl.links.survey import survey
+        from sprawl.links.verify.orders import VerifyOrders
+        from sprawl.links.verify.verifier import LinkVerifier
 
         nodes = NodeLane(self._metadata.topic_dependencies, ORDERS, _ORDER_SECONDS)
         followers = FollowerServices(
@@ -92,11 +108,13 @@ class LinksFeature(NodeFeature):
             self._metadata.events.note,
             self._follows_start,
             partial(self._mark, "stale", "mirror-stale"),
+            self._report_gap,
         )
         groups = GroupServices(
             node.identity.node_id,
             self._groups.service.coordinator,
             self._groups.service.topic,
+            self._groups.share_states,
             self._groups.consumer_lag.ends,
             self._written,
             node.image,
@@ -112,7 +130,16 @@ class LinksFeature(NodeFeature):
             self._secrets(),
             lambda link, source: survey(self._metadata.controller.ground(), nodes, link, source),
         )
-        await service.run(self._changed)
+        metadata = self._metadata
+        readers = NodeLane(metadata.topic_dependencies, VERIFY, _ORDER_SECONDS)
+        verifier = self.verifier = LinkVerifier(
+            node.quorum, metadata.controller, node.runtime, self._secrets(), readers, self._findings_of
+        )
+        self._verify_orders = VerifyOrders(verifier, metadata.controller, metadata.authorizer, metadata.audit.done)
+        self._running.set()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(verifier.run())
+            await service.run(self._changed)
 
     def _secrets(self) -> LinkSecrets:
         from sprawl.links.secrets import LinkSecrets
@@ -176,8 +203,48 @@ class LinksFeature(NodeFeature):
                 NodeLane(self._metadata.topic_dependencies, ORDERS, _ORDER_SECONDS),
                 self._ask_leader,
                 self._metadata.audit.done,
+                lambda: sorted(number for number, version in node.versions().items() if version.startswith("0.1.")),
             )
         return await self._orders.do(requester, given)
+
+    async def _verify(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
+        """Raises `ApiError`."""
+        if self._node.image().configs.get(ConfigKind.LINK):
+            await self._running.wait()
+        if self._verify_orders is None:
+            check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, CLUSTER)
+            raise ApiError(
+                ErrorCode.RESOURCE_NOT_FOUND, f"There is no link {fields.get('link_name')!r}; there are: none."
+            )
+        return await self._verify_orders.do(requester, fields)
+
+    async def _tell_findings(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
+        """Raises `ApiError`, `ClientError`."""
+        check_access(self._metadata.authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        return msgspec.to_builtins(await self._findings_of(str(fields["link_name"]), self._node.identity.node_id))
+
+    async def _findings_of(self, link: str, node: int) -> NodeFindings:
+        """Raises `ApiError`, `ClientError`."""
+        if node != self._node.identity.node_id:
+            answer = await self._node.ask_node(
+                node, _NODE_FINDINGS, {"link_name": link}, _PROMOTION_SECONDS, _NODE_FINDINGS
+            )
+            return parse(answer, NodeFindings)
+        if self.service is None:
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "no link runs here yet")
+        return await self.service.findings(link)
+
+    async def _report_gap(self, gap: MirrorGap) -> None:
+        """Raises `ApiError`, `ClientError`."""
+        me = Principal(NODE, str(self._node.identity.node_id))
+        try:
+            await ask_controller(
+                self._metadata.controller_client, me, "", VERIFY, order="gap", gap=msgspec.to_builtins(gap)
+            )
+        except ApiError as refusal:
+            if refusal.code is not ErrorCode.INVALID_REQUEST:
+                raise
+            log.warning("only an event names a gap of a mirror, because the controller is older: %s", refusal)
 
     async def _progress(self, requester: Requester, given: Mapping[str, Any]) -> dict[str, Any]:
         """Raises `ApiError`."""

@@ -68,7 +68,7 @@ def java_stores(folder: Path) -> str:
 def test_stores_in_the_format_of_java_become_pem(tmp_path: Path) -> None:
     settings = taken(f"{java_stores(tmp_path)}ssl.keystore.password=store word\nssl.key.password=key word")
     assert settings.ssl_truststore_certificates == CA.pem.strip()
-    assert MINE.certificate.public_bytes(Encoding.PEM).decode() in settings.ssl_keystore_key
+    assert MINE.certificate.public_bytes(Encoding.PEM).decode().strip() in settings.ssl_keystore_key
 
 
 @pytest.mark.parametrize(

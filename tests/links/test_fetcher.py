@@ -70,7 +70,7 @@ async def test_records_that_were_deleted_before_they_were_copied_are_a_gap_with_
     async def nothing(*_: Any) -> None: ...
 
     events = MirrorEvents(
-        lambda key: None, nothing, nothing, lambda *note: notes.append(note), lambda topic: False, nothing
+        lambda key: None, nothing, nothing, lambda *note: notes.append(note), lambda topic: False, nothing, nothing
     )
     async with partition(tmp_path) as found:
         send(found)
@@ -98,7 +98,9 @@ async def test_a_partition_whose_leader_is_sought_is_behind(tmp_path: Path) -> N
             data = PartitionData(error_code=int(ErrorCode.NOT_LEADER_OR_FOLLOWER))
             return FetchResponse(session_id=3, responses=[FetchableTopicResponse(topic_id=TOPIC_ID, partitions=[data])])
 
-    events = MirrorEvents(lambda key: located.set(), nothing, nothing, lambda *note: None, lambda topic: False, nothing)
+    events = MirrorEvents(
+        lambda key: located.set(), nothing, nothing, lambda *note: None, lambda topic: False, nothing, nothing
+    )
     async with partition(tmp_path) as found:
         found.log.config = replace(found.log.config, sprawl_link="old")
         source: Any = Moved()
@@ -129,7 +131,7 @@ async def test_a_silent_source_holds_up_no_change_of_a_partition(tmp_path: Path)
                 await asyncio.Event().wait()
             return await super().ask(request, expect, broker)
 
-    events = MirrorEvents(lambda key: None, nothing, nothing, lambda *note: None, lambda topic: False, nothing)
+    events = MirrorEvents(lambda key: None, nothing, nothing, lambda *note: None, lambda topic: False, nothing, nothing)
     async with partition(tmp_path) as found:
         found.log.config = replace(found.log.config, sprawl_link="old")
         source: Any = Silent()

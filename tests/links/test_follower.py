@@ -49,7 +49,9 @@ async def test_a_fetcher_that_breaks_is_replaced(tmp_path: Path, caplog: pytest.
     async def nothing(*_: Any) -> None: ...
 
     source: Any = SimpleNamespace(settings=LinkSettings(), ask=ask, metadata=metadata)
-    services = FollowerServices(RealRuntime().clock, nothing, nothing, lambda *_: None, lambda _: False, nothing)
+    services = FollowerServices(
+        RealRuntime().clock, nothing, nothing, lambda *_: None, lambda _: False, nothing, nothing
+    )
     async with partition(tmp_path) as found:
         found.log.config = replace(found.log.config, sprawl_link="old")
         follower = LinkFollower(source, services)

@@ -35,7 +35,9 @@ class Source:
 
     async def ask(self, request: Any, expect: Any, broker: int, **_: Any) -> Any:
         if isinstance(request, ListGroupsRequest):
-            return ListGroupsResponse(groups=[ListedGroup(group_id=each) for each in ("jobs", "reports")])
+            return ListGroupsResponse(
+                groups=[ListedGroup(group_id=each, group_state="Empty") for each in ("jobs", "reports")]
+            )
         committed = OffsetFetchResponsePartitions(partition_index=0, committed_offset=5)
         topic = OffsetFetchResponseTopics(name="orders", partitions=[committed])
         return OffsetFetchResponse(

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
-from sprawl.links.group_offsets import GroupHere, offsets_seen, offsets_to_copy, offsets_to_send
+from sprawl.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
+from sprawl.links.group_offsets import GroupHere, offsets_seen, offsets_to_copy, offsets_to_send, share_start
 
 AT = TopicNamePartition("orders", 0)
 DAY_MS = 86_400_000
@@ -15,10 +15,12 @@ def committed(offset: int, at_ms: int = 0) -> CommittedOffset:
     return CommittedOffset(offset, 3, "", at_ms)
 
 
-def here(*offsets: int, members: int = 0, had_members: bool = False) -> GroupHere:
+def here(
+    *offsets: int, members: int = 0, had_members: bool = False, origin: OffsetOrigin = OffsetOrigin.LINK
+) -> GroupHere:
     known = GroupOffsets()
     for offset in offsets:
-        known.put("orders", 0, committed(offset))
+        known.put("orders", 0, replace(committed(offset), origin=origin))
     return GroupHere(members, had_members, known)
 
 
@@ -66,8 +68,28 @@ def test_an_unchanged_offset_is_renewed_before_it_expires() -> None:
 
 
 def test_a_consumer_without_a_membership_keeps_its_progress_here() -> None:
-    assert copied(50, 50, here(70)) is None
-    assert copied(50, 50, here(70), end=60) == 50, "the source has lost records"
+    for before in (50, None):
+        assert copied(50, before, here(70, origin=OffsetOrigin.CLIENT)) is None
+        assert copied(50, before, here(10, origin=OffsetOrigin.CLIENT)) is None, "it reads old records again"
+    assert copied(50, 50, here(70, origin=OffsetOrigin.CLIENT), end=60) == 50, "the source has lost records"
+
+
+def test_a_group_that_was_reset_at_the_source_during_a_restart_is_reset_here() -> None:
+    assert copied(10, None, here(70)) == 10
+
+
+def test_offsets_of_transactions_do_not_go_back() -> None:
+    own = {AT: replace(committed(70), origin=OffsetOrigin.TRANSACTION)}
+    there = {AT: committed(50)}
+    assert not offsets_to_send(there, there, own, there, {("orders", 0): 100})
+
+
+def test_a_share_group_begins_behind_the_records_that_it_has_surely_finished() -> None:
+    assert share_start(20, lag=0, end=100, earlier=None) == 100
+    assert share_start(20, lag=500, end=600, earlier=100) == 100, "500 jobs came after the last look"
+    assert share_start(20, lag=580, end=600, earlier=100) == 20, "it was reset"
+    assert share_start(20, lag=500, end=600, earlier=None) == 20, "the finished records may be any"
+    assert share_start(20, lag=-1, end=600, earlier=100) == 20
 
 
 def test_an_offset_above_the_high_watermark_is_taken_once_its_records_are_here() -> None:

@@ -31,7 +31,7 @@ from sprawl_protocol.messages import (
     SaslAuthenticateResponse,
     SaslHandshakeResponse,
 )
-from tests.links.test_changes import Cluster
+from tests.links.test_changes import SETTINGS, Cluster
 
 PLAIN = {
     "security.protocol": "SASL_PLAINTEXT",
@@ -96,10 +96,15 @@ async def source_at(broker: SmallBroker, cluster: Cluster, **more: str) -> Async
         await source.close()
 
 
+def remember(cluster: Cluster, *brokers: tuple[str, int]) -> None:
+    identity = facts.SourceIdentity((SETTINGS["bootstrap.servers"],), "there", brokers)
+    cluster.change(lambda ground: facts.remember_source(ground.image, "old", identity))
+
+
 @pytest.mark.parametrize(("other", "reason"), [("here", "this cluster itself"), ("staging", "the link follows there")])
 async def test_an_address_of_another_cluster_is_not_used(other: str, reason: str) -> None:
     cluster = Cluster()
-    cluster.change(lambda ground: facts.remember_source(ground.image, "old", "there", []))
+    remember(cluster)
     async with serving(other) as wrong, source_at(wrong, cluster) as source:
         with pytest.raises(ClientError, match=reason):
             await source.brokers()
@@ -108,7 +113,7 @@ async def test_an_address_of_another_cluster_is_not_used(other: str, reason: str
 async def test_a_link_uses_the_known_brokers_once_its_bootstrap_name_leads_here() -> None:
     cluster = Cluster()
     async with serving("here") as own, serving() as kafka, source_at(own, cluster) as source:
-        cluster.change(lambda ground: facts.remember_source(ground.image, "old", "there", [("127.0.0.1", kafka.port)]))
+        remember(cluster, ("127.0.0.1", kafka.port))
         assert (await source.metadata(())).cluster_id == "there"
         assert list(source.wrong_addresses) == [("127.0.0.1", own.port)]
 

@@ -17,8 +17,10 @@ from sprawl.links.survey import survey
 from sprawl.links.watcher import LinkWatcher
 from sprawl.quorum.mirrors import LINK
 from sprawl.runtime.real import RealRuntime
+from sprawl.wire.client import UnsupportedError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
+    DescribeConfigsRequest,
     DescribeConfigsResourceResult,
     DescribeConfigsResponse,
     DescribeConfigsResult,
@@ -40,6 +42,8 @@ class Broker:
         self.target: str | None = None
 
     def version_for(self, request: Any) -> int:
+        if request not in (MetadataRequest, DescribeConfigsRequest):
+            raise UnsupportedError("not offered")
         return 12 if request is MetadataRequest else 4
 
     async def request_bytes(self, request: Any, version: int, timeout: float) -> memoryview:
@@ -76,7 +80,7 @@ async def test_a_look_without_news_proposes_nothing(monkeypatch: pytest.MonkeyPa
 
     monkeypatch.setattr(source, "_client", client)
     monkeypatch.setattr("sprawl.links.watcher._EVERY", 0.001)
-    controller: Any = SimpleNamespace(commit=commit)
+    controller: Any = SimpleNamespace(commit=commit, ground=lambda: None)
     watcher = LinkWatcher("old", source, controller, lambda: cluster.image, RealRuntime().clock)
     running = asyncio.create_task(watcher.run())
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from sprawl.operations.links import with_losses, with_progress
+from sprawl.links.verify.findings import FindingKind, LinkFinding, MoveStep, Verification
+from sprawl.operations.links import obstacles_of, with_findings, with_losses, with_progress
 
 LINK: dict[str, Any] = {
     "name": "old",
@@ -47,7 +48,7 @@ def test_the_next_step_leads_through_a_move() -> None:
     def step(*parts: dict[str, Any], at_source: bool = False, **link: Any) -> str:
         groups = [{"group": "billing", "at_source": at_source, "here": False}]
         told = [{"partitions": parts, "written_back": [], "groups": groups}]
-        found = with_progress({**LINK, "settings": {"writes": "forward"}, **link}, told)["next_step"]
+        found = with_progress({**LINK, "settings": {"writes": "forward"}, **link}, told, (), [])["next_step"]
         return str(found["command"] or found["text"])
 
     assert step(partition(5, 5), settings={}) == "sprawl-admin link alter old --set writes=forward"
@@ -58,6 +59,39 @@ def test_the_next_step_leads_through_a_move() -> None:
     assert "link failover" in step(partition(5, 5), problem="no answer")
     assert step(topics={}, promoted=["orders"], at_source=True).startswith("Move the consumers of billing")
     assert step(topics={}, promoted=["orders"]) == "sprawl-admin link delete old"
+
+
+NO_RIGHT = LinkFinding(FindingKind.GROUP_NOT_COPIED, "group billing", "is not copied", "grant DESCRIBE")
+GAP = LinkFinding(FindingKind.RECORDS_MISSING, "topic orders", "has a gap", "", ("orders",))
+
+
+def test_no_step_is_proposed_that_a_finding_stops() -> None:
+    def step(findings: list[LinkFinding] | None, **link: Any) -> str:
+        parts = [partition(5, 5), partition(5, 5, topic="other")]
+        nodes = [{"partitions": parts, "written_back": [], "groups": []}]
+        link = {**LINK, "settings": {"writes": "forward"}, "topics": {"orders": "", "other": ""}, **link}
+        return str(with_progress(link, nodes, (), findings)["next_step"]["command"]).removeprefix("sprawl-admin link ")
+
+    assert step([]) == "promote old --all"
+    assert step(None) == step([NO_RIGHT]) == step([GAP], settings={}) == "verify old"
+    assert step([GAP]) == "promote old --topics other"
+    assert step([NO_RIGHT], topics={}, promoted=["orders"]) == "verify old"
+
+
+def test_a_step_is_refused_only_for_the_topics_that_it_changes() -> None:
+    verification = Verification([GAP], mirrors=["orders", "other"])
+    assert obstacles_of(verification, MoveStep.PROMOTE) == [GAP]
+    assert not obstacles_of(verification, MoveStep.PROMOTE, ["other"])
+    assert not obstacles_of(Verification([NO_RIGHT], promoted=["orders"]), MoveStep.PROMOTE), "it is repeated"
+    assert obstacles_of(Verification([NO_RIGHT], promoted=["orders"]), MoveStep.DELETE) == [NO_RIGHT]
+    assert not obstacles_of(Verification([NO_RIGHT], mirrors=["orders"]), MoveStep.DELETE), "no move has begun"
+
+
+def test_a_forced_step_still_shows_the_findings() -> None:
+    rows = [{"topic": "other", "problem": "", "note": "no way back"}]
+    (row,) = with_findings(rows, Verification([GAP, NO_RIGHT]), [])
+    assert row["note"] == f"no way back; {NO_RIGHT}; elsewhere, {GAP}"
+    assert with_findings(rows, Verification([NO_RIGHT]), [NO_RIGHT])[0]["problem"] == str(NO_RIGHT)
 
 
 def test_the_plan_of_a_failover_tells_the_loss_as_far_as_it_is_known() -> None:

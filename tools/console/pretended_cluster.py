@@ -16,6 +16,7 @@ from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
 from sprawl.console.pages import console_pages
+from sprawl.links.verify.findings import FindingKind, LinkFinding
 from sprawl.operations.links import summary, with_progress
 from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
 from sprawl.runtime.real import RealRuntime
@@ -112,7 +113,7 @@ class PretendedCluster:
             "/v1/balancer/history": lambda limit=50: self._balancer()["plan"]["moves"],
             "/v1/forecast": self._forecast,
             "/v1/links": lambda: [summary(LINK)],
-            "/v1/links/{name}": lambda name: with_progress(LINK, LINKED),
+            "/v1/links/{name}": lambda name: with_progress(LINK, LINKED, (), [LINK_FINDING]),
             "/v1/connectors": lambda: [CONNECTOR],
             "/v1/acls": lambda: ACLS,
             "/v1/rights": lambda **_: RIGHTS,
@@ -483,6 +484,7 @@ LINK: Final = {
     "promoted": [],
     "left_out": {"payments": "a topic with this name exists here"},
 }
+LINK_FINDING: Final = LinkFinding(FindingKind.NOTE, "quotas", "the 2 of the source are not copied", "use `quota alter`")
 LINKED: Final = [
     {
         "partitions": [

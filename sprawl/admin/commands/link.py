@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Final
 from urllib.parse import quote
@@ -15,8 +16,8 @@ from sprawl.admin.session import ask
 from sprawl.admin.times import utc
 from sprawl.config.named_files import read_file
 from sprawl.links.client_file import link_settings_of
-from sprawl.operations.errors import PARTIAL, USAGE
-from sprawl.operations.links import some_names
+from sprawl.links.verify.findings import some_names
+from sprawl.operations.errors import PARTIAL, UNHEALTHY, USAGE
 
 _SIDES: Final = {
     "source": "read at the source",
@@ -25,6 +26,8 @@ _SIDES: Final = {
     "none": "without members",
 }
 _PATIENCE: Final = 40.0
+_RANGES_AT_ONCE: Final = 500
+_SHOWN_FINDINGS: Final = 10
 _PEM: Final = "-----BEGIN"
 
 app = typer.Typer()
@@ -33,6 +36,7 @@ Settings = Annotated[
     list[str] | None, typer.Option("--set", "-s", help="A setting of the link; may be repeated.", metavar="KEY=VALUE")
 ]
 Topics = Annotated[str, typer.Option("--topics", help="Names of topics.", metavar="TOPIC[,...]")]
+Force = Annotated[bool, typer.Option("--force", help="Also if findings of `link verify` stop this step.")]
 Everything = Annotated[bool, typer.Option("--all", help="All topics of the link.")]
 
 
@@ -67,20 +71,20 @@ def link_create(
     chosen = {"topics.include": topics, "topics.exclude": exclude, **settings_in(settings or ())}
     wanted = {**_source(source), **{key: value for key, value in chosen.items() if value}}
     body = {"name": name, "settings": wanted, "plan": not yes}
-    found = ask(where, "POST", "/v1/links", body, least_seconds=_PATIENCE)
+    answer = ask(where, "POST", "/v1/links", body, least_seconds=_PATIENCE)
     if yes:
-        report(f"{name} follows {source}; `sprawl-admin link describe {name}` shows the progress", [found], output)
+        report(f"{name} follows {source}; `sprawl-admin link describe {name}` shows the progress", [answer], output)
         return
-    show_rows(found["topics"], output)
-    typer.echo(found["summary"], err=True)
-    typer.echo(found["problem"] or "nothing is followed yet; --yes does it", err=True)
+    show_rows(answer["topics"], output)
+    typer.echo(answer["summary"], err=True)
+    typer.echo(answer["problem"] or "nothing is followed yet; --yes does it", err=True)
 
 
-def _source(given: str) -> dict[str, str]:
+def _source(typed: str) -> dict[str, str]:
     """Returns the settings for the connection. Ends the command if they are in a file that cannot be used."""
-    path = Path(given)
+    path = Path(typed)
     if not path.is_file():
-        return {"bootstrap.servers": given}
+        return {"bootstrap.servers": typed}
 
     try:
         return link_settings_of(read_file(str(path)), read_file)
@@ -107,31 +111,101 @@ def link_describe(where: NodeTarget, name: Name, output: OutputOption = None) ->
 
     Example: `sprawl-admin link describe old`
     """
-    found: dict[str, Any] = ask(where, "GET", _path(name))
-    if for_people(output):
-        found["looked_at"] = utc(found["looked_at"])
-        found["settings"] = " ".join(
-            f"{key}={'(PEM)' if value.startswith(_PEM) else value}" for key, value in sorted(found["settings"].items())
-        )
-        groups = {side: [each["group"] for each in found["groups"] if each["reads"] == side] for side in _SIDES}
-        found["groups"] = "; ".join(f"{_SIDES[side]}: {', '.join(names)}" for side, names in groups.items() if names)
-        written_back, step = found["written_back"], found.pop("next_step")
-        late = [each for each in written_back if each["problem"] or each["lag"] != 0]
-        found["written_back"] = "; ".join(
-            [f"{len(written_back) - len(late)} up to date"] * bool(written_back)
-            + [f"{each['topic']}: " + (each["problem"] or f"{each['lag']} records to go") for each in late]
-        )
-        found["left_out"] = "; ".join(f"{each['topic']}: {each['reason']}" for each in found["left_out"])
-        found["promoted"] = some_names(found["promoted"])
-        found |= {key: ", ".join(found[key]) for key in ("warnings", "without_login")}
-        found = {key: value for key, value in found.items() if value or key == "topics"}
-        show(found, output, "topics", wide=("stale",))
-        commands = [step["command"], *(command for each in written_back for command in each["next_steps"])]
-        say(f"\nnext: {visible(step['text'])}")
-        for command in filter(None, commands):
-            say(f"  {visible(command)}")
+    link: dict[str, Any] = ask(where, "GET", _path(name))
+    if not for_people(output):
+        show(link, output, "topics")
         return
-    show(found, output, "topics")
+    step = link.pop("next_step")
+    findings = link.pop("findings", None) or []
+    show(_as_texts(link), output, "topics", wide=("stale",))
+    if findings:
+        say("")
+        for finding in [finding for finding in findings if finding["matters"]][:_SHOWN_FINDINGS]:
+            say(_line(finding))
+        say(f"{_counts(findings)}; `sprawl-admin link verify {name}` lists all")
+    commands = [step["command"], *(command for topic in link["written_back"] for command in topic["next_steps"])]
+    say(f"\nnext: {visible(step['text'])}")
+    for command in filter(None, commands):
+        say(f"  {visible(command)}")
+
+
+def _as_texts(link: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns a link with one line for each field but its topics, and without empty fields."""
+    settings = sorted(link["settings"].items())
+    groups = {side: [group["group"] for group in link["groups"] if group["reads"] == side] for side in _SIDES}
+    late = [topic for topic in link["written_back"] if topic["problem"] or topic["lag"] != 0]
+    written_back = [f"{len(link['written_back']) - len(late)} up to date"] if link["written_back"] else []
+    written_back += [f"{topic['topic']}: " + (topic["problem"] or f"{topic['lag']} records to go") for topic in late]
+    texts = {
+        **link,
+        "looked_at": utc(link["looked_at"]),
+        "settings": " ".join(f"{key}={'(PEM)' if value.startswith(_PEM) else value}" for key, value in settings),
+        "groups": "; ".join(f"{_SIDES[side]}: {', '.join(names)}" for side, names in groups.items() if names),
+        "written_back": "; ".join(written_back),
+        "left_out": "; ".join(f"{topic['topic']}: {topic['reason']}" for topic in link["left_out"]),
+        "promoted": some_names(link["promoted"]),
+        "warnings": ", ".join(link["warnings"]),
+        "without_login": ", ".join(link["without_login"]),
+    }
+    return {key: value for key, value in texts.items() if value or key == "topics"}
+
+
+@app.command("verify")
+def link_verify(
+    where: NodeTarget,
+    name: Name,
+    topics: Annotated[str, typer.Option("--topics", help="Only these topics.", metavar="TOPIC[,...]")] = "",
+    quick: Annotated[bool, typer.Option("--quick", help="Compare only the last records of each partition.")] = False,
+    accept_gaps: Annotated[
+        bool, typer.Option("--accept-gaps", help="Forget the records that expired before they were copied.")
+    ] = False,
+    output: OutputOption = None,
+) -> None:
+    """Read both clusters, and list each difference and all that is not copied: topics, records, groups, settings.
+
+    The exit code is 7 if a finding matters.
+
+    Example: `sprawl-admin link verify old`
+    """
+    body = {"topics": _names(topics), "accept_gaps": accept_gaps}
+    result = ask(where, "POST", f"{_path(name)}/verify", body, least_seconds=_PATIENCE)
+    if not quick:
+        _compare_all(where, name, result)
+    findings = sorted(result["findings"], key=lambda finding: not finding["matters"])
+    if for_people(output):
+        for finding in findings:
+            say(f"{'MATTERS' if finding['matters'] else 'note   '}  {_line(finding)}")
+        records = "the last records of partitions" if quick else f"{result['equal_records']:,} equal records"
+        say(f"compared {result['topics']:,} topics, {result['groups']:,} groups and {records}: {_counts(findings)}")
+    else:
+        show({**result, "findings": findings}, output, "findings")
+    if any(finding["matters"] for finding in findings):
+        raise typer.Exit(UNHEALTHY)
+
+
+def _compare_all(where: NodeTarget, name: str, result: dict[str, Any]) -> None:
+    """Compares the unread records, and adds the findings to `result`."""
+    while unread := result["unread"]:
+        body = {"ranges": unread[:_RANGES_AT_ONCE]}
+        part = ask(where, "POST", f"{_path(name)}/compare", body, least_seconds=_PATIENCE)
+        result["unread"] = part["unread"] + unread[_RANGES_AT_ONCE:]
+        result["equal_records"] += part["equal_records"]
+        result["findings"] += [finding for finding in part["findings"] if finding not in result["findings"]]
+        if left := sum(offsets["end"] - offsets["start"] for offsets in result["unread"]):
+            typer.echo(f"{left:,} offsets are still to be compared; --quick leaves them out", err=True)
+
+
+def _line(finding: Mapping[str, Any]) -> str:
+    return visible(f"{finding['subject']}: {finding['text']}" + (f"; {finding['remedy']}" if finding["remedy"] else ""))
+
+
+def _counts(findings: Sequence[Mapping[str, Any]]) -> str:
+    mattering = sum(finding["matters"] for finding in findings)
+    return f"findings that matter: {mattering}, notes: {len(findings) - mattering}"
+
+
+def _names(topics: str) -> list[str]:
+    return [topic.strip() for topic in topics.split(",") if topic.strip()]
 
 
 @app.command("alter")
@@ -181,14 +255,14 @@ def _change(
     where: NodeTarget, name: str, action: str, topics: str, everything: bool, output: OutputOption, **body: Any
 ) -> None:
     """Sends a request about topics of a link, and shows a row for each."""
-    names = [each.strip() for each in topics.split(",") if each.strip()]
+    names = _names(topics)
     if bool(names) is everything:
         fail("Choose one of --topics and --all.", USAGE)
-    found = ask(where, "POST", f"{_path(name)}/{action}", {"topics": names, **body}, least_seconds=_PATIENCE)
-    show_rows(found, output)
+    rows = ask(where, "POST", f"{_path(name)}/{action}", {"topics": names, **body}, least_seconds=2 * _PATIENCE)
+    show_rows(rows, output)
     if body["plan"]:
         typer.echo("nothing was changed; --yes does it", err=True)
-    elif any(each["problem"] for each in found):
+    elif any(row["problem"] for row in rows):
         fail("See the problems of these topics.", PARTIAL)
     elif for_people(output):
         typer.echo(f"done; `sprawl-admin link describe {name}` shows the next step")
@@ -227,7 +301,8 @@ def link_promote(
         ),
     ] = 60,
     force: Annotated[
-        bool, typer.Option("--force", help="Abort open transactions; accept stale topics and equal producer ids.")
+        bool,
+        typer.Option("--force", help="Abort open transactions; accept stale topics, equal producer ids and findings."),
     ] = False,
     yes: Yes = False,
     output: OutputOption = None,
@@ -263,6 +338,7 @@ def link_return(
     name: Name,
     topics: Topics = "",
     everything: Everything = False,
+    force: Force = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -271,20 +347,25 @@ def link_return(
 
     Example: `sprawl-admin link return old --topics orders --yes`
     """
-    _change(where, name, "return", topics, everything, output, plan=not yes)
+    _change(where, name, "return", topics, everything, output, plan=not yes, **({"force": True} if force else {}))
 
 
 @app.command("delete")
-def link_delete(where: NodeTarget, name: Name, yes: Yes = False, output: OutputOption = None) -> None:
+def link_delete(
+    where: NodeTarget, name: Name, force: Force = False, yes: Yes = False, output: OutputOption = None
+) -> None:
     """Stop following a cluster. The topics stay here as read-only copies. Without `--yes`, only show them.
 
     Example: `sprawl-admin link delete old --yes`
     """
     path = _path(name)
-    found = ask(where, "GET", path)
+    link = ask(where, "GET", path)
+    for finding in link.get("findings") or ():
+        if finding["matters"] or "delete" in finding["stops"]:
+            typer.echo(f"warning: {_line(finding)}", err=True)
     if not yes:
-        show_rows(found["topics"], output)
+        show_rows(link["topics"], output)
         typer.echo("the link is still there; --yes deletes it", err=True)
         return
-    ask(where, "DELETE", path)
+    ask(where, "DELETE", f"{path}?force=true" if force else path, least_seconds=2 * _PATIENCE)
     report(f"deleted the link {name}; its topics stay as read-only copies", [{"name": name}], output)

@@ -1,7 +1,7 @@
 // Shows links to other clusters, with the lag of their topics; offers the steps of a move.
 
 import { ask, at as path } from "../api.mjs";
-import { DeleteDialog, Field, FormDialog } from "../dialogs.mjs";
+import { DeleteDialog, Dialog, Field, FormDialog } from "../dialogs.mjs";
 import { html, useEffect, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel, Under } from "../parts.mjs";
@@ -86,6 +86,52 @@ function Change({ address, action, topics, close, done }) {
   <//>`;
 }
 
+const FINDINGS = [
+  { title: "Subject", kind: "lead", by: (row) => row.subject, of: (row) => html`<${Name}>${row.subject}<//>` },
+  { title: "Weight", by: (row) => row.matters, of: (row) => html`<${Badge} tone=${row.matters ? "warn" : "quiet"}>${row.matters ? "matters" : "note"}<//>` },
+  { title: "Finding", kind: "long", of: (row) => html`${visible(row.text)}<${Under}>${visible(row.remedy)}<//>` },
+];
+const RANGES_AT_ONCE = 500;
+
+/** Verifies a link, and compares its records for as long as the dialog is open. */
+function Verify({ address, close }) {
+  const [{ result, error }, setState] = useState({});
+  useEffect(() => {
+    let open = true;
+    const run = async () => {
+      let result = await ask("POST", `${address}/verify`, {});
+      setState({ result });
+      while (open && result.unread.length > 0) {
+        const part = await ask("POST", `${address}/compare`, { ranges: result.unread.slice(0, RANGES_AT_ONCE) });
+        const added = part.findings.filter((row) => !result.findings.some((known) => known.subject === row.subject && known.text === row.text));
+        result = {
+          ...result,
+          findings: [...added, ...result.findings],
+          equal_records: result.equal_records + part.equal_records,
+          unread: [...part.unread, ...result.unread.slice(RANGES_AT_ONCE)],
+        };
+        setState({ result });
+      }
+    };
+    run().catch((error) => setState((state) => ({ ...state, error })));
+    return () => (open = false);
+  }, []);
+  const left = result?.unread.reduce((sum, range) => sum + range.end - range.start, 0);
+  const mattering = result?.findings.filter((row) => row.matters).length;
+  const verdict = mattering ? `Findings that matter: ${count(mattering)}.` : left ? "" : "No finding matters.";
+  return html`<${Dialog} title="Verify" close=${close}>
+    ${result
+      ? html`<p role="status">
+            Compared ${plural(result.topics, "topic")}, ${plural(result.groups, "group")} and ${plural(result.equal_records, "equal record")}.
+            ${left ? ` ${count(left)} offsets are not compared yet. ` : " "}${verdict}
+          </p>
+          ${result.findings.length > 0 && html`<${Table} columns=${FINDINGS} rows=${result.findings} label="Findings" />`}`
+      : !error && html`<p class="muted">Checking…</p>`}
+    ${error && html`<p class="error" role="alert">${visible(error.message)}</p>`}
+    <footer><button type="button" onClick=${close}>Close</button></footer>
+  <//>`;
+}
+
 const SIDES = { source: "at the source", here: "here", both: "on both sides", none: "no members" };
 const WRITTEN_BACK = [
   { title: "Topic", kind: "lead", by: (row) => row.topic, of: (row) => html`<${Name}>${row.topic}<//>` },
@@ -103,18 +149,18 @@ const GROUPS = [
 ];
 
 function NewLink({ close, done }) {
-  const [given, setGiven] = useState({ name: "source", source: "", topics: ".*" });
-  const set = (key) => (event) => setGiven({ ...given, [key]: event.target.value });
+  const [fields, setFields] = useState({ name: "source", source: "", topics: ".*" });
+  const set = (key) => (event) => setFields({ ...fields, [key]: event.target.value });
   const create = async () => {
-    const settings = { "bootstrap.servers": given.source, "topics.include": given.topics };
-    await ask("POST", "/v1/links", { name: given.name, settings, plan: false });
+    const settings = { "bootstrap.servers": fields.source, "topics.include": fields.topics };
+    await ask("POST", "/v1/links", { name: fields.name, settings, plan: false });
     done();
   };
-  return html`<${FormDialog} title="Follow another cluster" verb="Follow" act=${create} close=${close} ready=${Boolean(given.name && given.source && given.topics)}>
+  return html`<${FormDialog} title="Follow another cluster" verb="Follow" act=${create} close=${close} ready=${Boolean(fields.name && fields.source && fields.topics)}>
     <p class="muted">Its topics will be here at the same offsets, and stay current. Clients can read them, and write at the source. The source is not changed.</p>
-    <${Field} label="Brokers" note="host:port, with commas between several"><input value=${given.source} onInput=${set("source")} spellcheck="false" autocomplete="off" /><//>
-    <${Field} label="Topics" note="a regular expression"><input value=${given.topics} onInput=${set("topics")} spellcheck="false" autocomplete="off" /><//>
-    <${Field} label="Name of the link"><input value=${given.name} onInput=${set("name")} spellcheck="false" autocomplete="off" /><//>
+    <${Field} label="Brokers" note="host:port, with commas between several"><input value=${fields.source} onInput=${set("source")} spellcheck="false" autocomplete="off" /><//>
+    <${Field} label="Topics" note="a regular expression"><input value=${fields.topics} onInput=${set("topics")} spellcheck="false" autocomplete="off" /><//>
+    <${Field} label="Name of the link"><input value=${fields.name} onInput=${set("name")} spellcheck="false" autocomplete="off" /><//>
     <p class="muted">For TLS and logins, use <code>sprawl-admin link create --from client.properties</code>.</p>
   <//>`;
 }
@@ -140,15 +186,15 @@ export function Link({ at }) {
   const close = () => setDialog(null);
   const allowed = useRights()("cluster", "alter");
   const button = (action, topics = [], tone = "") =>
-    html`<button class=${tone} ...${allowed} onClick=${() => setDialog({ action, topics })}>${CHANGES[action]?.[0] ?? "Delete"}</button>`;
-  const each = (action) => ({ title: "Action", of: (row) => button(action(row), [row.topic]) });
+    html`<button class=${tone} ...${allowed} onClick=${() => setDialog({ action, topics })}>${CHANGES[action]?.[0] ?? (action === "verify" ? "Verify" : "Delete")}</button>`;
+  const actions = (action) => ({ title: "Action", of: (row) => button(action(row), [row.topic]) });
   const remove = async () => {
     await ask("DELETE", address);
     location.hash = "#/links";
   };
   return html`<${Heading} title=${html`<${Name}>${at[1]}<//>`} back=${["#/links", "All links"]}>
       ${live.data &&
-      html`${button(live.data.settings.paused === "true" ? "resume" : "pause")}
+      html`${button("verify")} ${button(live.data.settings.paused === "true" ? "resume" : "pause")}
         ${live.data.problem && live.data.topics.length > 0 && button("failover", [], "danger")} ${button("delete", [], "danger")}`}
     <//>
     <${Loaded} live=${live} what="the link">
@@ -164,15 +210,17 @@ export function Link({ at }) {
           <p>${visible(link.next_step.text)}</p>
           ${link.next_step.action && html`<p>${button(link.next_step.action, link.next_step.topics, "primary")}</p>`}
         <//>
+        ${link.findings?.length > 0 &&
+        html`<${Panel} title="Findings"><${Table} columns=${FINDINGS} rows=${link.findings} label="Findings of the link" /><//>`}
         ${link.topics.length > 0 &&
         html`<${Panel} title="Topics">
-          <${Table} columns=${[...TOPICS, each((row) => (row.stopped || row.stale ? "refresh" : "promote"))]} rows=${link.topics} label="Topics of the link" />
+          <${Table} columns=${[...TOPICS, actions((row) => (row.stopped || row.stale ? "refresh" : "promote"))]} rows=${link.topics} label="Topics of the link" />
         <//>`}
         ${link.groups.length > 0 &&
         html`<${Panel} title="Groups"><${Table} columns=${GROUPS} rows=${link.groups} label="Groups of the link" /><//>`}
         ${link.written_back.length > 0 &&
         html`<${Panel} title="Promoted, and written back">
-          <${Table} columns=${[...WRITTEN_BACK, each(() => "return")]} rows=${link.written_back} label="Topics that are written back" />
+          <${Table} columns=${[...WRITTEN_BACK, actions(() => "return")]} rows=${link.written_back} label="Topics that are written back" />
         <//>`}
         ${link.left_out.length > 0 &&
         html`<${Panel} title="Not followed">
@@ -183,5 +231,6 @@ export function Link({ at }) {
         <//>`}`}
     <//>
     ${CHANGES[dialog?.action] && html`<${Change} address=${address} ...${dialog} close=${close} done=${live.refresh} />`}
+    ${dialog?.action === "verify" && html`<${Verify} address=${address} close=${close} />`}
     ${dialog?.action === "delete" && html`<${DeleteDialog} what="the link" name=${at[1]} act=${remove} close=${close}>The topics stay here as read-only copies.<//>`}`;
 }

@@ -1,0 +1,148 @@
+"""The differences between a source and this cluster that `link verify` reports, and the weight of each kind.
+
+A finding *matters* if clients can lose records, or behave differently after a move. Any other finding is a note.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+import msgspec
+
+_NAMED: Final = 3
+
+
+class MoveStep(StrEnum):
+    MOVE_CLIENTS = "move"
+    PROMOTE = "promote"
+    RETURN = "return"
+    DELETE = "delete"
+
+
+class FindingKind(StrEnum):
+    SOURCE_UNREACHABLE = "source-unreachable"
+    NOT_VERIFIED = "not-verified"
+    UNCHECKED = "unchecked"
+    PAUSED = "paused"
+    WRONG_ADDRESS = "wrong-address"
+    TOPIC_NOT_COPIED = "topic-not-copied"
+    TOPIC_PENDING = "topic-pending"
+    TOPIC_STOPPED = "topic-stopped"
+    TOPIC_ONLY_HERE = "topic-only-here"
+    RIGHT_MISSING = "right-missing"
+    RECORDS_BEHIND = "records-behind"
+    RECORDS_MISSING = "records-missing"
+    RECORDS_DIFFER = "records-differ"
+    RECORDS_ONLY_AT_SOURCE = "records-only-at-source"
+    WAY_BACK_BEHIND = "way-back-behind"
+    WAY_BACK_BROKEN = "way-back-broken"
+    SETTING_DIFFERS = "setting-differs"
+    GROUP_NOT_COPIED = "group-not-copied"
+    GROUP_DIFFERS = "group-differs"
+    GROUP_ON_BOTH_SIDES = "group-on-both-sides"
+    GROUP_AT_SOURCE = "group-at-source"
+    GROUP_IN_TRANSACTIONS = "group-in-transactions"
+    ACLS_DIFFER = "acls-differ"
+    NOTE = "note"
+
+
+class FindingWeight(NamedTuple):
+    matters: bool
+    stops: frozenset[MoveStep] = frozenset()
+    """Steps that are refused without `--force`, and that `link describe` does not propose."""
+    alerts: bool = False
+    """True if an operator must act, and no other alert says so."""
+
+
+_MOVE: Final = frozenset({MoveStep.MOVE_CLIENTS})
+_PROMOTE: Final = frozenset({MoveStep.PROMOTE})
+_RETURN: Final = frozenset({MoveStep.RETURN})
+_DELETE: Final = frozenset({MoveStep.DELETE})
+WEIGHTS: Final[Mapping[FindingKind, FindingWeight]] = {
+    # A link to a source that is off can be deleted. The other steps fail by themselves without the source.
+    FindingKind.SOURCE_UNREACHABLE: FindingWeight(True, _MOVE),
+    FindingKind.NOT_VERIFIED: FindingWeight(True, _MOVE),
+    FindingKind.UNCHECKED: FindingWeight(True, _MOVE | _DELETE),
+    FindingKind.PAUSED: FindingWeight(True, frozenset(MoveStep), alerts=True),
+    FindingKind.WRONG_ADDRESS: FindingWeight(False),
+    FindingKind.TOPIC_NOT_COPIED: FindingWeight(True, _MOVE | _DELETE, alerts=True),
+    FindingKind.TOPIC_PENDING: FindingWeight(True, _MOVE | _DELETE),
+    # A promotion refuses stopped topics, and waits for missing records, by itself.
+    FindingKind.TOPIC_STOPPED: FindingWeight(True, _MOVE),
+    FindingKind.RECORDS_BEHIND: FindingWeight(True, _MOVE),
+    FindingKind.TOPIC_ONLY_HERE: FindingWeight(True, alerts=True),
+    FindingKind.RIGHT_MISSING: FindingWeight(True, _MOVE | _PROMOTE | _RETURN, alerts=True),
+    FindingKind.RECORDS_MISSING: FindingWeight(True, _MOVE | _PROMOTE, alerts=True),
+    FindingKind.RECORDS_DIFFER: FindingWeight(True, frozenset(MoveStep), alerts=True),
+    FindingKind.RECORDS_ONLY_AT_SOURCE: FindingWeight(True, _RETURN | _DELETE, alerts=True),
+    FindingKind.WAY_BACK_BEHIND: FindingWeight(True),
+    FindingKind.WAY_BACK_BROKEN: FindingWeight(True, _RETURN, alerts=True),
+    FindingKind.SETTING_DIFFERS: FindingWeight(True, _MOVE | _PROMOTE, alerts=True),
+    FindingKind.GROUP_NOT_COPIED: FindingWeight(True, _MOVE | _PROMOTE | _DELETE, alerts=True),
+    FindingKind.GROUP_DIFFERS: FindingWeight(True, _MOVE | _DELETE),
+    FindingKind.GROUP_ON_BOTH_SIDES: FindingWeight(True, _DELETE, alerts=True),
+    FindingKind.GROUP_AT_SOURCE: FindingWeight(False, _DELETE),
+    FindingKind.GROUP_IN_TRANSACTIONS: FindingWeight(False),
+    FindingKind.ACLS_DIFFER: FindingWeight(True, _MOVE | _DELETE, alerts=True),
+    FindingKind.NOTE: FindingWeight(False),
+}
+
+
+class LinkFinding(msgspec.Struct, frozen=True):
+    kind: FindingKind
+    subject: str
+    """Such as `topic orders` or `group billing`."""
+    text: str
+    remedy: str = ""
+    topics: tuple[str, ...] = ()
+    """The topics that are concerned; empty: all may be."""
+
+    @property
+    def weight(self) -> FindingWeight:
+        return WEIGHTS[self.kind]
+
+    def concerns(self, topic: str) -> bool:
+        return not self.topics or topic in self.topics
+
+    def __str__(self) -> str:
+        return f"{self.subject}: {self.text}" + (f"; {self.remedy}" if self.remedy else "")
+
+
+class NodeFindings(msgspec.Struct):
+    """A node's answer about the groups that it coordinates, and the partitions that it writes back."""
+
+    findings: list[LinkFinding]
+    groups: int
+
+
+class RecordRange(msgspec.Struct, frozen=True):
+    """Offsets at which both clusters must have the same records."""
+
+    topic: str
+    partition: int
+    start: int
+    end: int
+
+
+class Verification(msgspec.Struct):
+    findings: list[LinkFinding]
+    unread: list[RecordRange] = []
+    """Records that were not compared yet."""
+    compared: int = 0
+    """Number of records that both sides have alike."""
+    topics: int = 0
+    groups: int = 0
+    mirrors: list[str] = []
+    promoted: list[str] = []
+    """Promoted topics for which the link still works, without those that failed over."""
+
+
+def by_weight(findings: Iterable[LinkFinding]) -> list[LinkFinding]:
+    """Returns each finding once, those that matter first."""
+    return sorted(dict.fromkeys(findings), key=lambda finding: not finding.weight.matters)
+
+
+def some_names(names: Sequence[str]) -> str:
+    return ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED} more" if len(names) > _NAMED else "")

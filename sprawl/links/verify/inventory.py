@@ -1,0 +1,333 @@
+"""Takes the inventory of a source, and compares it with this cluster.
+
+Each part returns findings. A part that cannot be read is a finding, too, because unknown is not the same as equal.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.tasks import sleep
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
+from typing import Final
+
+from sprawl.links.acl_follower import ALL_ACLS, read_acls
+from sprawl.links.changes import is_followed, linked_topic, mirrors_of, promoted_topics
+from sprawl.links.group_settings import read_group_settings
+from sprawl.links.settings import FORWARD
+from sprawl.links.source import SourceCluster, settings_requests
+from sprawl.links.source_groups import list_groups
+from sprawl.links.survey import all_topics, local_sizes
+from sprawl.links.topic_settings import SourceSettings, read_settings
+from sprawl.links.verify.findings import FindingKind, LinkFinding, NodeFindings, RecordRange, Verification, some_names
+from sprawl.links.verify.topics import PartitionBounds, TopicComparison, hidden_topic, promoted_at
+from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
+from sprawl.quorum.mirrors import MirrorState
+from sprawl.quorum.topic_changes import Ground
+from sprawl.routing.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, Place, offsets_of
+from sprawl.runtime.turns import in_turns
+from sprawl.wire.client import ClientError
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    DescribeAclsRequest,
+    DescribeAclsResponse,
+    DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse,
+    DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse,
+    ListTransactionsRequest,
+    ListTransactionsResponse,
+    MetadataResponse,
+    MetadataResponseTopic,
+)
+
+_FIRST_ANSWER_SECONDS: Final = 8.0
+_PART_SECONDS: Final = 12.0
+_PLACES_AT_ONCE: Final = 500
+_CATCH_UP_PAUSE: Final = 0.1
+_CATCH_UP_ATTEMPTS: Final = 15
+_IDLE_ATTEMPTS: Final = 8
+"""Attempts without any progress after which a side is not waited for any longer."""
+
+
+AskNode = Callable[[int], Awaitable[NodeFindings]]
+"""Raises `ApiError`, `ClientError`."""
+
+
+class SourceInventory:
+    def __init__(
+        self, ground: Ground, link: str, source: SourceCluster, nodes: BrokerRequests, ask_node: AskNode
+    ) -> None:
+        self._ground = ground
+        self._image = ground.image
+        self._link = link
+        self._source = source
+        self._nodes = nodes
+        self._ask_node = ask_node
+        self._comparison = TopicComparison(ground, link, source.settings)
+        self._result = Verification([], mirrors=sorted(mirrors_of(self._image, link)))
+        for name in promoted_topics(self._image, link):
+            if linked_topic(self._image, name).state is MirrorState.PROMOTED:
+                self._result.promoted.append(name)
+        self.suspects: list[RecordRange] = []
+        """Last records of the source that a forgotten producer may have written. Only their content tells."""
+
+    async def take(self, only: Collection[str] = ()) -> Verification:
+        """Compares everything but the content of records, which the result has as `unread`.
+
+        `only`: the topics to compare; empty: all."""
+        findings = self._result.findings
+        if self._source.settings.paused:
+            findings.append(self._of_link(FindingKind.PAUSED, "is paused, and copies nothing", "use `link resume`"))
+        try:
+            async with asyncio.timeout(_FIRST_ANSWER_SECONDS):
+                answer = await all_topics(self._source)
+        except (ClientError, TimeoutError) as problem:
+            text = f"nothing is compared, because the source does not answer: {str(problem) or 'timed out'}"
+            findings.append(self._of_link(FindingKind.SOURCE_UNREACHABLE, text, "remove the cause, and try again"))
+            return self._result
+        for description in self._source.wrong_addresses.values():
+            text = f"{description}, so the link uses the brokers that it knows"
+            findings.append(self._of_link(FindingKind.WRONG_ADDRESS, text, "name them with `link alter --from`"))
+        topics = [topic for topic in answer.topics if not topic.is_internal and (not only or topic.name in only)]
+        parts = {
+            "topics": self._topics(topics, answer, only),
+            "records": self._bounds([topic for topic in topics if self._comparison.is_linked(topic)]),
+            "settings of groups": self._group_settings(),
+            "ACLs": self._acls(),
+        }
+        if not only:
+            parts["topics that the link's user may not see"] = self._hidden(answer)
+            parts["clients"] = self._clients()
+        for node in () if self._source.settings.paused else self._image.brokers.values():
+            if not node.fenced:
+                parts[f"groups of node {node.id}"] = self._of_node(node.id)
+        for part in await asyncio.gather(*(self._part(subject, work) for subject, work in parts.items())):
+            findings += part
+        return self._result
+
+    async def _part(self, subject: str, work: Awaitable[list[LinkFinding]]) -> list[LinkFinding]:
+        try:
+            async with asyncio.timeout(_PART_SECONDS):
+                return await work
+        except (ApiError, ClientError, TimeoutError) as problem:
+            reason = str(problem) or f"no answer within {_PART_SECONDS:g} s"
+            return [LinkFinding(FindingKind.UNCHECKED, subject, f"not compared: {reason}", "try again")]
+
+    def _of_link(self, kind: FindingKind, text: str, remedy: str) -> LinkFinding:
+        return LinkFinding(kind, f"link {self._link}", text, remedy)
+
+    # -- topics -----------------------------------------------------------------------------------------------------
+
+    async def _topics(
+        self, topics: Sequence[MetadataResponseTopic], answer: MetadataResponse, only: Collection[str]
+    ) -> list[LinkFinding]:
+        comparison = self._comparison
+        wanted = {
+            topic.name or "": topic
+            async for topic in in_turns(topics)
+            if is_followed(self._source.settings, topic.name or "") or comparison.is_linked(topic)
+        }
+        described: dict[str, SourceSettings | ErrorCode] = {}
+        for request in settings_requests(sorted(wanted), None):
+            described |= await self._source.read(request, read_settings)
+        findings: list[LinkFinding] = []
+        async for name in in_turns(sorted(wanted), 32):
+            findings += comparison.of_source_topic(wanted[name], described.get(name))
+        findings += comparison.settings_findings()
+        here = await self._source.in_thread(lambda: list(comparison.of_topics_here(_names(answer.topics))))
+        findings += [finding for finding in here if not only or any(map(finding.concerns, only))]
+        findings += comparison.of_excluded(sorted(_names(topics) - wanted.keys() - INTERNAL_TOPICS - {METADATA_TOPIC}))
+        return findings
+
+    async def _hidden(self, answer: MetadataResponse) -> list[LinkFinding]:
+        """The source's disks show the topics that its metadata hides from the link's user."""
+        sizes = await local_sizes(self._source, [broker.node_id for broker in answer.brokers])
+        if sizes is None:
+            text = "topics and groups that the link's user may not see cannot be listed"
+            return [
+                self._of_link(FindingKind.NOTE, text, "grant it DESCRIBE on the cluster if the source has that right")
+            ]
+        unlisted = [name for name in sizes.keys() - _names(answer.topics) if is_followed(self._source.settings, name)]
+        topics = (await self._source.metadata(sorted(unlisted))).topics if unlisted else []
+        return [
+            hidden_topic(topic.name or "")
+            for topic in topics
+            if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        ]
+
+    # -- records ----------------------------------------------------------------------------------------------------
+
+    async def _bounds(self, topics: Sequence[MetadataResponseTopic]) -> list[LinkFinding]:
+        self._result.topics = len(topics)
+        there: dict[Place, Leader] = {}
+        here: dict[Place, Leader] = {}
+        async for topic in in_turns(topics):
+            own = self._image.topics[topic.name or ""]
+            for partition in topic.partitions:
+                if partition.partition_index < len(own.partitions):
+                    place = own.name, partition.partition_index
+                    there[place] = Leader(partition.leader_id)
+                    here[place] = Leader(own.partitions[partition.partition_index].leader)
+        mirrors = {place for place in there if linked_topic(self._image, place[0]).is_mirror}
+        source_ends = await _offsets(self._source, there, LATEST)
+        ends = await _ends(self._nodes, here, {place: end for place, end in source_ends.items() if place in mirrors})
+        starts = await _offsets(self._nodes, here, EARLIEST)
+        forwards = self._source.settings.writes == FORWARD
+        written_back = await _ends(self._source, there, ends if forwards else {})
+        source_starts = await _offsets(self._source, there, EARLIEST)
+        offsets = source_starts, source_ends, starts, ends, written_back
+        by_topic = defaultdict[str, dict[int, PartitionBounds]](dict)
+        unknown = []
+        async for place in in_turns(sorted(there)):
+            if all(place in known for known in offsets):
+                bounds = by_topic[place[0]][place[1]] = PartitionBounds(*(known[place] for known in offsets))
+                self._note_range(place, bounds)
+            else:
+                unknown.append(place)
+        findings: list[LinkFinding] = []
+        async for name in in_turns(by_topic, 32):
+            findings += self._comparison.of_partitions(name, by_topic[name])
+        if unknown:
+            text = f"a leader does not tell the offsets of {some_names([f'{name}-{index}' for name, index in unknown])}"
+            names = tuple(sorted({name for name, _ in unknown}))
+            findings.append(LinkFinding(FindingKind.UNCHECKED, "records", text, "try again", names))
+        return findings
+
+    def _note_range(self, place: Place, bounds: PartitionBounds) -> None:
+        start = max(bounds.start, bounds.source_start)
+        end = min(bounds.end, bounds.written_back)
+        if start < end:
+            self._result.unread.append(RecordRange(*place, start, end))
+            promotion = promoted_at(self._image, *place)
+            if promotion is not None and promotion < end and self._source.settings.writes != FORWARD:
+                self.suspects.append(RecordRange(*place, end - 1, end))
+
+    # -- groups -----------------------------------------------------------------------------------------------------
+
+    async def _of_node(self, node: int) -> list[LinkFinding]:
+        answer = await self._ask_node(node)
+        self._result.groups += answer.groups
+        return answer.findings
+
+    async def _group_settings(self) -> list[LinkFinding]:
+        findings = []
+        for group, needed in sorted((await read_group_settings(self._source, self._ground)).items()):
+            subject = f"group {group}"
+            if needed is ErrorCode.GROUP_AUTHORIZATION_FAILED:
+                text = "its settings are not copied, because the link's user lacks DESCRIBE_CONFIGS on it"
+                remedy = "grant that right, or add the group to groups.exclude"
+                findings.append(LinkFinding(FindingKind.GROUP_NOT_COPIED, subject, text, remedy))
+            elif isinstance(needed, ErrorCode):
+                text = f"its settings are not copied, because the source answers {needed.name}"
+                findings.append(
+                    LinkFinding(FindingKind.NOTE, subject, text, "compare them with `config describe group`")
+                )
+            else:
+                own = self._image.config(ConfigKind.GROUP, group)
+                findings += [
+                    _group_setting(subject, name, value, own.get(name))
+                    for name, value in needed.items()
+                    if own.get(name) != value
+                ]
+        return findings
+
+    # -- access -----------------------------------------------------------------------------------------------------
+
+    async def _acls(self) -> list[LinkFinding]:
+        settings = self._source.settings
+        if settings.acls_include:
+            wanted = await self._source.read(ALL_ACLS, partial(read_acls, settings.follows_acls))
+            if missing := wanted - set(self._image.security.acls.values()):
+                text = f"{len(missing)} of {some_names(sorted({entry.principal for entry in missing}))} are not here"
+                return [LinkFinding(FindingKind.ACLS_DIFFER, "ACLs", text, "the link copies them within ten seconds")]
+        if await self._source.version_of(DescribeAclsRequest) < 0:
+            return []
+        error, principals = await self._source.read(ALL_ACLS, _principals)
+        if error == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            return [_not_copied("ACLs", "those of the source, which the link's user may not see,", "`acl create`")]
+        others = sorted(principal for principal in principals if not settings.follows_acls(principal))
+        return [_not_copied("ACLs", f"those of {some_names(others)}", "acls.include")] if others else []
+
+    async def _clients(self) -> list[LinkFinding]:
+        """Names what belongs to clients, and is never copied."""
+        source = self._source
+        findings = []
+        if excluded := sorted(name for name in await list_groups(source) if source.settings.excludes_group(name)):
+            findings.append(_not_copied("groups", some_names(excluded), "groups.include and groups.exclude"))
+        if await source.version_of(DescribeUserScramCredentialsRequest) >= 0:
+            request = DescribeUserScramCredentialsRequest(users=None)
+            users = await source.ask(request, DescribeUserScramCredentialsResponse)
+            if unknown := sorted(
+                {user.user for user in users.results} - {name for name, _ in self._image.security.scram}
+            ):
+                findings.append(_not_copied("users", f"the passwords of {some_names(unknown)}", "`user create`"))
+        if await source.version_of(DescribeClientQuotasRequest) >= 0:
+            quotas = await source.ask(DescribeClientQuotasRequest(), DescribeClientQuotasResponse)
+            if quotas.error_code:
+                findings.append(_not_copied("quotas", "those of the source, which it does not tell,", "`quota alter`"))
+            elif quotas.entries:
+                findings.append(_not_copied("quotas", f"the {len(quotas.entries)} of the source", "`quota alter`"))
+        ids: list[str] = []
+        for broker in await source.brokers() if await source.version_of(ListTransactionsRequest) >= 0 else ():
+            ids += await source.read(ListTransactionsRequest(), _transactional_ids, broker)
+        if ids:
+            text = f"{some_names(sorted(ids))} cannot write to mirrors, and what they write here has no way back"
+            remedy = "stop them, promote their topics, and start them here"
+            findings.append(LinkFinding(FindingKind.NOTE, "transactional producers", text, remedy))
+        return findings
+
+
+def _names(topics: Sequence[MetadataResponseTopic]) -> set[str]:
+    return {topic.name or "" for topic in topics}
+
+
+def _principals(answer: DescribeAclsResponse) -> tuple[int, set[str]]:
+    return answer.error_code, {acl.principal for resource in answer.resources for acl in resource.acls}
+
+
+def _transactional_ids(answer: ListTransactionsResponse) -> list[str]:
+    return [state.transactional_id for state in answer.transaction_states]
+
+
+def _not_copied(subject: str, what: str, way: str) -> LinkFinding:
+    return LinkFinding(FindingKind.NOTE, subject, f"{what} are not copied", f"if clients need them, use {way}")
+
+
+def _group_setting(subject: str, name: str, there: str, here: str | None) -> LinkFinding:
+    if here is None:
+        remedy = "the link copies it within ten seconds; if this cluster refuses that value, set another for the group"
+        return LinkFinding(
+            FindingKind.GROUP_DIFFERS, subject, f"{name} is {there} at the source, and not set here", remedy
+        )
+    text = f"{name} is {there} at the source and {here} here"
+    return LinkFinding(FindingKind.NOTE, subject, text, "a value that was set here stays until the source's changes")
+
+
+async def _offsets(cluster: BrokerRequests, leaders: Mapping[Place, Leader], which: int) -> dict[Place, int]:
+    """Leaves out the partitions whose leaders do not answer."""
+    offsets: dict[Place, int] = {}
+    places = list(leaders)
+    for first in range(0, len(places), _PLACES_AT_ONCE):
+        some = {place: leaders[place] for place in places[first : first + _PLACES_AT_ONCE]}
+        answers = await offsets_of(cluster, some, which, unless=(ApiError, ClientError))
+        offsets |= {place: answer.offset for place, answer in answers.items() if not answer.error_code}
+    return offsets
+
+
+async def _ends(
+    cluster: BrokerRequests, leaders: Mapping[Place, Leader], goals: Mapping[Place, int]
+) -> dict[Place, int]:
+    """Returns the ends of partitions. Waits a moment for records that are on their way to these `goals`."""
+    ends = await _offsets(cluster, leaders, LATEST)
+    idle = 0
+    for _ in range(_CATCH_UP_ATTEMPTS):
+        late = {place: leaders[place] for place, goal in goals.items() if ends.get(place, goal) < goal}
+        if not late or idle == _IDLE_ATTEMPTS:
+            break
+        await sleep(_CATCH_UP_PAUSE)
+        newer = await _offsets(cluster, late, LATEST)
+        idle = idle + 1 if all(ends[place] == end for place, end in newer.items()) else 0
+        ends |= newer
+    return ends
