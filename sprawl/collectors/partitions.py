@@ -210,13 +210,13 @@ def measure_links(registry: Registry, mirrors: Callable[[], LinkService | None])
     for name, text, label, read in (
         (
             "sprawl_link_lag_seconds",
-            "Seconds for which records of another cluster have been missing here.",
+            "Seconds for which records of a link have been missing here, or at the former source of a promoted topic.",
             "link",
             rows(lambda found: found.lags()),
         ),
         (
             "sprawl_link_lag_records",
-            "Records of another cluster that are missing in partitions led by this node; absent while unknown.",
+            "Records missing here or at a former source, in partitions led by this node; absent while unknown.",
             "link",
             rows(lambda found: found.missing_records()),
         ),

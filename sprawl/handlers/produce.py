@@ -68,7 +68,7 @@ _OF_LEADER: Final = frozenset(
 )
 """Errors that only the present leader may return. After one from a former leader, a producer would send twice, or give
 up because of a mirror that is none any more."""
-PassOn = Callable[[Partition, memoryview, BatchHeader, Callable[[], Appended], float], Appended | None]
+PassOn = Callable[[Partition, memoryview, BatchHeader, Callable[[], Appended], float, RequestContext], Appended | None]
 """Passes a batch for a mirror on to the other cluster. The function in the arguments appends it here, which is right
 only after a promotion; the number is the request's timeout in seconds. Returns None if producers may not write to the
 partition, and raises `ApiError` if they may not do so now."""
@@ -228,7 +228,7 @@ class ProduceHandlers(ApiHandlers):
             )
         append = partial(self._append_here, partition, buffer, batches, request.acks)
         if partition.replica.accepting is None:
-            passed_on = self._pass_on(partition, buffer, batches[0][1], append, request.timeout_ms / 1000)
+            passed_on = self._pass_on(partition, buffer, batches[0][1], append, request.timeout_ms / 1000, context)
             if passed_on is not None:
                 return passed_on
         return append()

@@ -41,7 +41,7 @@ from sprawl.links.survey import Survey, until_room
 from sprawl.links.verify.findings import NodeFindings
 from sprawl.links.verify.topics import way_back_findings
 from sprawl.links.watcher import LinkWatcher
-from sprawl.links.writes.back_writer import BackWriter
+from sprawl.links.writes.back_writer import BackWriter, WrittenPartition
 from sprawl.links.writes.forwarder import WriteForwarder
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
@@ -111,6 +111,10 @@ class _RunningLink:
             self.source.forget_answers()
             self.acls = AclFollower(self._name, self.source, controller, image)
             self._watching.append(_started(self.acls.run, f"ACLs of link {self._name}"))
+
+    def written_back(self) -> list[WrittenPartition]:
+        """Returns the promoted partitions whose way back is open. The others have an alert of their own."""
+        return [written for written in self.back_writer.partitions.values() if not written.stopped]
 
     async def stop_watching(self) -> None:
         await cancel_all(self._watching)
@@ -338,7 +342,7 @@ class LinkService:
         }
 
     def lags(self) -> dict[str, float]:
-        """Returns the time for which records of each link have been missing here, in seconds.
+        """Returns the seconds for which records of each link have been missing here, or at a former source.
 
         A link that cannot look at its source counts as behind, because it may miss whole topics."""
         now = self._runtime.clock.monotonic()
@@ -347,19 +351,25 @@ class LinkService:
             *(name for name, link in self._links.items() if link.watcher and link.watcher.problem),
         ]
         self._failing_since = {name: self._failing_since.get(name, now) for name in failing}
-        found = {name: now - since for name, since in self._failing_since.items()}
+        lags = {name: now - since for name, since in self._failing_since.items()}
         for name, link in self._links.items():
-            behind = (each.seconds_behind(now) for each in link.follower.mirrors.values())
-            found[name] = max(found.get(name, 0.0), max(behind, default=0.0))
-        return found
+            here = (mirror.seconds_behind(now) for mirror in link.follower.mirrors.values())
+            there = (written.lag.seconds(now) for written in link.written_back())
+            lags[name] = max([lags.get(name, 0.0), *here, *there])
+        return lags
 
     def missing_records(self) -> dict[str, int]:
-        """Returns the lag of the mirrors that this node leads, without links for which some lag is unknown."""
-        return {
-            name: sum(max(each.source_end - each.next_offset, 0) for each in link.follower.mirrors.values())
-            for name, link in self._links.items()
-            if all(each.source_end >= 0 and not each.problem for each in link.follower.mirrors.values())
-        }
+        """Returns the records that are missing here or at a former source, of the partitions that this node leads.
+
+        Leaves out links for which some lag is unknown."""
+        missing = {}
+        for name, link in self._links.items():
+            mirrors = link.follower.mirrors.values()
+            there = [written.lag.records for written in link.written_back()]
+            if None not in there and all(mirror.source_end >= 0 and not mirror.problem for mirror in mirrors):
+                here = sum(max(mirror.source_end - mirror.next_offset, 0) for mirror in mirrors)
+                missing[name] = here + sum(filter(None, there))
+        return missing
 
     def copied_bytes(self) -> dict[str, int]:
         return {name: link.follower.rate.total for name, link in self._links.items()}
@@ -378,10 +388,10 @@ class LinkService:
     def left_behind(self) -> dict[tuple[str, int], tuple[str, str]]:
         """Returns partitions that are no longer written back to their former source, with the link and the reason."""
         return {
-            (each.partition.topic, each.partition.index): (name, each.stopped)
+            written.place: (name, written.stopped)
             for name, link in self._links.items()
-            for each in link.back_writer.partitions.values()
-            if each.stopped
+            for written in link.back_writer.partitions.values()
+            if written.stopped
         }
 
     async def findings(self, name: str) -> NodeFindings:
@@ -400,33 +410,33 @@ class LinkService:
             return {"partitions": [], "written_back": [], "groups": []}
         partitions = [
             {
-                "topic": each.partition.topic,
-                "partition": each.partition.index,
-                "end": each.next_offset,
-                "source_end": None if each.source_end < 0 else each.source_end,
-                "seconds": each.seconds_behind(now),
-                "direct": each.arrivals.rate(now),
-                "problem": each.problem,
+                "topic": mirror.partition.topic,
+                "partition": mirror.partition.index,
+                "end": mirror.next_offset,
+                "source_end": None if mirror.source_end < 0 else mirror.source_end,
+                "seconds": mirror.seconds_behind(now),
+                "direct": mirror.arrivals.rate(now),
+                "problem": mirror.problem,
             }
-            async for each in in_turns(list(link.follower.mirrors.values()))
+            async for mirror in in_turns(list(link.follower.mirrors.values()))
         ]
-        written = [
+        written_back = [
             {
-                "topic": each.partition.topic,
-                "partition": each.partition.index,
-                "end": each.partition.high_watermark,
-                "source_end": each.end,
-                "problem": each.problem,
-                "stopped": each.stopped,
+                "topic": written.partition.topic,
+                "partition": written.partition.index,
+                "end": written.partition.high_watermark,
+                "source_end": written.end,
+                "problem": written.problem,
+                "stopped": written.stopped,
                 "left_behind": None
-                if each.left_behind is None
-                else {"first": each.left_behind.first, "count": each.left_behind.count},
+                if written.left_behind is None
+                else {"first": written.left_behind.first, "count": written.left_behind.count},
             }
-            for each in link.back_writer.partitions.values()
+            for written in link.back_writer.partitions.values()
         ]
         return {
             "partitions": partitions,
-            "written_back": written,
+            "written_back": written_back,
             "groups": link.groups.sides(),
             "group_problem": link.groups.problem,
         }

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from sprawl.links.verify.verifier import LinkVerifier
     from sprawl.partitions.partition import Partition
     from sprawl.partitions.waiting import Appended
+    from sprawl.wire.dispatch import RequestContext
     from sprawl_protocol.records import BatchHeader
 
 log = logging.getLogger(__name__)
@@ -314,9 +315,11 @@ class LinksFeature(NodeFeature):
         header: BatchHeader,
         append_here: Callable[[], Appended],
         seconds: float,
+        context: RequestContext,
     ) -> Appended | None:
         """Passes a batch for a mirror on to its source (`ProduceHandlers`). Raises `ApiError`."""
-        config, is_held = partition.config, partition.replica.holds_producers
+        config = partition.config
+        is_held = partition.replica.holds_producers
         if not partition.leading or not (config.sprawl_link or is_held) or config.sprawl_link_stopped:
             return None
         writes = self._node.image().config(ConfigKind.LINK, config.sprawl_link).get(_WRITES)
@@ -333,4 +336,4 @@ class LinksFeature(NodeFeature):
             refusal = ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{partition}: the link does not run now: retry")
             partition.rejected.note(header, refusal, self._node.runtime.clock.monotonic())
             raise refusal
-        return forwarder.pass_on(partition, records, header, append_here, seconds)
+        return forwarder.pass_on(partition, records, header, append_here, seconds, context)

@@ -8,13 +8,15 @@ from sprawl.links.writes.way_back import (
     LeftBehind,
     LinkedBatch,
     NoWayBackError,
-    check_way_back,
+    WayBack,
+    WayBackLag,
     is_copy,
     left_behind,
     linked_batches,
     next_sequence,
 )
 from sprawl_protocol.batches import as_produced, check_crc, read_header, stamp
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch, records_of
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 
@@ -25,7 +27,7 @@ def batch(offset: int, *values: bytes, producer_id: int = -1, sequence: int = -1
     records = [Record(at, 1_000, None, value) for at, value in enumerate(values)]
     made = bytearray(build_batch(records, producer_id=producer_id, producer_epoch=0, base_sequence=sequence))
     stamp(made, 0, offset, 4)
-    return linked_batches(memoryview(made))[0]
+    return next(linked_batches(memoryview(made)))
 
 
 def test_a_batch_is_sent_as_its_producer_sent_it() -> None:
@@ -37,12 +39,107 @@ def test_a_batch_is_sent_as_its_producer_sent_it() -> None:
     assert [each.value for each in records_of(sent)] == [b"a", b"b"]
 
 
-def test_the_way_back_ends_at_transactions_and_gaps() -> None:
-    check_way_back(batch(7, b"a").header, 7)
-    with pytest.raises(NoWayBackError, match="from offset 6 on were deleted"):
-        check_way_back(batch(7, b"a").header, 6)
-    with pytest.raises(NoWayBackError, match="a transaction wrote offset 0"):
-        check_way_back(read_header(build_marker(TransactionMarker(commit=True, coordinator_epoch=0), 5, 0, 1_000)), 0)
+class Script:
+    """A partition that was promoted at offset 0, with one record in each batch."""
+
+    def __init__(self, *producers: int) -> None:
+        """`producers`: the id of each batch's producer; -1 for none."""
+        self.log = [
+            batch(offset, b"x", producer_id=producer, sequence=producers[:offset].count(producer))
+            for offset, producer in enumerate(producers)
+        ]
+        self.way = WayBack(SPARE)
+        self.way.resume(0)
+
+    def plan(self) -> list[tuple[int, int]] | None:
+        """Returns the producer id and the sequence number under which each batch of the next round goes."""
+        self.round = self.way.plan(self.log[self.way.end :])
+        if self.round is None:
+            return None
+        sent = [read_header(self.round.batch(index)) for index in range(len(self.round.batches))]
+        return [(header.producer_id, header.base_sequence) for header in sent]
+
+    def answer(self, error: ErrorCode = ErrorCode.NONE, shift: int = 0, *, throttled: bool = False) -> bool:
+        return self.way.answered(self.round, error, self.round.last.base_offset + shift, throttled=throttled)
+
+
+def test_rounds_grow_while_they_succeed_and_keep_the_producers_of_their_batches() -> None:
+    script = Script(*[5, 6] * 20)
+    assert script.plan() == [(5, 0)]
+    assert script.answer()
+    assert script.plan() == [(6, 0), (5, 1), (6, 1), (5, 2)]
+    assert script.answer()
+    assert len(script.plan()) == 16
+    assert script.answer(throttled=True)
+    assert script.way.end == 21
+    assert len(script.plan()) == 4
+
+
+@pytest.mark.parametrize(("error", "shift"), [(ErrorCode.NOT_ENOUGH_REPLICAS, 0), (ErrorCode.NONE, 1)])
+def test_one_batch_goes_alone_after_a_failure(error: ErrorCode, shift: int) -> None:
+    script = Script(*[5] * 9)
+    script.plan()
+    script.answer()
+    script.plan()
+    assert not script.answer(error, shift)
+    assert script.way.end is None
+    script.way.resume(4)
+    assert script.plan() == [(5, 4)]
+
+
+def test_batches_without_a_producer_wait_for_the_sequence_of_the_spare_producer() -> None:
+    script = Script(5, 5, -1, 5, -1)
+    script.plan()
+    script.answer()
+    assert script.plan() == [(5, 1)]
+    script.answer()
+    assert script.plan() is None
+    script.way.spare_sequence = 2**31 - 1
+    assert script.plan() == [(SPARE, 2**31 - 1), (5, 2), (SPARE, 0)]
+    script.answer()
+    assert script.way.spare_sequence == 1
+
+
+def test_a_producer_that_the_former_source_refuses_goes_on_as_the_spare_producer() -> None:
+    script = Script(5, 6, 5)
+    script.plan()
+    assert not script.answer(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
+    script.way.resume(0)
+    assert script.plan() is None
+    script.way.spare_sequence = 7
+    assert script.plan() == [(SPARE, 7)]
+    script.answer()
+    assert script.plan() == [(6, 0), (SPARE, 8)]
+
+
+def test_the_way_back_ends_at_a_transaction_after_all_records_before_it() -> None:
+    script = Script(5, 5)
+    marker = bytearray(build_marker(TransactionMarker(commit=True, coordinator_epoch=0), 5, 0, 1_000))
+    stamp(marker, 0, 2, 4)
+    script.log += linked_batches(memoryview(marker))
+    for sequence in range(2):
+        assert script.plan() == [(5, sequence)]
+        script.answer()
+    with pytest.raises(NoWayBackError, match="a transaction wrote offset 2"):
+        script.plan()
+
+
+@pytest.mark.parametrize("committed", [[], [batch(7, b"a", producer_id=5, sequence=0)]])
+def test_the_way_back_ends_at_deleted_records(committed: list[LinkedBatch]) -> None:
+    with pytest.raises(NoWayBackError, match="from offset 0 on were deleted"):
+        Script().way.plan(committed)
+
+
+def test_the_lag_is_the_age_of_the_oldest_missing_record_also_if_the_former_source_makes_progress() -> None:
+    lag = WayBackLag(100)
+    assert (lag.records, lag.seconds(0)) == (0, 0)
+    for second in range(1, 61):
+        lag.note_committed(100 + 10 * second, second)
+    assert (lag.records, lag.seconds(61)) == (None, 60)
+    lag.note_written(200)
+    assert (lag.records, lag.seconds(61)) == (500, 50)
+    lag.note_written(700)
+    assert (lag.records, lag.seconds(61)) == (0, 0)
 
 
 def test_sequences_begin_again_behind_the_largest() -> None:

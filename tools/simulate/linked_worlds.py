@@ -269,6 +269,7 @@ _FETCHER: Final = "sprawl.links.fetcher:MirrorFetcher"
 _NO_MARGIN: Final = Mutant("", "sprawl.links.changes:_ahead_of", "+ EPOCHS_AHEAD", "+ 0")
 """Each election at the source needs a new leader epoch at the copy. This is no bug."""
 _FORWARDER: Final = "sprawl.links.writes.forwarder:WriteForwarder"
+_ANSWER_CONFIRMED: Final = "sprawl.links.writes.mirror_writes:MirrorWrites.answer_confirmed"
 _UNCHECKED_END: Final = Mutant(
     "", "sprawl.links.homes.promoting_leader:PromotingLeader._check_end", "if broker is not None and", "if 1 or"
 )
@@ -329,21 +330,25 @@ MUTANTS: Final = (
         world={**_MOVES, "ambush": "slow_source"},
         also=Mutant(
             "",
-            f"{_FORWARDER}._answer_unsure",
-            "not replica.leads_in(writes.unsure[0].leader_epoch)",
+            _ANSWER_CONFIRMED,
+            "not replica.leads_in(self.confirmed[0].leader_epoch)",
             "False",
             also=Mutant(
-                "", f"{_FORWARDER}.latest_answered", "while writes is not None", "while False", also=_UNCHECKED_END
+                "",
+                f"{_FORWARDER}.latest_answered",
+                "while newest in queue.in_flight",
+                "while False",
+                also=_UNCHECKED_END,
             ),
         ),
     ),
     Mutant(
         "passed-on-write-answered-without-a-lease",
-        f"{_FORWARDER}._answer_unsure",
+        _ANSWER_CONFIRMED,
         "elif replica.surely_leads",
         "elif True",
         world={**_MOVES, "ambush": "isolated_leader"},
-        also=Mutant("", f"{_FORWARDER}._choose", "not replica.surely_leads", "False"),
+        also=Mutant("", f"{_FORWARDER}._ready_streams", "writes.partition.replica.surely_leads", "True"),
     ),
     Mutant(
         "ids-from-0",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from itertools import product
 from typing import Any, Final, NamedTuple
 
 from sprawl.handlers.forwarder import ask_controller
@@ -74,6 +75,13 @@ def following_cluster(
     brokers = ",".join(f"{member.name}:{PORT}" for member in source.members.values())
     given = {"sprawl.follow": brokers, "default.replication.factor": str(min(nodes, 3)), **(settings or {})}
     return SimulatedCluster(world, nodes, given, open_store=open_store, machines="m", cluster_id=_FOLLOWER_ID)
+
+
+def set_distance(source: SimulatedCluster, copy: SimulatedCluster, round_trip: float) -> None:
+    """Lets the packets between two clusters take longer."""
+    for there, here in product(source.members.values(), copy.members.values()):
+        for names in ((there.name, here.name), (here.name, there.name)):
+            copy.world.links.between(*names).distance = round_trip / 2
 
 
 async def order(cluster: SimulatedCluster, name: str, **given: Any) -> Any:

@@ -156,6 +156,8 @@ class Link:
     """Conditions from one node to another. Times in seconds, chances from 0 to 1. May be changed at any moment."""
 
     latency: float = 0.0003
+    distance: float = 0.0
+    """Further latency between two sites, which faults leave as it is."""
     jitter: float = 0.0002
     bandwidth: float = 1e9
     tcp_blocked: bool = False
@@ -167,7 +169,7 @@ class Link:
     reorder_delay: float = 0.02
 
     def delay(self, size: int, rng: random.Random) -> float:
-        return self.latency - log(1.0 - rng.random()) * self.jitter + size / self.bandwidth
+        return self.distance + self.latency - log(1.0 - rng.random()) * self.jitter + size / self.bandwidth
 
 
 class Links:

@@ -1,182 +1,79 @@
 """Passes the records of producers on to the source of a link, which assigns their offsets.
 
 In: batches for mirror partitions that this node leads. Out: the source's answers. The records themselves come here with
-the next fetch, as all others do.
+the next fetch, as all others do. `forward_queue.py` keeps the order, and `mirror_writes.py` answers the producers.
 
-- Each broker of the source gets one request at a time, with at most one batch of each partition. So the batches of a
-  partition stay in their order, also when some must be sent again.
-- If an answer is lost, batches of idempotent producers are sent again, and the source recognizes them. Other producers
-  get a retriable error, and may write twice, as with any broker.
-- If a batch is refused here, later ones of its producer are refused too, until it comes again (`rejected_batches.py`).
-- A producer gets its answer only while no other node can lead the partition. Another leader may have promoted it, and
-  would lack the record.
-- The source's in-sync replicas must have each record, also for producers with acks=1. A promotion reads up to the
-  source's high watermark, and must find all answered records below.
+Each producer has its own connection to a broker of the source, with its own client id: a *lane*. So the source applies
+quotas as it did before the producer moved, and a throttled producer holds up no other. Kafka carries out the requests
+of one connection one after the other, so lanes also let producers write side by side.
 
-While the home of a partition changes (`home_change.py`), new batches are held. The next leader epoch here tells how
-this ended: they are appended here, or passed on as before.
+The source's in-sync replicas must have each record, also for producers with acks=1. A promotion reads up to the
+source's high watermark, and must find all answered records below it.
 """
 
 from __future__ import annotations
 
 import asyncio
 from asyncio.tasks import sleep
-from collections import defaultdict, deque
-from collections.abc import Callable, Sequence
-from contextlib import suppress
-from itertools import chain
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from sprawl.links.follower import LinkFollower
 from sprawl.links.source import SourceCluster
+from sprawl.links.writes.forward_queue import NOT_TAKEN, ForwardQueue
+from sprawl.links.writes.mirror_writes import ForwardedBatch, MirrorWrites, Sender
+from sprawl.links.writes.source_producer import SourceProducer
 from sprawl.partitions.partition import Partition
-from sprawl.partitions.waiting import Appended, Commit
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.partitions.waiting import Appended
 from sprawl.runtime import Clock
+from sprawl.runtime.pauses import set_within
 from sprawl.wire.client import ClientError
-from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.messages import (
-    PartitionProduceData,
-    PartitionProduceResponse,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
+from sprawl.wire.dispatch import RequestContext
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import PartitionProduceResponse
 from sprawl_protocol.records import BatchHeader
 
-_LANE: Final = "produce"
-_ACKS_ALL: Final = -1
 _ACK_MS: Final = 5_000
-_ANSWER_SECONDS: Final = 10.0
-_PATIENCE: Final = 5.0
-"""Seconds for which a batch waits until it can be sent. After that, its producer must repeat it."""
-_PAUSE: Final = 0.1
-_APPENDED_AT_ONCE: Final = 64
-"""Held batches that are appended in one turn of the event loop."""
+_SILENT_SECONDS: Final = 10.0
+"""Time without an answer and without throttling, after which a connection counts as lost."""
+_THROTTLED_SECONDS: Final = 60.0
+"""Time for which the batches of a throttled producer wait, whatever the timeout of their request."""
+_CHECK_EVERY: Final = 0.1
+_IDLE_QUEUE_SECONDS: Final = 2.0
+_IDLE_LANE_SECONDS: Final = 60.0
+_FEW_IN_FLIGHT: Final = 5
+"""Requests of a lane in flight, from which on batches wait to share a request with those of other partitions."""
+_MOST_IN_FLIGHT: Final = 96
+"""The limit if a partition has several batches waiting, because a request takes only one batch of each partition."""
 _MOST_BYTES: Final = 8 * 1024 * 1024
 """Size of a request at which no further batch is added."""
-_NOT_TAKEN: Final = frozenset(
-    {
-        ErrorCode.NOT_LEADER_OR_FOLLOWER,
-        ErrorCode.LEADER_NOT_AVAILABLE,
-        ErrorCode.FENCED_LEADER_EPOCH,
-        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-        ErrorCode.UNKNOWN_TOPIC_ID,
-        ErrorCode.KAFKA_STORAGE_ERROR,
-        ErrorCode.NOT_ENOUGH_REPLICAS,
-    }
-)
-"""Errors after which the batch can be sent again, because the source has not taken it."""
-_UNCERTAIN: Final = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
+_SLOTS: Final = 8
+"""Lanes for one client id, which many producers share: librdkafka's default is `rdkafka`."""
+_MOST_LANES: Final = 256
+_SHARED: Final = Sender("", 0)
+"""Producers beyond `_MOST_LANES` share a lane with the link's own client id."""
 
 
-class _Write:
-    """One batch, from its producer's request to the answer."""
-
-    __slots__ = ("answer", "append_here", "due", "header", "leader_epoch", "records")
-
-    def __init__(
-        self, records: memoryview, header: BatchHeader, append_here: Callable[[], Appended], due: float
-    ) -> None:
-        self.records = records
-        self.header = header
-        self.append_here = append_here
-        """Appends it to the log of this node. Only for the time after a promotion."""
-        self.due = due
-        """Time at which the producer must repeat it, if it is not sent."""
-        self.leader_epoch = -1
-        """Leader epoch here, in which it was sent."""
-        commit = Commit(-1)
-        commit.by_replicas = True
-        self.answer = Appended(-1, -1, -1, commit)
-
-    @property
-    def is_idempotent(self) -> bool:
-        return self.header.producer_id >= 0
-
-    def append(self) -> None:
-        """Appends the batch to the log of this node, which is its home by now."""
-        try:
-            appended = self.append_here()
-        except ApiError as refusal:
-            self.answer.commit.settle(refusal)
-            return
-
-        def answer() -> None:
-            self.answer.base_offset = appended.base_offset
-            self.answer.log_append_time_ms = appended.log_append_time_ms
-            self.answer.log_start_offset = appended.log_start_offset
-            self.answer.commit.settle(appended.commit.error)
-
-        appended.commit.when_settled(answer)
+@dataclass(slots=True, eq=False)
+class _Lane:
+    producer: SourceProducer
+    active_at: float
+    """Time of the latest answer, or of the first request after a rest."""
+    in_flight: int = 0
+    is_opening: bool = False
 
 
-class _MirrorWrites:
-    """The batches for one partition that have no answer yet."""
+class _Stream(NamedTuple):
+    """The batches of one sender for one partition."""
 
-    __slots__ = ("_clock", "held_in", "key", "partition", "problem", "sent", "unsure", "waiting")
+    writes: MirrorWrites
+    sender: Sender
+    queue: ForwardQueue[ForwardedBatch]
 
-    def __init__(self, partition: Partition, clock: Clock) -> None:
-        self._clock = clock
-        self.partition = partition
-        self.key: TopicIdPartition = (partition.topic_id, partition.index)
-        self.held_in: int | None = None
-        """Leader epoch here in which new batches are held; None: they are not."""
-        self.unsure: deque[_Write] = deque()
-        """Batches that the source has, while another node might lead the partition."""
-        self.waiting: deque[_Write] = deque()
-        """Batches to be sent, in their order."""
-        self.sent: _Write | None = None
-        """The batch that was sent last, until the source has answered."""
-        self.problem = "its leader there is not known yet"
-        """Reason why the first batch was not sent, or must be sent again."""
-
-    @property
-    def is_idle(self) -> bool:
-        return self.held_in is None and not (self.waiting or self.unsure or self.sent)
-
-    @property
-    def has_unanswered(self) -> bool:
-        """Returns True if the source may have a batch whose producer has no answer yet."""
-        return self.sent is not None or bool(self.unsure) or self.must_repeat
-
-    @property
-    def must_repeat(self) -> bool:
-        """Returns True if the source may have the first waiting batch."""
-        return bool(self.waiting) and self.waiting[0].leader_epoch >= 0
-
-    def add(self, write: _Write) -> None:
-        """Raises `ApiError` if the batch would overtake an earlier one of its producer."""
-        header, rejected, now = write.header, self.partition.rejected, self._clock.monotonic()
-        if write.is_idempotent:
-            find = rejected.reason_before if self._knows(header.producer_id) else rejected.reason_for_first
-            if (reason := find(header, now)) is not None and reason.code.retriable:
-                raise ApiError(reason.code, f"an earlier batch of this producer is missing: {reason.message}")
-            rejected.passed_on(header)
-        self.waiting.append(write)
-
-    def _knows(self, producer: int) -> bool:
-        under_way = (each for each in chain([self.sent], self.waiting) if each is not None)
-        return producer in self.partition.log.producers or any(
-            each.header.producer_id == producer for each in under_way
-        )
-
-    def refuse(self, write: _Write, code: ErrorCode, reason: str) -> None:
-        refusal, now = ApiError(code, f"{self.partition}: {reason}"), self._clock.monotonic()
-        if code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
-            refusal = self.partition.rejected.reason_for_gap(write.header, now) or refusal
-        elif code.retriable:
-            self.partition.rejected.note(write.header, refusal, now)
-        write.answer.commit.settle(refusal)
-
-    def refuse_waiting(self, code: ErrorCode, reason: str) -> None:
-        while self.waiting:
-            self.refuse(self.waiting.popleft(), code, reason)
-
-
-class _Chosen(NamedTuple):
-    writes: _MirrorWrites
-    write: _Write
+    def may_send(self) -> bool:
+        return self.queue.may_send(held=self.writes.held_in is not None)
 
 
 class WriteForwarder:
@@ -185,10 +82,15 @@ class WriteForwarder:
         self._source = source
         self._follower = follower
         self._clock = clock
-        self._open: dict[Partition, _MirrorWrites] = {}
-        """Partitions with batches that have no answer yet, or that are held."""
-        self._busy: set[int] = set()
-        """Brokers of the source that have a request."""
+        self._mirrors: dict[Partition, MirrorWrites] = {}
+        """Partitions with recent batches, and held partitions."""
+        self._held: list[MirrorWrites] = []
+        self._waiting: dict[_Stream, None] = {}
+        """Streams with batches to send."""
+        self._lanes: dict[tuple[int, Sender], _Lane] = {}
+        """By broker of the source, and sender."""
+        self._latest_lanes: dict[ForwardQueue[ForwardedBatch], _Lane] = {}
+        """The lane that each queue used last. Its batches in flight are all on this lane."""
         self._due = asyncio.Event()
         self._answered = asyncio.Event()
         """Set with the next answers to producers."""
@@ -200,214 +102,249 @@ class WriteForwarder:
         header: BatchHeader,
         append_here: Callable[[], Appended],
         seconds: float,
+        context: RequestContext,
     ) -> Appended:
         """Returns at once. The result has the offsets when its commit is settled. `seconds`: the request's timeout.
 
         Raises `ApiError`."""
-        write = _Write(records, header, append_here, self._clock.monotonic() + min(seconds, _PATIENCE))
-        self._writes_to(partition).add(write)
+        batch = ForwardedBatch(header, self._clock.monotonic() + seconds, records=records, append_here=append_here)
+        sender = Sender(context.client_id, context.connection_id % _SLOTS)
+        writes = self._writes_to(partition)
+        self._waiting[_Stream(writes, sender, writes.add(sender, batch))] = None
         self._due.set()
-        return write.answer
+        return batch.answer
 
-    def _writes_to(self, partition: Partition) -> _MirrorWrites:
-        writes = self._open.get(partition)
+    def _writes_to(self, partition: Partition) -> MirrorWrites:
+        writes = self._mirrors.get(partition)
         if writes is None:
-            writes = self._open[partition] = _MirrorWrites(partition, self._clock)
+            writes = self._mirrors[partition] = MirrorWrites(partition, self._clock)
         return writes
+
+    # -- changes of the home ----------------------------------------------------------------------------------------
 
     def hold(self, partition: Partition) -> None:
         """Holds new batches until the next leader epoch here."""
-        self._writes_to(partition).held_in = partition.leader_epoch
-        partition.replica.hold_producers(True)
+        writes = self._writes_to(partition)
+        if writes.held_in is None:
+            self._held.append(writes)
+        writes.hold()
 
     def holds(self, partition: Partition) -> bool:
-        return partition in self._open and self._open[partition].held_in is not None
+        return partition in self._mirrors and self._mirrors[partition].held_in is not None
 
     async def answered(self, partition: Partition) -> None:
         """Waits until the source has answered all batches of a held partition that it got."""
-        while partition in self._open and self._open[partition].has_unanswered:
+        while partition in self._mirrors and self._mirrors[partition].has_unanswered:
             await self._answered.wait()
 
     async def latest_answered(self, partition: Partition) -> None:
-        """Waits until the source has answered the batch of a partition that is on its way now."""
-        writes = self._open.get(partition)
-        sent = None if writes is None else writes.sent
-        while writes is not None and sent is not None and writes.sent is sent:
-            await self._answered.wait()
+        """Waits until the source has answered the batches of a partition that are in flight now."""
+        queues = self._mirrors[partition].queues.values() if partition in self._mirrors else ()
+        for queue, newest in [(queue, queue.in_flight[-1]) for queue in queues if queue.in_flight]:
+            while newest in queue.in_flight:
+                await self._answered.wait()
 
     def look_again(self) -> None:
         """Partitions may have begun new leader epochs."""
-        if self._open:
+        if self._mirrors:
             self._due.set()
+
+    # -- sending ----------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
         """Sends until it is cancelled."""
+        next_check = 0.0
         try:
-            async with asyncio.TaskGroup() as sending:
+            async with asyncio.TaskGroup() as tasks:
                 while True:
                     self._due.clear()
-                    if self._append_held():
+                    if self._end_holds():
                         await sleep(0)
                         continue
-                    for broker, chosen in self._choose().items():
-                        self._busy.add(broker)
-                        sending.create_task(self._send(broker, chosen), name="pass writes on")
-                    with suppress(TimeoutError):
-                        async with asyncio.timeout(_PAUSE if self._open else None):
-                            await self._due.wait()
+                    if self._clock.monotonic() >= next_check:
+                        next_check = self._clock.monotonic() + _CHECK_EVERY
+                        self._check_mirrors()
+                        self._check_lanes()
+                    for lane, streams in self._ready_streams().items():
+                        self._fill(lane, streams, tasks)
+                    await set_within(self._due, _CHECK_EVERY if self._mirrors or self._lanes else None)
         finally:
             self._refuse_all()
-
-    def _refuse_all(self) -> None:
-        for writes in self._open.values():
-            if writes.sent is not None:
-                self._give_back(writes, "the link stops")
-            while writes.unsure:
-                writes.refuse(writes.unsure.popleft(), ErrorCode.REQUEST_TIMED_OUT, "the link stops")
-            writes.refuse_waiting(ErrorCode.NOT_LEADER_OR_FOLLOWER, "the link stops: retry")
-        self._busy.clear()
-        self._note_answers()
 
     def close(self) -> None:
         """Ends all holds. The controller changes no home any more if the settings of the link have changed."""
         self._refuse_all()
-        for partition in self._open:
-            partition.replica.hold_producers(False)
-        self._open.clear()
+        for writes in self._held:
+            writes.partition.replica.hold_producers(False)
+        self._held.clear()
+        self._mirrors.clear()
 
-    def _append_held(self) -> bool:
-        """Ends the hold of partitions that are in a new leader epoch. Appends batches to those whose home is here now.
+    def _refuse_all(self) -> None:
+        for lane in self._lanes.values():
+            lane.producer.close()
+        self._lanes.clear()
+        self._latest_lanes.clear()
+        for writes in list(self._mirrors.values()):
+            writes.refuse_all("the link stops: retry")
+        self._note_answers()
 
-        Returns True if there are more."""
-        more = False
-        for writes in self._open.values():
-            partition, replica = writes.partition, writes.partition.replica
-            if writes.held_in is None or (partition.leading and replica.leader_epoch == writes.held_in):
-                continue
-            replica.hold_producers(False)
-            if partition.leading and not partition.config.sprawl_link:
-                for _ in range(min(len(writes.waiting), _APPENDED_AT_ONCE)):
-                    writes.waiting.popleft().append()
-                if writes.waiting:
-                    replica.hold_producers(True)  # new batches must not overtake those that still wait
-                    more = True
+    def _end_holds(self) -> bool:
+        """Returns True if more held batches are to be appended."""
+        more = [writes.end_hold_if_due() for writes in self._held]
+        self._held = [writes for writes in self._held if writes.held_in is not None]
+        return any(more)
+
+    def _ready_streams(self) -> Mapping[_Lane, list[_Stream]]:
+        """Returns the streams whose next batch may go, by lane."""
+        ready = defaultdict[_Lane, list[_Stream]](list)
+        for stream in list(self._waiting):
+            writes, sender, queue = stream
+            if not queue.waiting:
+                del self._waiting[stream]
+            elif not writes.partition.leading:
+                writes.refuse(queue.refuse_waiting(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node no longer leads it"))
+            elif stream.may_send() and writes.partition.replica.surely_leads:
+                broker = self._follower.broker_of(writes.key)
+                if broker is None:
                     continue
-            writes.held_in = None
-        return more
+                lane = self._lane(broker, sender)
+                if not queue.in_flight or self._latest_lanes[queue] is lane:
+                    self._latest_lanes[queue] = lane
+                    ready[lane].append(stream)
+        return ready
 
-    def _choose(self) -> dict[int, list[_Chosen]]:
-        """Returns the next batch of each partition, by the broker of the source that gets it."""
-        now, chosen, sizes = self._clock.monotonic(), defaultdict[int, list[_Chosen]](list), defaultdict[int, int](int)
-        for partition, writes in list(self._open.items()):
-            self._answer_unsure(writes)
-            if writes.is_idle:
-                del self._open[partition]
-            if writes.sent is not None or not writes.waiting:
-                continue
-            replica = partition.replica
-            if not partition.leading:
-                writes.refuse_waiting(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node no longer leads it")
-                continue
-            if writes.waiting[0].due < now:
-                why = f"the source does not take records now: {writes.problem}"
-                writes.refuse_waiting(ErrorCode.LEADER_NOT_AVAILABLE, why)
-                continue
-            if writes.held_in is not None and not writes.must_repeat:
-                continue
-            broker = self._follower.broker_of(writes.key)
-            if broker is None or broker in self._busy or not replica.surely_leads or sizes[broker] > _MOST_BYTES:
-                continue
-            write = writes.sent = writes.waiting.popleft()
-            write.leader_epoch = replica.leader_epoch
-            sizes[broker] += len(write.records)
-            chosen[broker].append(_Chosen(writes, write))
+    def _lane(self, broker: int, sender: Sender) -> _Lane:
+        if (broker, sender) not in self._lanes and len(self._lanes) >= _MOST_LANES:
+            sender = _SHARED
+        lane = self._lanes.get((broker, sender))
+        if lane is None:
+            producer = SourceProducer(self._source, broker, sender.client_id, self._clock)
+            lane = self._lanes[broker, sender] = _Lane(producer, self._clock.monotonic())
+        return lane
+
+    def _fill(self, lane: _Lane, streams: Sequence[_Stream], tasks: asyncio.TaskGroup) -> None:
+        """Sends as many requests as the lane takes now."""
+        if lane.is_opening:
+            return
+        if lane.producer.is_throttled or not lane.producer.is_open:
+            if not lane.in_flight:
+                lane.is_opening = True
+                tasks.create_task(self._open(lane, streams), name="connect to pass writes on")
+            return
+        if not lane.in_flight:
+            lane.active_at = self._clock.monotonic()
+        while streams and lane.in_flight < _MOST_IN_FLIGHT:
+            if lane.in_flight >= _FEW_IN_FLIGHT and all(len(stream.queue.waiting) == 1 for stream in streams):
+                return
+            lane.in_flight += 1
+            tasks.create_task(self._send(lane, self._next_request(streams)), name="pass writes on")
+            streams = [stream for stream in streams if stream.may_send()]
+
+    def _next_request(self, streams: Sequence[_Stream]) -> dict[MirrorWrites, tuple[_Stream, ForwardedBatch]]:
+        """Takes one batch for each partition."""
+        chosen: dict[MirrorWrites, tuple[_Stream, ForwardedBatch]] = {}
+        size = 0
+        for stream in streams:
+            if size < _MOST_BYTES and stream.writes not in chosen:
+                batch = stream.queue.send()
+                batch.leader_epoch = stream.writes.partition.replica.leader_epoch
+                size += len(batch.records)
+                chosen[stream.writes] = stream, batch
+                self._waiting[stream] = self._waiting.pop(stream)  # behind the streams that had no room
         return chosen
 
-    async def _send(self, broker: int, chosen: Sequence[_Chosen]) -> None:
-        topics: dict[str, TopicProduceData] = {}
-        for writes, write in chosen:
-            name, (topic_id, index) = writes.partition.topic, writes.key
-            topic = topics.setdefault(name, TopicProduceData(name=name, topic_id=topic_id))
-            topic.partition_data.append(PartitionProduceData(index=index, records=write.records))
-        request = ProduceRequest(acks=_ACKS_ALL, timeout_ms=_ACK_MS, topic_data=list(topics.values()))
+    async def _open(self, lane: _Lane, streams: Sequence[_Stream]) -> None:
         try:
-            answer = await self._source.ask(request, ProduceResponse, broker, lane=_LANE, timeout=_ANSWER_SECONDS)
+            await lane.producer.open()
         except ClientError as problem:
-            for each in chosen:
-                self._follower.locate_again(each.writes.key)
-                self._repeat(each.writes, str(problem), was_sent=not problem.not_done)
-        else:
-            told = {
-                (topic.name or topic.topic_id, each.index): each
-                for topic in answer.responses
-                for each in topic.partition_responses
-            }
-            for each in chosen:
-                topic_id, index = each.writes.key
-                found = told.get((each.writes.partition.topic, index)) or told.get((topic_id, index))
-                self._take(each, found or PartitionProduceResponse(error_code=ErrorCode.UNKNOWN_SERVER_ERROR))
+            for stream in streams:
+                stream.queue.problem = str(problem)
+                self._follower.locate_again(stream.writes.key)
+            await sleep(_CHECK_EVERY)
         finally:
-            self._busy.discard(broker)
+            lane.is_opening = False
             self._due.set()
-            self._note_answers()
 
-    def _take(self, chosen: _Chosen, told: PartitionProduceResponse) -> None:
+    async def _send(self, lane: _Lane, chosen: Mapping[MirrorWrites, tuple[_Stream, ForwardedBatch]]) -> None:
+        batches = {writes.place: batch.records for writes, (_, batch) in chosen.items()}
+        try:
+            answers = await lane.producer.produce(batches, _ACK_MS)
+        except ClientError as problem:
+            for writes, (stream, batch) in chosen.items():
+                self._follower.locate_again(writes.key)
+                writes.refuse(stream.queue.lost(batch, str(problem), was_sent=not problem.not_done))
+        else:
+            for writes, (stream, batch) in chosen.items():
+                self._take(stream, batch, answers[writes.place])
+        self._waiting |= {stream: None for stream, _ in chosen.values() if stream.queue.waiting}
+        lane.in_flight -= 1
+        lane.active_at = self._clock.monotonic()
+        if self._waiting:
+            self._due.set()
+        self._note_answers()
+
+    def _take(self, stream: _Stream, batch: ForwardedBatch, answer: PartitionProduceResponse) -> None:
         """Takes the source's answer for one batch."""
-        writes, write = chosen
-        error = ErrorCode(told.error_code)
-        reason = f"the source answers {error.name}: {told.error_message or 'without a reason'}"
-        if error in _NOT_TAKEN:
-            self._follower.locate_again(writes.key)
-            self._repeat(writes, reason, was_sent=False)
-        elif error in _UNCERTAIN:
-            self._repeat(writes, reason, was_sent=True)
-        elif error is not ErrorCode.NONE:
-            writes.sent = None
-            writes.refuse(write, error, reason)
-        else:
-            writes.sent = None
-            write.answer.base_offset = told.base_offset
-            write.answer.log_append_time_ms = told.log_append_time_ms
-            write.answer.log_start_offset = told.log_start_offset
-            mirror = self._follower.mirrors.get(writes.key)
-            if mirror is not None:
-                mirror.arrivals.note_passed_on(told.base_offset, told.base_offset + write.header.last_offset_delta + 1)
-            writes.unsure.append(write)
-            self._answer_unsure(writes)
-
-    def _repeat(self, writes: _MirrorWrites, reason: str, *, was_sent: bool) -> None:
-        """Sends a batch again, before all later ones, unless the source may have it and would take it twice."""
-        writes.problem = reason
-        write = writes.sent
-        assert write is not None, "only a batch that was sent has an answer"
-        if was_sent and not write.is_idempotent:
-            self._give_back(writes, reason)
-        else:
-            writes.sent = None
-            writes.waiting.appendleft(write)
-            if not was_sent:
-                write.leader_epoch = -1
-
-    def _give_back(self, writes: _MirrorWrites, reason: str) -> None:
-        """Lets the producer repeat a batch that the source may have."""
-        write, writes.sent = writes.sent, None
-        assert write is not None
-        writes.refuse(write, ErrorCode.REQUEST_TIMED_OUT, f"the source may lack the records: {reason}")
+        writes = stream.writes
+        if answer.error_code:
+            error = ErrorCode(answer.error_code)
+            if error in NOT_TAKEN:
+                self._follower.locate_again(writes.key)
+            reason = f"the source answers {error.name}: {answer.error_message or 'without a reason'}"
+            writes.refuse(stream.queue.refused(batch, error, reason))
+            return
+        stream.queue.confirmed(batch, self._clock.monotonic())
+        batch.answer.base_offset = answer.base_offset
+        batch.answer.log_append_time_ms = answer.log_append_time_ms
+        batch.answer.log_start_offset = answer.log_start_offset
+        mirror = self._follower.mirrors.get(writes.key)
+        if mirror is not None:
+            mirror.arrivals.note_passed_on(answer.base_offset, answer.base_offset + batch.header.last_offset_delta + 1)
+        writes.confirmed.append(batch)
+        writes.answer_confirmed()
 
     def _note_answers(self) -> None:
         answered, self._answered = self._answered, asyncio.Event()
         answered.set()
 
-    def _answer_unsure(self, writes: _MirrorWrites) -> None:
-        """Answers producers whose records the source has, unless another node might lead the partition."""
-        replica = writes.partition.replica
-        if writes.unsure:
-            self._note_answers()
-        while writes.unsure:
-            if not replica.leads_in(writes.unsure[0].leader_epoch):
-                why = "a new leader epoch began before the source had answered: retry"
-                writes.refuse(writes.unsure.popleft(), ErrorCode.NOT_LEADER_OR_FOLLOWER, why)
-            elif replica.surely_leads:
-                writes.unsure.popleft().answer.commit.settle(None)
-            else:
-                return
+    # -- timeouts ---------------------------------------------------------------------------------------------------
+
+    def _check_mirrors(self) -> None:
+        """Refuses batches that have waited too long, and forgets what is idle."""
+        now = self._clock.monotonic()
+        for partition, writes in list(self._mirrors.items()):
+            writes.answer_confirmed()
+            for sender, queue in list(writes.queues.items()):
+                if not queue.is_empty:
+                    self._allow_for_lane(queue, now)
+                    writes.refuse(queue.expire(now))
+                elif now > queue.progress_at + _IDLE_QUEUE_SECONDS:
+                    del writes.queues[sender]
+                    self._latest_lanes.pop(queue, None)
+            if writes.is_idle:
+                del self._mirrors[partition]
+        self._note_answers()
+
+    def _allow_for_lane(self, queue: ForwardQueue[ForwardedBatch], now: float) -> None:
+        """Lets batches wait for a busy or throttled lane, as they would in a connection to the source itself."""
+        lane = self._latest_lanes.get(queue)
+        if lane is None or queue.problem:
+            return
+        if lane.in_flight or lane.producer.is_throttled:
+            queue.progress_at = now
+        if lane.producer.is_throttled:
+            for batch in queue.batches():
+                if batch.answer.commit.by_replicas:
+                    batch.answer.commit.by_replicas = False  # after a timeout, the producer would write it twice
+                    batch.deadline = max(batch.deadline, now + _THROTTLED_SECONDS)
+
+    def _check_lanes(self) -> None:
+        """Closes connections that are silent or idle."""
+        now = self._clock.monotonic()
+        for key, lane in list(self._lanes.items()):
+            quiet_seconds = now - max(lane.active_at, lane.producer.throttled_until)
+            if lane.in_flight and quiet_seconds > _SILENT_SECONDS:
+                lane.producer.close()
+            elif not lane.in_flight and not lane.is_opening and quiet_seconds > _IDLE_LANE_SECONDS:
+                lane.producer.close()
+                del self._lanes[key]

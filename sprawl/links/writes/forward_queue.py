@@ -1,0 +1,218 @@
+"""Decides when the batches of a producer go to one partition of the source, and what follows from each answer.
+
+Pure. In: batches, the source's answers, the time. Out: the next batch to send, and refusals for the producer.
+
+Many batches are in flight on one connection, so that a round trip limits no producer. These rules keep their order:
+
+- At first, and after any error, one batch goes alone. So a broker that is not ready yet takes no later batch first.
+- An idempotent producer has one batch in flight until the source has confirmed one. From then on, the source's check of
+  sequence numbers refuses any batch behind a refused one.
+- Batches that the source has not taken go again, in their order, once all batches in flight are answered.
+- If an answer is lost, an idempotent batch goes again, and the source recognizes it. Other producers get a retriable
+  error, and may write twice, as with any broker.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from itertools import chain, takewhile
+from operator import attrgetter
+from typing import Final, Generic, TypeVar
+
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.records import BatchHeader
+
+PATIENCE: Final = 5.0
+"""Seconds for which batches wait while the source takes none. After that, their producer must repeat them."""
+NOT_TAKEN: Final = frozenset(
+    {
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.LEADER_NOT_AVAILABLE,
+        ErrorCode.FENCED_LEADER_EPOCH,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.KAFKA_STORAGE_ERROR,
+        ErrorCode.NOT_ENOUGH_REPLICAS,
+    }
+)
+"""Errors after which the batch can be sent again, because the source has not taken it."""
+_UNCERTAIN: Final = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
+_MOST_PRODUCERS: Final = 1000
+
+
+@dataclass(slots=True, eq=False)
+class QueuedBatch:
+    header: BatchHeader
+    deadline: float
+    """Time from which the batch is no longer sent, because its producer has given up."""
+    number: int = 0
+    """Position in the order of arrival."""
+    attempts: int = 0
+    may_be_there: bool = False
+    """True if the source may have taken an earlier attempt."""
+
+    @property
+    def is_idempotent(self) -> bool:
+        return self.header.producer_id >= 0
+
+    @property
+    def producer(self) -> tuple[int, int]:
+        return self.header.producer_id, self.header.producer_epoch
+
+
+B = TypeVar("B", bound=QueuedBatch)
+
+
+@dataclass(frozen=True, slots=True)
+class BatchRefusal(Generic[B]):
+    batch: B
+    code: ErrorCode
+    reason: str
+
+
+class ForwardQueue(Generic[B]):
+    def __init__(self) -> None:
+        self.waiting: deque[B] = deque()
+        """Batches to send, in their order."""
+        self.in_flight: deque[B] = deque()
+        self._to_repeat: list[B] = []
+        """Batches that return to the front of `waiting` once `in_flight` is empty."""
+        self._flows = False
+        """True if the latest answer was a success."""
+        self._confirmed: set[tuple[int, int]] = set()
+        """Ids and epochs of producers whose sequence numbers the source checks."""
+        self._added = 0
+        self.progress_at = 0.0
+        """Time of the latest success, or of the first batch after a rest."""
+        self.problem = ""
+        """Reason why the latest attempt failed; empty after a success."""
+
+    @property
+    def is_empty(self) -> bool:
+        return not self.waiting and not self.in_flight
+
+    @property
+    def has_unanswered(self) -> bool:
+        """Returns True if the source may have one of the batches."""
+        return bool(self.in_flight) or self._must_repeat()
+
+    def batches(self) -> list[B]:
+        return list(chain(self._to_repeat, self.in_flight, self.waiting))
+
+    def knows(self, producer_id: int) -> bool:
+        """Returns True if the source has confirmed a batch of the producer, or if one is on its way."""
+        return any(known == producer_id for known, _ in self._confirmed) or any(
+            batch.header.producer_id == producer_id for batch in self.batches()
+        )
+
+    def add(self, batch: B, now: float) -> None:
+        if self.is_empty:
+            self.progress_at = now
+        batch.number = self._added = self._added + 1
+        self.waiting.append(batch)
+
+    def may_send(self, *, held: bool) -> bool:
+        """`held`: the home of the partition is changing. Then only batches go that the source may have already."""
+        if not self.waiting or (held and not self._must_repeat()):
+            return False
+        if not self.in_flight:
+            return True
+        batch = self.waiting[0]
+        return self._flows and (not batch.is_idempotent or batch.producer in self._confirmed)
+
+    def send(self) -> B:
+        batch = self.waiting.popleft()
+        batch.attempts += 1
+        self.in_flight.append(batch)
+        return batch
+
+    def _must_repeat(self) -> bool:
+        return any(batch.may_be_there for batch in takewhile(attrgetter("attempts"), self.waiting))
+
+    # -- the end of an attempt --------------------------------------------------------------------------------------
+
+    def confirmed(self, batch: B, now: float) -> None:
+        """The source has the batch."""
+        if len(self._confirmed) >= _MOST_PRODUCERS:
+            self._confirmed.clear()
+        self._confirmed.add(batch.producer)
+        self._flows = not self._to_repeat
+        self.progress_at = now
+        self.problem = ""
+        self._end_attempt(batch)
+
+    def refused(self, batch: B, error: ErrorCode, reason: str) -> list[BatchRefusal[B]]:
+        """The source has answered with an error."""
+        self._flows = False
+        follows_gap = error is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER and any(
+            earlier.producer == batch.producer for earlier in self._to_repeat
+        )
+        if follows_gap:
+            return self._repeat(batch, self.problem)
+        if error in NOT_TAKEN:
+            return self._repeat(batch, reason)
+        if error in _UNCERTAIN and batch.is_idempotent:
+            batch.may_be_there = True
+            return self._repeat(batch, reason)
+        self._end_attempt(batch)
+        if error in _UNCERTAIN:
+            return [_give_back(batch, reason)]
+        refusals = [BatchRefusal(batch, error, reason)]
+        if error.retriable and batch.is_idempotent:  # later batches must not overtake the producer's next attempt
+            refusals += self.refuse_waiting(error, reason, lambda later: later.producer == batch.producer)
+        return refusals
+
+    def lost(self, batch: B, reason: str, *, was_sent: bool) -> list[BatchRefusal[B]]:
+        """The connection has ended without an answer."""
+        self._flows = False
+        if batch.is_idempotent or not was_sent:
+            batch.may_be_there |= was_sent
+            return self._repeat(batch, reason)
+        self._end_attempt(batch)
+        behind = self.refuse_waiting(ErrorCode.LEADER_NOT_AVAILABLE, reason, lambda later: not later.is_idempotent)
+        return [_give_back(batch, reason), *behind]
+
+    def _repeat(self, batch: B, reason: str) -> list[BatchRefusal[B]]:
+        self.problem = reason
+        self._to_repeat.append(batch)
+        self._end_attempt(batch)
+        return []
+
+    def _end_attempt(self, batch: B) -> None:
+        self.in_flight.remove(batch)
+        if self._to_repeat and not self.in_flight:
+            self.waiting.extendleft(sorted(self._to_repeat, key=attrgetter("number"), reverse=True))
+            self._to_repeat.clear()
+
+    # -- giving up --------------------------------------------------------------------------------------------------
+
+    def expire(self, now: float) -> list[BatchRefusal[B]]:
+        """Refuses all waiting batches if the first one has waited too long, so that its producer repeats them all."""
+        if not self.waiting:
+            return []
+        is_stuck = not self.in_flight and now > self.progress_at + PATIENCE
+        if not is_stuck and now <= self.waiting[0].deadline:
+            return []
+        reason = f"the source does not take records now: {self.problem or 'it is slow, or its leader is not known yet'}"
+        return self.refuse_waiting(ErrorCode.LEADER_NOT_AVAILABLE, reason)
+
+    def close(self, code: ErrorCode, reason: str) -> list[BatchRefusal[B]]:
+        """Refuses all batches. No answer may follow."""
+        refusals = [BatchRefusal(batch, code, reason) for batch in self._to_repeat]
+        refusals += [_give_back(batch, reason) for batch in self.in_flight]
+        self._to_repeat.clear()
+        self.in_flight.clear()
+        return refusals + self.refuse_waiting(code, reason)
+
+    def refuse_waiting(
+        self, code: ErrorCode, reason: str, applies: Callable[[B], bool] = lambda _: True
+    ) -> list[BatchRefusal[B]]:
+        refusals = [BatchRefusal(batch, code, reason) for batch in self.waiting if applies(batch)]
+        self.waiting = deque(batch for batch in self.waiting if not applies(batch))
+        return refusals
+
+
+def _give_back(batch: B, reason: str) -> BatchRefusal[B]:
+    return BatchRefusal(batch, ErrorCode.REQUEST_TIMED_OUT, f"the source may lack the records: {reason}")
