@@ -42,6 +42,8 @@ class _Batch:
 class EagerProducer:
     """Sends 0, 1, 2, ... to one partition."""
 
+    patiences_ms: tuple[int, ...] = PATIENCES_MS
+
     def __init__(
         self,
         runtime: SimulatedRuntime,
@@ -142,7 +144,7 @@ class EagerProducer:
         data = PartitionProduceData(index=self._partition, records=batch.data)
         request = ProduceRequest(
             acks=-1,
-            timeout_ms=self._runtime.rng.choice(PATIENCES_MS),
+            timeout_ms=self._runtime.rng.choice(self.patiences_ms),
             topic_data=[TopicProduceData(name=self._topic, partition_data=[data])],
         )
         response = await client.request(request, version=12, expect=ProduceResponse)

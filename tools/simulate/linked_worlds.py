@@ -41,9 +41,10 @@ from tools.simulate.links import (
     replica_batches,
     replicas_of,
     send,
+    set_distance,
     start_of,
 )
-from tools.simulate.moving import SimulatedMove
+from tools.simulate.moving import CONSUMERS, SimulatedMove
 from tools.simulate.planting import Mutant, planted
 from tools.simulate.workers import results
 from tools.simulated_runtime import SimulatedRuntime, Simulation
@@ -63,6 +64,7 @@ _KINDS: Final = (
     FaultKind.FULL_DISK,
     FaultKind.ELECT,
 )
+_ROUND_TRIPS: Final = (0.03, 0.0, 0.03, 0.1, 0.25)
 _UNCLEAN: Final = {"unclean.leader.election.enable": "true"}
 
 
@@ -80,6 +82,10 @@ class LinkedPlan:
     """True if each election at the source needs a new leader epoch at the copy; None: the seed decides."""
     moves: bool | None = None
     """True if producers and the topic move to the copy (`moving.py`); None: the seed decides."""
+    consumers: str | None = None
+    """The consumers that move, too (`moving.CONSUMERS`); empty: none; None: the seed decides."""
+    round_trip: float | None = None
+    """Seconds that the distance between the clusters adds; None: the seed decides."""
     ambush: str = ""
     """The fault that aims at promotions; empty: the seed decides."""
 
@@ -113,6 +119,8 @@ class _LinkedWorld:
             settings["min.insync.replicas"] = "2"
         self.source = SimulatedCluster(world, _NODES, settings)
         self.copy = following_cluster(world, self.source, _NODES, settings)
+        round_trip = _ROUND_TRIPS[plan.seed // 4 % len(_ROUND_TRIPS)] if plan.round_trip is None else plan.round_trip
+        set_distance(self.source, self.copy, round_trip)
         self._runtime: SimulatedRuntime = world.driver.runtime
         self._partitions = rng.randint(1, 3)
         self._at_source, self._at_copy = (
@@ -129,7 +137,9 @@ class _LinkedWorld:
         self.source.start()
         await create(self._at_source, partitions=self._partitions, replicas=_NODES, min_isr=2)
         self.copy.start()
-        move = SimulatedMove(self._runtime, self.source, self.copy, self._partitions, self._rng, self._plan.ambush)
+        plan = self._plan
+        consumers = self._rng.choice(("", *CONSUMERS)) if plan.consumers is None else plan.consumers
+        move = SimulatedMove(self._runtime, self.source, self.copy, self._partitions, self._rng, plan.ambush, consumers)
         await move.run(self._strike_both)
         await move.judge()
         await self._until_equal(move.difference)
@@ -276,7 +286,7 @@ _UNCHECKED_END: Final = Mutant(
 """Removes the second guard against records that only the source has."""
 _LOSES_RECORDS: Final = {"unclean": True, "low_epochs": False, "moves": False}
 _FOLLOWS: Final = {"moves": False}
-_MOVES: Final = {"moves": True, "seconds": 5}
+_MOVES: Final = {"moves": True, "seconds": 5, "consumers": "", "round_trip": 0.0}
 MUTANTS: Final = (
     Mutant(
         "epoch-not-raised",

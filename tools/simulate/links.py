@@ -77,6 +77,14 @@ def following_cluster(
     return SimulatedCluster(world, nodes, given, open_store=open_store, machines="m", cluster_id=_FOLLOWER_ID)
 
 
+def names_of(cluster: SimulatedCluster) -> list[str]:
+    return [member.name for member in cluster.members.values()]
+
+
+def clients_of(cluster: SimulatedCluster) -> ClientLinks:
+    return ClientLinks(cluster.world.driver.runtime, names_of(cluster))
+
+
 def set_distance(source: SimulatedCluster, copy: SimulatedCluster, round_trip: float) -> None:
     """Lets the packets between two clusters take longer."""
     for there, here in product(source.members.values(), copy.members.values()):
@@ -111,13 +119,15 @@ async def order_until_done(cluster: SimulatedCluster, name: str, **given: Any) -
         await asyncio.sleep(rng.uniform(0.1, 1))
 
 
-async def send(links: ClientLinks, partition: int, now_ms: int, count: int = 1, *, acks: int = -1) -> int:
+async def send(
+    links: ClientLinks, partition: int, now_ms: int, count: int = 1, *, acks: int = -1, topic: str = TOPIC
+) -> int:
     """Sends one batch once. Returns the offset behind it. Raises `ClientError`, `KeyError`."""
     data = PartitionProduceData(index=partition, records=bytes(build_batch([Record(0, now_ms, None, b"0")] * count)))
     request = ProduceRequest(
-        acks=acks, timeout_ms=2000, topic_data=[TopicProduceData(name=TOPIC, partition_data=[data])]
+        acks=acks, timeout_ms=2000, topic_data=[TopicProduceData(name=topic, partition_data=[data])]
     )
-    client = await links.to((await links.leaders(TOPIC))[partition])
+    client = await links.to((await links.leaders(topic))[partition])
     told = (await client.request(request, version=12, expect=ProduceResponse)).responses[0].partition_responses[0]
     if told.error_code:
         raise ClientError(f"the leader answers {told.error_code}")

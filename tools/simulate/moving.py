@@ -1,40 +1,55 @@
 """Producers move from one cluster to the other while both have faults, and the topic's home changes under load.
 
-The judge demands that each acknowledged record is in both clusters once, at its offset and in order.
+The producers have five batches in flight, and two of them share a partition. The judge demands that each acknowledged
+record is in both clusters once, at its offset, in order, and under its producer's id. `moving_consumers.py` moves too.
 """
 
 from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import ExitStack, asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import product
 from typing import Final
 
 from sprawl.wire.client import ClientError
 from sprawl_protocol.messages import InitProducerIdRequest, InitProducerIdResponse
-from tools.simulate.clients import PAUSE, TOPIC, ClientLinks, Seen, SimulatedProducer, check, read_whole
+from sprawl_protocol.records import read_header, records_of
+from tools.simulate.clients import PAUSE, TOPIC, ClientLinks, Seen, check
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.eager import EagerProducer
 from tools.simulate.link_incidents import MovingGroup, eventually
-from tools.simulate.links import log_bounds, order_until_done, replica_batches
+from tools.simulate.links import (
+    clients_of,
+    log_bounds,
+    names_of,
+    order_until_done,
+    replica_batches,
+    send,
+    stored_batches,
+    without_producer,
+)
+from tools.simulate.moving_consumers import MovingApplication, MovingShareGroup
 from tools.simulated_runtime import SimulatedRuntime
 
 AMBUSHES: Final = ("lagging_follower", "isolated_leader", "slow_source", "distant_source")
+CONSUMERS: Final = {"share": MovingShareGroup, "transactions": MovingApplication}
 _QUIET: Final = 3
 """Seconds for which no producer may have written to the source directly."""
 
 
-class MovingProducer(SimulatedProducer):
+class MovingProducer(EagerProducer):
     """Keeps its producer id and its sequence when it moves, as after a change in the DNS."""
 
     def __init__(self, runtime: SimulatedRuntime, partition: int, pause: float) -> None:
         self.seen = Seen()
+        self.partition = partition
         super().__init__(runtime, [], partition, self.seen, pause=pause)
 
     def move(self, cluster: SimulatedCluster) -> None:
-        self._links = ClientLinks(self._runtime, [member.name for member in cluster.members.values()])
+        self._links = clients_of(cluster)
         self._leader, self._epoch = "", -1
 
     async def _step(self) -> None:
@@ -43,12 +58,18 @@ class MovingProducer(SimulatedProducer):
         if links is not self._links:  # it has moved while it asked the other cluster for the leader
             self._leader, self._epoch = "", -1
 
-    @contextmanager
-    def slowly(self) -> Iterator[None]:
-        """Lets the link catch up, which writes batches back no faster than this producer sends them."""
-        before, self._wait = self._wait, 0.3
-        yield
-        self._wait = before
+    async def check(self, clients: ClientLinks) -> None:
+        """Raises `AssertionError` unless a cluster has this producer's acknowledged records."""
+        end = max(self.seen.acknowledged.values()) + 1
+        bounds = partial(log_bounds, clients, TOPIC, self.partition)
+        await eventually(f"offset {end}", bounds, lambda offsets: offsets[1] >= end)
+        own = [
+            (record.offset, int(bytes(record.value or b"")))
+            for batch in await stored_batches(clients, self.partition, end)
+            if read_header(batch.content).producer_id == self._producer_id
+            for record in records_of(batch.content)
+        ]
+        check(self.partition, self.seen, own)
 
 
 class SimulatedMove:
@@ -62,55 +83,68 @@ class SimulatedMove:
         partitions: int,
         rng: random.Random,
         ambush: str = "",
+        consumers: str = "",
     ) -> None:
-        """`ambush`: one of `AMBUSHES`, for all promotions; empty: any."""
+        """`ambush`: one of `AMBUSHES` for all promotions; empty: any. `consumers`: one of `CONSUMERS`, or empty."""
+        self._consumers = consumers
+        self._runtime = runtime
         self._ambush = ambush
         self._source = source
         self._copy = copy
         self._rng = rng
-        self._at_copy = ClientLinks(runtime, [member.name for member in copy.members.values()])
-        self._at_source = ClientLinks(runtime, [member.name for member in source.members.values()])
-        pauses = (0.005,) if ambush else (0.02, 0.1)
-        self._producers = [MovingProducer(runtime, index, rng.choice(pauses)) for index in range(partitions)]
-        for each in self._producers if ambush else ():
-            each.patiences_ms = (2000,)  # a repeated batch would make up for a lost one
+        self._at_copy = clients_of(copy)
+        self._at_source = clients_of(source)
+        pauses = (0.005,) if ambush else (0.05, 0.2)
+        self._producers = [MovingProducer(runtime, index, rng.choice(pauses)) for index in (0, *range(partitions))]
+        for producer in self._producers if ambush else ():
+            producer.patiences_ms = (2000,)  # a repeated batch would make up for a lost one
 
     async def run(self, strike: Callable[[], Awaitable[None]]) -> None:
         """`strike` lets faults happen, and returns when they are healed. Raises `AssertionError`."""
         await order_until_done(self._copy, "alter", settings={"writes": "forward"})
         async with asyncio.TaskGroup() as tasks:
-            for each in self._producers:
-                each.move(self._rng.choice((self._source, self._copy)))
-            producing = [tasks.create_task(each.run()) for each in self._producers]
-            changing = tasks.create_task(self._change())
+            for producer in self._producers:
+                producer.move(self._rng.choice((self._source, self._copy)))
+            producing = [tasks.create_task(producer.run()) for producer in self._producers]
+            moving = [tasks.create_task(self._change())]
+            if self._consumers:
+                moving.append(
+                    tasks.create_task(CONSUMERS[self._consumers](self._runtime, self._source, self._copy).run())
+                )
             await strike()
-            await changing
+            await asyncio.gather(*moving)
             await self._until_acknowledged()
-            for each in producing:
-                each.cancel()
+            for task in producing:
+                task.cancel()
 
     async def _until_acknowledged(self) -> None:
         """Waits until each producer has written ten more records."""
-        for each in self._producers:
-            wanted = len(each.seen.acknowledged) + 10
-            while len(each.seen.acknowledged) < wanted:
+        for producer in self._producers:
+            wanted = len(producer.seen.acknowledged) + 10
+            while len(producer.seen.acknowledged) < wanted:
                 await asyncio.sleep(PAUSE)
+
+    async def _write_without_id(self, seconds: float) -> None:
+        """Writes batches without a producer id, which go back as those of the spare producer."""
+        clock = self._runtime.clock
+        until = clock.monotonic() + seconds
+        while clock.monotonic() < until:
+            with suppress(ClientError, OSError, KeyError):
+                await send(self._at_copy, 0, clock.wall_ms(), self._rng.randint(1, 3))
+            await asyncio.sleep(self._rng.uniform(0, 0.1))
 
     async def _change(self) -> None:
         """Promotes the topic. In most worlds, it then returns, and may be promoted again."""
         for step in range(self._rng.randint(1, 4)):
             if step % 2:
-                await asyncio.sleep(self._rng.uniform(0, 3))
-                with ExitStack() as slowly:
-                    for each in self._producers:
-                        slowly.enter_context(each.slowly())
-                    await order_until_done(self._copy, "return", topics=[TOPIC], plan=False)
+                await self._write_without_id(self._rng.uniform(0, 3))
+                await order_until_done(self._copy, "return", topics=[TOPIC], plan=False)
                 continue
             for _ in range(self._rng.randint(0, 6)):
                 await asyncio.sleep(self._rng.uniform(0.5, 3))
                 self._rng.choice(self._producers).move(self._rng.choice((self._source, self._copy)))
-            for each in self._producers:
-                each.move(self._copy)
+            for producer in self._producers:
+                producer.move(self._copy)
             if self._ambush:
                 await self._until_acknowledged()
             quiet = 0 if self._ambush else self._rng.choice((0, _QUIET))
@@ -180,13 +214,14 @@ class SimulatedMove:
 
     async def judge(self) -> None:
         """Raises `AssertionError`."""
-        for index, each in enumerate(self._producers):
-            end = max(each.seen.acknowledged.values()) + 1
-            for links in (self._at_copy, self._at_source):
-                await eventually(
-                    f"offset {end}", partial(log_bounds, links, TOPIC, index), lambda found, end=end: found[1] >= end
-                )
-                check(index, each.seen, await read_whole(links, index, end))
+        for producer, clients in product(self._producers, (self._at_copy, self._at_source)):
+            await producer.check(clients)
+        end = max(self._producers[0].seen.acknowledged.values()) + 1
+        logs = [await stored_batches(clients, 0, end) for clients in (self._at_copy, self._at_source)]
+        differing = [
+            two for two in zip(*(map(without_producer, log) for log in logs), strict=False) if two[0] != two[1]
+        ]
+        assert not differing, f"the clusters differ from offset {differing[0][0][0]} on"
         here, there = MovingGroup(self._at_copy), MovingGroup(self._at_source)
         await here.commit(1)
         await eventually("the group's offset at the source", there.offset, lambda found: found == 1)
@@ -197,7 +232,7 @@ class SimulatedMove:
         """Returns how the replicas of a partition differ; empty if they do not."""
         try:
             bounds = await log_bounds(self._at_copy, TOPIC, index)
-            names = [member.name for member in self._copy.members.values()]
+            names = names_of(self._copy)
             found = [await replica_batches(self._at_copy, name, index, *bounds) for name in names]
         except (ClientError, OSError, KeyError) as problem:
             return f"not readable: {problem!r}"

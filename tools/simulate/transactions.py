@@ -150,8 +150,10 @@ class TransactionWriter:
         """Raises `ClientError`."""
         return await leader.request(request, version=12 if self._raises_epoch else 11, expect=ProduceResponse)
 
-    async def commit_offset(self, group: str, offset: int) -> None:
-        """Commits the group's offset of partition 0 as part of the transaction. Raises `TransactionError`."""
+    async def commit_offset(self, group: str, offset: int, topic: str = "") -> None:
+        """Commits the group's offset of partition 0 as part of the transaction. Raises `TransactionError`.
+
+        `topic`: empty for the topic that the transaction writes."""
         if not self._raises_epoch:
             added = AddOffsetsToTxnRequest(
                 transactional_id=self._id, producer_id=self.producer_id, producer_epoch=self.epoch, group_id=group
@@ -163,7 +165,7 @@ class TransactionWriter:
             group_id=group,
             producer_id=self.producer_id,
             producer_epoch=self.epoch,
-            topics=[TxnOffsetCommitRequestTopic(name=self._topic, partitions=[partition])],
+            topics=[TxnOffsetCommitRequestTopic(name=topic or self._topic, partitions=[partition])],
         )
         await ask_coordinator(
             self._links,
