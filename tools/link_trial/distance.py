@@ -121,6 +121,7 @@ class DistanceTrial:
             process.stdin.close()
         sent = {name: _records_of(process) for name, process in producers.items()}
         yield from _wait_problems([record for records in sent.values() for record in records], began_ms, ended_ms)
+        self._admins[self._sprawl].list_topics(case.topic, 60)  # learns the new leader epochs
         with suppress(TrialError):  # the comparison names the side
             until(lambda: self._total(self._sprawl, case) == self._total(self._kafka, case), str)
         for name, side in (("Kafka", self._kafka), ("Sprawl", self._sprawl)):
@@ -168,6 +169,7 @@ class DistanceTrial:
         return problem and f"{action}: {problem}"
 
     def _way_back(self, case: DistanceCase) -> Iterator[str]:
+        self._admins[self._sprawl].list_topics(case.topic, 60)
         with self._showing_cpu("writing back"):
             delays = self._way_back_delays(case)
         print(f"  the way back is behind by {statistics.median(delays):.2f} s, at most {max(delays):.2f} s")
