@@ -7,22 +7,30 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from sprawl.operations.record_lines import LineError, RecordLine, record_of_json
+from sprawl.operations.record_lines import LineError, RecordLine, Warn, record_of_json
 from sprawl.schemas.exact_json import exact_number
 
 _DECODER: Final = json.JSONDecoder(parse_float=exact_number)
 _BRACKETS: Final = re.compile(r'"(?:[^"\\]|\\.)*"|[{}\[\]]')
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 _DEPTH: Final = {"{": 1, "[": 1, "}": -1, "]": -1}
+_PARTS: Final = frozenset(
+    {"key", "value", "headers", "partition", "timestamp", "key_schema", "value_schema"}
+    | {"topic", "offset", "key_problem", "value_problem"}  # `topic consume` prints these, too
+)
+_MOST_NAMED: Final = 20
 
 
 class JsonRecords:
     """A `RecordSource`. Its time grows with the text, also where an object takes many lines."""
 
-    def __init__(self) -> None:
+    def __init__(self, warn: Warn) -> None:
+        self._warn = warn
+        self._left_out: set[str] = set()
+        """Fields that a warning has named."""
         self._in_list = False
         self._begun: list[str] = []
         """Lines of an object whose end is still to come."""
@@ -47,12 +55,23 @@ class JsonRecords:
             text, self._begun = "\n".join(self._begun), []
         yield from self._records(text)
 
-    def end(self) -> None:
+    def end(self) -> Iterable[RecordLine]:
         """Raises `LineError`."""
         if self._begun:
             raise LineError(f"the text ends within an object, which begins with {self._begun[0][:80]!r}")
         if self._in_list:
             raise LineError("the text ends within a list: its ] is missing")
+        return ()
+
+    def _record(self, fields: Any) -> RecordLine:
+        record = record_of_json(fields)
+        if len(self._left_out) < _MOST_NAMED and (unknown := fields.keys() - _PARTS - self._left_out):
+            self._left_out |= unknown
+            self._warn(
+                f"fields that are no part of a record are left out: {', '.join(map(repr, sorted(unknown)))}. "
+                "To write whole objects as values, pass one on each line, without --format json"
+            )
+        return record
 
     def _records(self, text: str) -> Iterator[RecordLine]:
         at = _end_of_blanks(text, 0)
@@ -66,7 +85,7 @@ class JsonRecords:
                 value, at = self._value(text, at)
                 if at < 0:
                     return
-                yield record_of_json(value)
+                yield self._record(value)
                 at -= 1
             at = _end_of_blanks(text, at + 1)
 
@@ -86,10 +105,10 @@ class JsonRecords:
 
 
 def _end_of_blanks(text: str, at: int) -> int:
-    found = _BLANKS.match(text, at)
-    assert found is not None, "it also matches no blanks"
-    return found.end()
+    blanks = _BLANKS.match(text, at)
+    assert blanks is not None, "it also matches no blanks"
+    return blanks.end()
 
 
 def _open_brackets(text: str) -> int:
-    return sum(_DEPTH.get(each, 0) for each in _BRACKETS.findall(text))
+    return sum(_DEPTH.get(token, 0) for token in _BRACKETS.findall(text))

@@ -45,6 +45,15 @@ class InputFormat(enum.StrEnum):
 class LineError(ValueError):
     """A line is no valid record."""
 
+    def __init__(self, problem: str, line: int | None = None) -> None:
+        """`line`: its number, if a source has read further."""
+        super().__init__(problem)
+        self.line = line
+
+
+Warn = Callable[[str], None]
+"""Tells the user about input that is left out, or that may be misread."""
+
 
 @dataclass(frozen=True, slots=True)
 class Content:
@@ -72,7 +81,7 @@ class RecordLine:
     @classmethod
     def of(cls, record: Record) -> RecordLine:
         """Returns a copy of a record that was read, without its place and time."""
-        key, value = (None if each is None else bytes(each) for each in (record.key, record.value))
+        key, value = (None if part is None else bytes(part) for part in (record.key, record.value))
         return cls(key, value, headers_of(record))
 
 
@@ -87,8 +96,8 @@ class RecordSource(Protocol):
     def read(self, line: bytes) -> Iterable[RecordLine]:
         """Returns the records that end in this line."""
 
-    def end(self) -> None:
-        """Refuses a text that ends within a record."""
+    def end(self) -> Iterable[RecordLine]:
+        """Returns records that were held back. Refuses a text that ends within a record."""
 
 
 class RecordPerLine:
@@ -98,11 +107,11 @@ class RecordPerLine:
         self._read_one = read_one
 
     def read(self, line: bytes) -> Iterable[RecordLine]:
-        found = self._read_one(line)
-        return () if found is None else (found,)
+        record = self._read_one(line)
+        return () if record is None else (record,)
 
-    def end(self) -> None:
-        pass
+    def end(self) -> Iterable[RecordLine]:
+        return ()
 
 
 async def records_in(
@@ -111,25 +120,30 @@ async def records_in(
     """Yields the records of each piece. Those before a wrong line are handed on first. Raises `LineError`."""
     number = 0
     written = False
-    found: list[RecordLine] = []
+    records: list[RecordLine] = []
     try:
         async for piece in pieces:
             for line in piece:
                 number += 1
                 for record in source.read(line):
-                    found.append(record)
-                    if len(found) == _AT_ONCE:
-                        yield found
-                        written, found = True, []
-            if found:
-                yield found
-                written, found = True, []
-        source.end()
+                    records.append(record)
+                    if len(records) == _AT_ONCE:
+                        yield records
+                        written = True
+                        records = []
+            if records:
+                yield records
+                written = True
+                records = []
+        for record in source.end():
+            records.append(record)
+        if records:
+            yield records
     except LineError as problem:
-        if found:
-            yield found
-        before = "; the records before it were written" if written or found else ""
-        raise LineError(f"line {number}: {problem}{before}") from None
+        if records:
+            yield records
+        before = "; the records before it were written" if written or records else ""
+        raise LineError(f"line {problem.line or number}: {problem}{before}") from None
 
 
 def read_value(line: bytes) -> RecordLine:
@@ -140,8 +154,8 @@ def read_keyed(line: bytes, separator: bytes) -> RecordLine | None:
     """Returns None for an empty line, which is no record. Raises `LineError`."""
     if not line.strip():
         return None
-    key, found, value = line.partition(separator)
-    if not found:
+    key, has_separator, value = line.partition(separator)
+    if not has_separator:
         raise LineError(f"no {separator.decode(errors='replace')!r} between a key and a value in {_text(line)!r}")
     return RecordLine(key, value)
 
@@ -165,8 +179,8 @@ def write_line(
                 "key": bytes_to_json(record.key) if key is None else key.json,
                 "value": bytes_to_json(record.value) if value is None else value.json,
                 "headers": [{"name": name, "value": bytes_to_json(value)} for name, value in record.headers],
-                **{f"{part}_schema": each.schema for part, each in decoded.items() if each.schema},
-                **{f"{part}_problem": each.problem for part, each in decoded.items() if each.problem},
+                **{f"{part}_schema": content.schema for part, content in decoded.items() if content.schema},
+                **{f"{part}_problem": content.problem for part, content in decoded.items() if content.problem},
             }
         )
     if shape is LineFormat.KEYED:
@@ -183,65 +197,65 @@ def _shown(data: Buffer | None, content: Content | None) -> str:
     return one_line(content.json) if content is not None and content.schema else _text(data)
 
 
-def record_of_json(given: Any) -> RecordLine:
+def record_of_json(fields: Any) -> RecordLine:
     """Takes JSON as `topic consume --format json` prints it. Raises `LineError`."""
-    if not isinstance(given, dict) or "value" not in given:
+    if not isinstance(fields, dict) or "value" not in fields:
         raise LineError(
             "a record is a JSON object with at least a value. To write whole objects as values, pass them on one line "
             "each, without --format json: jq -c '.[]' FILE | sprawl-admin topic produce TOPIC"
         )
     return RecordLine(
-        _bytes(given.get("key")),
-        _bytes(given["value"]),
-        tuple(_headers(given.get("headers"))),
-        _whole(given, "partition", 0),
-        _whole(given, "timestamp", _NO_TIMESTAMP),
-        {part: Content(given.get(part), str(given.get(f"{part}_schema") or "")) for part in RecordPart},
+        _bytes(fields.get("key")),
+        _bytes(fields["value"]),
+        tuple(_headers(fields.get("headers"))),
+        _whole(fields, "partition", 0),
+        _whole(fields, "timestamp", _NO_TIMESTAMP),
+        {part: Content(fields.get(part), str(fields.get(f"{part}_schema") or "")) for part in RecordPart},
     )
 
 
-def _whole(given: dict[str, Any], name: str, least: int) -> int | None:
+def _whole(fields: dict[str, Any], name: str, least: int) -> int | None:
     """A whole number, however it is spelled: spreadsheets and JavaScript make 0.0 of 0."""
-    number = given.get(name)
+    number = fields.get(name)
     if number is None:
         return None
     try:
-        found = int(number)
+        whole = int(number)
     except (TypeError, ValueError, OverflowError):
-        found = least - 1
-    if not least <= found <= _LARGEST or isinstance(number, bool) or (isinstance(number, float) and found != number):
+        whole = least - 1
+    if not least <= whole <= _LARGEST or isinstance(number, bool) or (isinstance(number, float) and whole != number):
         raise LineError(f"{name} is {json.dumps(number)}: a whole number from {least} on, of at most 64 bits, is due")
-    return found
+    return whole
 
 
-def _headers(given: Any) -> Iterator[Header]:
+def _headers(headers: Any) -> Iterator[Header]:
     """A list of objects with name (or key) and value, or one object."""
-    if isinstance(given, dict):
-        given = [{"name": name, "value": value} for name, value in given.items()]
-    if given is not None and not isinstance(given, list):
+    if isinstance(headers, dict):
+        headers = [{"name": name, "value": value} for name, value in headers.items()]
+    if headers is not None and not isinstance(headers, list):
         raise LineError('headers are [{"name": ..., "value": ...}, ...] or {name: value, ...}')
-    for each in given or ():
-        name = each.get("name", each.get("key")) if isinstance(each, dict) else None
+    for header in headers or ():
+        name = header.get("name", header.get("key")) if isinstance(header, dict) else None
         if not isinstance(name, str):
-            raise LineError(f"{json.dumps(each)} is no header: its name must be a text")
+            raise LineError(f"{json.dumps(header)} is no header: its name must be a text")
         try:
             name.encode("utf-8", "surrogateescape")  # as records have names that are not UTF-8
         except UnicodeEncodeError as problem:
             raise LineError(f"{json.dumps(name)} is no name of a header: {problem}") from None
-        yield name, _bytes(each.get("value"))
+        yield name, _bytes(header.get("value"))
 
 
-def _bytes(given: Any) -> bytes | None:
+def _bytes(value: Any) -> bytes | None:
     """A string, bytes in base64, null; any other JSON value is itself, as text. Raises `LineError`."""
-    if given is None:
+    if value is None:
         return None
-    if isinstance(given, str) or (isinstance(given, dict) and set(given) == {"base64"}):
+    if isinstance(value, str) or (isinstance(value, dict) and set(value) == {"base64"}):
         try:
-            return bytes_of_json(given)
+            return bytes_of_json(value)
         except ValueError as problem:
             raise LineError(str(problem)) from None
     try:
-        return write_json(given, COMPACT).encode(errors="backslashreplace")  # JSON can escape half of an emoji
+        return write_json(value, COMPACT).encode(errors="backslashreplace")  # JSON can escape half of an emoji
     except RecursionError:
         raise LineError("a value is nested too deeply") from None
 

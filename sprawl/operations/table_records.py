@@ -1,7 +1,7 @@
 """Finds records in CSV, as the console's downloads and spreadsheets have it.
 
-The columns `key`, `value`, `value.FIELD`, `headers.NAME`, `partition` and `time` are parts of a record. A table without
-any column for a value has the fields of one object in each row.
+The columns `key`, `value`, `value.FIELD`, `headers.NAME`, `partition` and `time` are parts of a record. A table that is
+not made of these has the fields of one object in each row. Whatever is left out is named in a warning.
 
 Downloads have an additional column `record` with the exact record, because a cell does not show whether `15` is a
 number or text. It counts wherever the other cells were not changed.
@@ -9,18 +9,17 @@ number or text. It counts wherever the other cells were not changed.
 
 from __future__ import annotations
 
-import csv
-import io
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from sprawl.operations.record_lines import LineError, RecordLine, record_of_json
+from sprawl.operations.record_lines import LineError, RecordLine, Warn, record_of_json
+from sprawl.operations.table_rows import TableRow, TableRows
 from sprawl.schemas.exact_json import COMPACT, exact_number, write_json
 
-_SEPARATORS: Final = (",", ";", "\t", "|")
 _EXACT: Final = "record"
 _OTHERS: Final = "others"
 """Column of the console for what has no column of its own: `{COLUMN: CELL}`."""
@@ -33,6 +32,10 @@ _TITLES: Final = frozenset(("key", _VALUE, _EXACT, "partition", "offset", "time"
 _MARKED: Final = re.compile(r"'(?=\s*[-+=@\d])")
 """An apostrophe that keeps spreadsheets from changing the text behind it."""
 _WORDS: Final = {"TRUE": "true", "FALSE": "false"}
+_LIKE_DATA: Final = re.compile(r"[-+]?\d[\d.,:/ T-]*|\S+@\S+")
+"""Matches numbers, dates and mail addresses, which are seldom titles."""
+_IN_1970: Final = re.compile(r"\d{5,10}")
+"""Matches seconds, and a spreadsheet's days. As milliseconds they are so old that retention deletes the record."""
 _SPREADSHEET: Final = 32_767
 """Characters that Excel keeps in a cell."""
 
@@ -40,11 +43,15 @@ _SPREADSHEET: Final = 32_767
 class TableRecords:
     """A `RecordSource`."""
 
-    def __init__(self) -> None:
-        self._begun: list[str] = []
-        """Lines of a row whose quoted cell has not ended."""
-        self._separator = ""
+    def __init__(self, warn: Warn) -> None:
+        self._warn = warn
+        self._rows = TableRows(warn)
+        self._title_row: list[str] = []
         self._titles: list[str] = []
+        """The part of a record that each column has."""
+        self._has_fields = False
+        """True if all columns are fields of the value."""
+        self._has_records = False
 
     def read(self, line: bytes) -> Iterator[RecordLine]:
         """Raises `LineError`."""
@@ -52,86 +59,104 @@ class TableRecords:
             text = line.decode()
         except UnicodeDecodeError as problem:
             raise LineError(f"is not UTF-8: {problem}") from None
-        if self._begun and '"' not in text:
-            self._begun.append(text)
-            return
-        self._begun.append(text)
-        rows = self._rows("\n".join(self._begun))
-        if rows is None:
-            return
-        self._begun = []
-        for cells in rows:
-            if not any(map(str.strip, cells)):
-                continue
-            if self._titles:
-                yield self._record(cells)
-            elif not cells[0].lower().startswith("sep="):
-                self._begin(cells)
+        return self._records(self._rows.read(text))
 
-    def end(self) -> None:
+    def end(self) -> Iterator[RecordLine]:
         """Raises `LineError`."""
-        if self._begun:
-            raise LineError(f'the text ends within a quoted cell: its " is missing in {self._begun[0][:80]!r}')
+        yield from self._records(self._rows.end())
+        if self._titles and not self._has_records:
+            self._warn(f"the table has no rows below its titles: {', '.join(self._title_row)[:80]}")
 
-    def _rows(self, text: str) -> list[list[str]] | None:
-        """Returns one row, or all of a file whose lines end with CR alone. Returns None if a quoted cell goes on in the
-        next line. Raises `LineError`."""
-        separators = (self._separator,) if self._separator else _SEPARATORS
-        found: list[list[str]] = [[]]
-        for separator in separators:
-            lines = io.StringIO(text, newline="")
+    def _records(self, rows: Iterable[TableRow]) -> Iterator[RecordLine]:
+        for line, cells in rows:
             try:
-                rows = list(csv.reader(lines, delimiter=separator, skipinitialspace=True, strict=True))
-            except csv.Error as problem:
-                if "unexpected end" in str(problem):
-                    return None
-                if len(separators) == 1:
-                    raise LineError(f"{text[:80]!r} is no row of CSV: {problem}") from None
-                continue
-            if rows and len(rows[0]) > len(found[0]):
-                found = rows
-                self._chosen = separator
-        return found
+                if not self._titles:
+                    self._begin(line, cells)
+                elif cells == self._title_row and len(cells) > 1:
+                    self._warn(f"line {line} is left out, because it repeats the titles")
+                else:
+                    self._has_records = True
+                    yield self._record(cells)
+            except LineError as problem:
+                raise LineError(str(problem), line) from None
 
-    def _begin(self, cells: Sequence[str]) -> None:
-        """Takes the titles of the columns. A heading above them has one cell. Raises `LineError`."""
-        titles = [_title(each.strip()) for each in cells]
-        while titles and not titles[-1]:
-            titles.pop()
-        if not _TITLES.intersection(titles) and sum(map(bool, titles)) == 1:
-            return
-        twice = next((each for at, each in enumerate(titles) if each in titles[:at]), None)
-        if twice is not None or "" in titles:
-            raise LineError("a column has no title" if twice is None else f"two columns have the title {twice!r}")
-        self._separator = self._chosen
-        of_value = any(each in (_VALUE, _EXACT) or each.startswith(_FIELD) for each in titles)
-        self._titles = titles if of_value else [f"{_FIELD}{each.strip()}" for each in cells[: len(titles)]]
+    def _begin(self, line: int, cells: list[str]) -> None:
+        """Takes the titles of the columns. Raises `LineError`."""
+        names = [cell.strip() for cell in cells]
+        parts = list(map(_title, names))
+        self._title_row = cells
+        self._has_fields = not _names_parts(parts)
+        self._titles = [name and f"{_FIELD}{name}" for name in names] if self._has_fields else parts
+        if twice := [title for title, count in Counter(self._titles).items() if title and count > 1]:
+            raise LineError(f"two columns have the title {names[self._titles.index(twice[0])]!r}")
+        if any(map(_LIKE_DATA.fullmatch, names)) or (len(names) == 1 and not names[0].isidentifier()):
+            self._warn(f"line {line} is taken for the titles, and is no record: {', '.join(names)[:80]}")
+        if not self._has_fields and (unused := _unused(parts)):
+            self._warn(
+                f"columns that are no part of a record are left out: {', '.join(map(repr, unused))}. "
+                f"To keep them, name all columns of the value {_FIELD}NAME"
+            )
 
     def _record(self, cells: Sequence[str]) -> RecordLine:
-        if len(cells) > len(self._titles) and any(cells[len(self._titles) :]):
+        if any(cell.strip() for cell in cells[len(self._titles) :]):
             raise LineError(f"has {len(cells)} cells, but the table has {len(self._titles)} columns")
-        row = dict(zip(self._titles, cells, strict=False))
+        row: dict[str, str] = {}
+        for number, (title, cell) in enumerate(zip(self._titles, cells, strict=False), 1):
+            if title:
+                row[title] = cell
+            elif cell.strip():
+                row[self._name_column(number, cell)] = cell
         if others := row.pop(_OTHERS, ""):
             row |= _object(others, _OTHERS)
+        if row.get(_VALUE) and any(cell for title, cell in row.items() if title.startswith(_FIELD)):
+            raise LineError(f"has both a {_VALUE} and fields {_FIELD}NAME: leave one of them empty")
         exact = row.pop(_EXACT, "")
         return record_of_json(_changed(_object(exact, _EXACT), row) if exact else _of_row(row))
+
+    def _name_column(self, number: int, cell: str) -> str:
+        """Gives a title to a column that has a cell, but no title. Raises `LineError`."""
+        title = f"{_FIELD}column{number}"
+        if not self._has_fields or title in self._titles:
+            raise LineError(f"has {cell[:80]!r} in column {number}, which has no title")
+        self._warn(f"column {number} has no title, and becomes the field column{number}")
+        self._titles[number - 1] = title
+        return title
+
+
+def _names_parts(titles: Sequence[str]) -> bool:
+    """Returns True if the columns are parts of records, and False if they are fields, as in `sensor,value,unit`."""
+    if any(title.startswith(_FIELD) for title in titles):
+        return True
+    if _VALUE not in titles and _EXACT not in titles:
+        return False
+    if any(title in ("key", "partition") or title.startswith(_HEADER) for title in titles):
+        return True
+    return not _unused(titles) and _OTHERS not in titles and bool(titles[0])
+
+
+def _unused(titles: Sequence[str]) -> list[str]:
+    """Returns the columns that no part of a record takes. The exact record of a download has its offset."""
+    used = {"", "key", _VALUE, _EXACT, _OTHERS, "partition", "time" if "time" in titles else "timestamp"}
+    if _EXACT in titles:
+        used.add("offset")
+    return [title for title in titles if title not in used and not title.startswith((_FIELD, _HEADER))]
 
 
 def _title(text: str) -> str:
     """Known titles may have capital letters."""
     if text.lower() in _TITLES:
         return text.lower()
-    known = next((each for each in (_FIELD, _HEADER) if text.lower().startswith(each)), "")
+    known = next((prefix for prefix in (_FIELD, _HEADER) if text.lower().startswith(prefix)), "")
     return known + text[len(known) :]
 
 
 def _object(text: str, title: str) -> dict[str, Any]:
     try:
-        found = json.loads(text, parse_float=exact_number)
+        parsed = json.loads(text, parse_float=exact_number)
     except ValueError:
-        found = None
-    if isinstance(found, dict):
-        return found
+        parsed = None
+    if isinstance(parsed, dict):
+        return parsed
     cut = ", because a spreadsheet has cut it off" if len(text) >= _SPREADSHEET else ""
     raise LineError(f"the cell {title!r} is no JSON object{cut}: delete this column to use the others alone")
 
@@ -193,7 +218,7 @@ def _with_fields(value: Any, changed: Mapping[str, str]) -> Any:
 def _row_of(record: Mapping[str, Any]) -> dict[str, str]:
     """Returns the cells that the console writes for a record."""
     value = record.get("value")
-    row = {f"{_FIELD}{name}": _cell(each) for name, each in (_fields_of(value) or {}).items()}
+    row = {f"{_FIELD}{name}": _cell(field) for name, field in (_fields_of(value) or {}).items()}
     names: list[str] = []
     for header in record.get("headers") or ():
         name, before = header["name"], names.count(header["name"])
@@ -221,8 +246,8 @@ def _same(cell: str, shown: str) -> bool:
     """Spreadsheets leave out an apostrophe, write TRUE for true and 1 for 1.0, and end lines in another way."""
     if _text(cell).replace("\r\n", "\n") == shown.replace("\r\n", "\n"):
         return True
-    one, other = _inferred(cell), _inferred(shown)
-    return one == other and not isinstance(one, str)
+    edited, original = _inferred(cell), _inferred(shown)
+    return edited == original and not isinstance(edited, str)
 
 
 def _cell(json_value: Any) -> str:
@@ -250,8 +275,8 @@ def _inferred(cell: str) -> Any:
 
 
 def _header_name(title: str) -> str:
-    found = _REPEATED.fullmatch(title)
-    return (title if found is None else found[1]).removeprefix(_HEADER)
+    repeated = _REPEATED.fullmatch(title)
+    return (title if repeated is None else repeated[1]).removeprefix(_HEADER)
 
 
 def _time_text(timestamp: int) -> str:
@@ -265,12 +290,14 @@ def _time_text(timestamp: int) -> str:
 def _moment(row: Mapping[str, str]) -> int | str | None:
     """Returns milliseconds since 1970. Raises `LineError`."""
     text = row.get("time") or row.get("timestamp") or ""
+    if _IN_1970.fullmatch(text):
+        raise LineError(f"the time {text} would be in 1970: give milliseconds, or YYYY-MM-DD HH:MM:SS in UTC")
     if not text or text.isdecimal():
         return text or None
     try:
-        found = datetime.fromisoformat(text)
+        moment = datetime.fromisoformat(text)
     except ValueError:
         raise LineError(
             f"the time is {text!r}, but must be YYYY-MM-DD HH:MM:SS in UTC, or milliseconds since 1970"
         ) from None
-    return round((found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp() * 1000)
+    return round((moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp() * 1000)

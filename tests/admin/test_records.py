@@ -38,7 +38,7 @@ def ask(cluster: Cluster, *words: str, given: str | bytes | None = None) -> Resu
 
 
 def read_json(line: bytes) -> RecordLine | None:
-    return next(iter(JsonRecords().read(line)), None)
+    return next(iter(JsonRecords(pytest.fail).read(line)), None)
 
 
 def objects(said: str) -> list[dict[str, Any]]:
@@ -210,7 +210,7 @@ RECORDS = [{"key": "a", "value": {"id": 1, "note": '}{"'}}, {"value": "two\nline
     ],
 )
 def test_records_may_be_a_json_list_or_take_several_lines(text: str) -> None:
-    source = JsonRecords()
+    source = JsonRecords(pytest.fail)
     found = [record for line in text.encode().split(b"\n") for record in source.read(line)]
     source.end()
     assert found == [RecordLine(b"a", b'{"id":1,"note":"}{\\""}'), RecordLine(None, b"two\nlines")]
@@ -226,7 +226,7 @@ def test_records_may_be_a_json_list_or_take_several_lines(text: str) -> None:
     ],
 )
 def test_json_without_its_end_is_refused(text: str, words: str) -> None:
-    source = JsonRecords()
+    source = JsonRecords(pytest.fail)
     with pytest.raises(LineError, match=words):
         for line in text.encode().split(b"\n"):
             list(source.read(line))

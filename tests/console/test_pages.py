@@ -104,7 +104,7 @@ def test_foreign_libraries_have_their_licences_beside_them() -> None:
 
 def returned(text: str) -> list[RecordLine]:
     """Returns the records that `sprawl-admin topic produce` finds in a download."""
-    source = JsonRecords() if text.startswith("{") else TableRecords()
+    source = JsonRecords(pytest.fail) if text.startswith("{") else TableRecords(pytest.fail)
     return [each for line in text.removeprefix("\ufeff").splitlines() for each in source.read(line.encode())]
 
 

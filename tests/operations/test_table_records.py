@@ -6,7 +6,8 @@ import json
 
 import pytest
 
-from sprawl.operations.record_lines import LineError, RecordLine
+from sprawl.operations.json_records import JsonRecords
+from sprawl.operations.record_lines import LineError, RecordLine, Warn
 from sprawl.operations.table_records import TableRecords
 
 EXACT = {
@@ -20,11 +21,10 @@ EXACT = {
 TITLES = "time,partition,offset,key,value.zip,value.n,record"
 
 
-def records(text: str) -> list[RecordLine]:
-    source = TableRecords()
-    found = [record for line in text.encode().split(b"\n") for record in source.read(line.removesuffix(b"\r"))]
-    source.end()
-    return found
+def records(text: str, warn: Warn = pytest.fail) -> list[RecordLine]:
+    source = TableRecords(warn)
+    read = [record for line in text.encode().split(b"\n") for record in source.read(line.removesuffix(b"\r"))]
+    return [*read, *source.end()]
 
 
 def downloaded(**cells: str) -> str:
@@ -59,7 +59,7 @@ def test_a_changed_cell_counts_and_keeps_its_type() -> None:
     ],
 )
 def test_a_spreadsheet_may_choose_separators_and_headings(text: str) -> None:
-    assert records(text) == [RecordLine(b"a", b'{"id":1,"name":"Ann"}', (("h", b"x"),))]
+    assert records(text, print) == [RecordLine(b"a", b'{"id":1,"name":"Ann"}', (("h", b"x"),))]
 
 
 def test_a_table_without_a_column_for_values_has_their_fields() -> None:
@@ -78,8 +78,70 @@ def test_a_table_without_a_column_for_values_has_their_fields() -> None:
         ("value,time\n1,31/01/2026\n", "YYYY-MM-DD"),
         ('value,record\n1,"{""value"": ""cut"\n', "no JSON object"),
         ("value,partition\n1,x\n", "whole number"),
+        ("value,value.a\n1,2\n", "both a value and fields"),
+        ("key,,value\n1,2,3\n", "column 2, which has no title"),
+        ("value,timestamp\n1,1790000000\n", "would be in 1970"),
+        ("value,time\n1,46053\n", "would be in 1970"),
     ],
 )
 def test_an_unclear_table_is_refused(text: str, words: str) -> None:
     with pytest.raises(LineError, match=words):
         records(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "values"),
+    [
+        ("sensor,value,unit\nboiler,21.5,C\n", [{"sensor": "boiler", "value": 21.5, "unit": "C"}]),
+        ("Time;Value;Unit\nnoon;3;C\n", [{"Time": "noon", "Value": 3, "Unit": "C"}]),
+        ("record,athlete\n9.58,Bolt\n", [{"record": 9.58, "athlete": "Bolt"}]),
+        ("offset,value\n2,3\n", [{"offset": 2, "value": 3}]),
+        ("email\nada@example.org\nbo@example.org\n", [{"email": "ada@example.org"}, {"email": "bo@example.org"}]),
+        ("id\n" + "7\n" * 100, [{"id": 7}] * 100),
+        ("name\nAda\nSmith, John\nBo\n", [{"name": "Ada"}, {"name": "Smith, John"}, {"name": "Bo"}]),
+        ('name\n"Smith, John"\n"Doe, Jane"\n', [{"name": "Smith, John"}, {"name": "Doe, Jane"}]),
+        ("name\nAda\nSmith, John\n", [{"name": "Ada"}, {"name": "Smith, John"}]),
+        ("name,\nAda,\n", [{"name": "Ada"}]),
+        ('value\n{"a": 1, "b": 2}\n', [{"a": 1, "b": 2}]),
+        ("a,b\n1\n2,3\n", [{"a": 1}, {"a": 2, "b": 3}]),
+        ("a;b\n1,5;2,5\n3,5;4,5\n", [{"a": "1,5", "b": "2,5"}, {"a": "3,5", "b": "4,5"}]),
+        ("a,b\n1," + "x" * 200_000, [{"a": 1, "b": "x" * 200_000}]),
+    ],
+    ids=lambda value: repr(value)[:30],
+)
+def test_every_cell_is_kept(text: str, values: list[object]) -> None:
+    assert [json.loads(record.value) for record in records(text)] == values
+
+
+@pytest.mark.parametrize(
+    ("text", "count", "warning"),
+    [
+        ("key,value,comment\na,1,x\n", 1, "left out: 'comment'"),
+        ("key,value,time,timestamp\na,1,5,6\n", 1, "left out: 'timestamp'"),
+        ("Orders, January\nid;name\n1;Ada\n2;Bo\n", 2, "line 1 is left out as a heading above the table: 'Orders, Jan"),
+        ("Orders,,\n,,\nid,name,zip\n1,Ada,3\n", 1, "line 1 is left out as a heading"),
+        ("1,Ada\n2,Bo\n", 1, "line 1 is taken for the titles"),
+        ("ada@example.org\nbo@example.org\n", 1, "line 1 is taken for the titles"),
+        ("id,name\n1,Ada\nid,name\n2,Bo\n", 2, "line 3 is left out, because it repeats the titles"),
+        (",name\n0,Ada\n1,Bo\n", 2, "becomes the field column1"),
+        ("Our customers\n\nemail\nada@example.org\n", 2, "line 1 is taken for the titles"),
+        ("Ada,Bo\n", 0, "no rows below its titles"),
+    ],
+)
+def test_what_is_left_out_is_named(text: str, count: int, warning: str) -> None:
+    warnings: list[str] = []
+    assert len(records(text, warnings.append)) == count
+    assert [warning in text for text in warnings] == [True]
+
+
+def test_an_error_names_its_line_although_later_lines_were_read() -> None:
+    with pytest.raises(LineError, match="3 cells") as refusal:
+        records("a,b\n1,2,3\n4,5\n6,7\n")
+    assert refusal.value.line == 2
+
+
+def test_fields_of_json_beside_the_value_are_named_once() -> None:
+    warnings: list[str] = []
+    line = b'{"sensor": "boiler", "value": 21.5, "offset": 3}'
+    assert len(list(JsonRecords(warnings.append).read(line + line))) == 2
+    assert ["left out: 'sensor'." in text for text in warnings] == [True]

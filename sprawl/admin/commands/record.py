@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
@@ -130,58 +131,93 @@ def topic_produce(
         fail("A tombstone has a --key and no --value.", USAGE)
     if shape is InputFormat.KEYED and not separator:
         fail("--separator must not be empty.", USAGE)
-    extra = tuple(_header(text) for text in headers or ())
-    schemas = registry_for(registry, bootstrap)
-    given = RecordLine(None, None if value is None else bytes_of(value)) if tombstone or value is not None else None
+    defaults = _RecordDefaults(
+        None if key is None else bytes_of(key), tuple(map(_header, headers or ())), partition, any_partition
+    )
+    registry_settings = registry_for(registry, bootstrap)
+    single = RecordLine(None, None if value is None else bytes_of(value)) if tombstone or value is not None else None
+    schema_names = {RecordPart.KEY: key_schema, RecordPart.VALUE: value_schema}
+    tally = _ProducedRecords(topic, sys.maxsize if count is None else count)
 
-    def complete(line: RecordLine) -> RecordLine:
-        return RecordLine(
-            bytes_of(key) if line.key is None and key is not None else line.key,
-            line.value,
-            (*line.headers, *extra),
-            partition if line.partition is None or any_partition else line.partition,
-            line.timestamp,
-            {part: each for part, each in line.contents.items() if part is RecordPart.VALUE or line.key is not None},
-        )
-
-    left = sys.maxsize if count is None else count
-
-    async def lines() -> AsyncGenerator[list[RecordLine], None]:
-        if given is not None:
-            yield [complete(given)]
-            return
-        async with aclosing(input_lines(lambda: left)) as found:
-            async for some in records_in(found, _source(shape, separator)):
-                yield [complete(line) for line in some]
-
-    async def work(session: Session) -> list[dict[str, Any]]:
-        nonlocal left
-        found = lines()
-        if schemas is not None or shape in (InputFormat.JSON, InputFormat.CSV) or value_schema or key_schema:
-            named = {RecordPart.KEY: key_schema, RecordPart.VALUE: value_schema}
-            chosen = {part: schema_of(text, topic, part) for part, text in named.items() if text}
-            found = encoded(topic, found, await _made(schemas, session, timeout), chosen)
-        writer = Writer(session, topic, Codec[compression.upper()])
-        rows: dict[int, dict[str, Any]] = {}
-        async with aclosing(found) as batches:
-            async for batch in batches:
-                for done in await _written(writer, batch[:left]):
-                    row = rows.setdefault(
-                        done.partition, {"topic": topic, "partition": done.partition, "first": done.offset}
-                    )
-                    row["last"] = done.offset + len(done.places) - 1
-                    row["records"] = row.get("records", 0) + len(done.places)
-                left -= min(left, len(batch))
-                if not left:
-                    break
-        return [rows[number] for number in sorted(rows)]
+    async def work(session: Session) -> None:
+        batches = _input(single, _source(shape, separator), defaults, tally)
+        if registry_settings is not None or shape in (InputFormat.JSON, InputFormat.CSV) or value_schema or key_schema:
+            chosen = {part: schema_of(name, topic, part) for part, name in schema_names.items() if name}
+            batches = encoded(topic, batches, await _made(registry_settings, session, timeout), chosen)
+        await _write_all(Writer(session, topic, Codec[compression.upper()]), batches, tally)
 
     try:
-        show_rows(run(target(bootstrap, timeout), work, once=True), output)
+        run(target(bootstrap, timeout), work, once=True)
     except LineError as problem:
         fail(str(problem), USAGE)
     except EncodingError as problem:
         fail(f"standard input {problem}", USAGE)
+    show_rows(tally.rows(), output)
+
+
+@dataclass(frozen=True, slots=True)
+class _RecordDefaults:
+    """The parts of records that options give."""
+
+    key: bytes | None
+    headers: tuple[Header, ...]
+    partition: int | None
+    any_partition: bool
+    """True if the partitions in the input do not count."""
+
+    def complete(self, line: RecordLine) -> RecordLine:
+        return RecordLine(
+            self.key if line.key is None else line.key,
+            line.value,
+            (*line.headers, *self.headers),
+            self.partition if line.partition is None or self.any_partition else line.partition,
+            line.timestamp,
+            {
+                part: content
+                for part, content in line.contents.items()
+                if part is RecordPart.VALUE or line.key is not None
+            },
+        )
+
+
+class _ProducedRecords:
+    """Counts the written records of each partition, and those that may still follow."""
+
+    def __init__(self, topic: str, most: int) -> None:
+        self.left = most
+        self._topic = topic
+        self._rows: dict[int, dict[str, Any]] = {}
+
+    def add(self, written: Written) -> None:
+        first = {"topic": self._topic, "partition": written.partition, "first": written.offset}
+        row = self._rows.setdefault(written.partition, first)
+        row["last"] = written.offset + len(written.places) - 1
+        row["records"] = row.get("records", 0) + len(written.places)
+        self.left -= len(written.places)
+
+    def rows(self) -> list[dict[str, Any]]:
+        return [self._rows[partition] for partition in sorted(self._rows)]
+
+
+async def _input(
+    single: RecordLine | None, source: RecordSource, defaults: _RecordDefaults, tally: _ProducedRecords
+) -> AsyncGenerator[list[RecordLine], None]:
+    """Yields the record that the options give, or else those of standard input."""
+    if single is not None:
+        yield [defaults.complete(single)]
+        return
+    async with aclosing(input_lines(lambda: tally.left)) as lines:
+        async for records in records_in(lines, source):
+            yield list(map(defaults.complete, records))
+
+
+async def _write_all(writer: Writer, batches: AsyncGenerator[list[RecordLine], None], tally: _ProducedRecords) -> None:
+    async with aclosing(batches):
+        async for batch in batches:
+            for written in await _written(writer, batch[: tally.left]):
+                tally.add(written)
+            if not tally.left:
+                return
 
 
 def topic_consume(
@@ -230,7 +266,7 @@ def topic_consume(
     async def work(session: Session) -> None:
         reader = Reader(session, await begins(session, topic, partition, place), committed=not uncommitted)
         schemas = None if raw else await _made(settings, session, timeout)
-        told: set[str] = set()
+        reported: set[str] = set()
         shown = 0
         async with aclosing(reader.records(follow=follow)) as records:
             async for (name, number), record in records:
@@ -239,7 +275,7 @@ def topic_consume(
                     continue
                 typer.echo(write_line(name, number, record, shape, separator, decoded))
                 for part, content in decoded.items():
-                    _tell(told, f"{name}-{number}@{record.offset}", part, content.problem)
+                    _tell(reported, f"{name}-{number}@{record.offset}", part, content.problem)
                 shown += 1
                 if shown == count:
                     return
@@ -258,11 +294,15 @@ async def _written(writer: Writer, lines: list[RecordLine]) -> list[Written]:
         raise NoPartitionError(f"{problem}. --any-partition leaves out the partitions in the input") from None
 
 
+def _warn(text: str) -> None:
+    typer.echo(f"warning: {text}", err=True)
+
+
 def _source(shape: InputFormat, separator: str) -> RecordSource:
     if shape is InputFormat.JSON:
-        return JsonRecords()
+        return JsonRecords(_warn)
     if shape is InputFormat.CSV:
-        return TableRecords()
+        return TableRecords(_warn)
     return RecordPerLine(
         read_value if shape is InputFormat.VALUE else lambda line: read_keyed(line, bytes_of(separator))
     )
@@ -279,7 +319,7 @@ def _fitting(condition: str | None) -> Callable[[Record, int, Mapping[RecordPart
         fail(f"--filter: {problem}.", USAGE)
 
     def fits(record: Record, partition: int, contents: Mapping[RecordPart, Content]) -> bool:
-        decoded = {str(part): each.json for part, each in contents.items() if each.schema}
+        decoded = {str(part): content.json for part, content in contents.items() if content.schema}
         return wanted.matches(FieldsOfRecord(record, partition, decoded))
 
     return fits
@@ -293,12 +333,12 @@ async def _made(settings: RegistrySettings | None, session: Session, timeout: fl
     return RecordSchemas(settings, RealRuntime(), timeout, named=True)
 
 
-def _tell(told: set[str], record: str, part: RecordPart, problem: str) -> None:
+def _tell(reported: set[str], record: str, part: RecordPart, problem: str) -> None:
     """Says once why records are shown as they are."""
-    if not problem or problem in told or len(told) > _PROBLEMS:
+    if not problem or problem in reported or len(reported) > _PROBLEMS:
         return
-    told.add(problem)
-    more = "; further reasons are not listed" if len(told) > _PROBLEMS else ""
+    reported.add(problem)
+    more = "; further reasons are not listed" if len(reported) > _PROBLEMS else ""
     typer.echo(f"{record}: the {part} is shown as it is: {problem}{more}", err=True)
 
 
@@ -316,8 +356,8 @@ def _begin(text: str, tail: int | None) -> StartPosition:
 
 
 def _header(text: str) -> Header:
-    name, found, value = text.partition("=")
-    if not found or not name:
+    name, has_value, value = text.partition("=")
+    if not has_value or not name:
         fail(f"{text}: a header is NAME=VALUE, such as source=shell.", USAGE)
     if not is_utf8(name):
         fail(f"{bytes_of(name)!r}: a header's name is not UTF-8.", USAGE)

@@ -1,0 +1,143 @@
+"""Finds the titles and the rows in CSV: guesses the separator, and tells headings above the table from its rows."""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from sprawl.operations.record_lines import LineError, Warn
+
+_SEPARATORS: Final = (",", ";", "\t", "|")
+_NO_SEPARATOR: Final = "\x1f"
+"""Stands for the separator of a table with one column, whose cells may have any of the others."""
+_DECLARED: Final = re.compile(r'"?sep=(.)"?[,;]*', re.IGNORECASE)
+"""Matches the first line by which a file tells Excel its separator."""
+_SAMPLE_LINES: Final = 30
+"""Lines that are read before an unclear layout is decided."""
+_MOST_HEADINGS: Final = 10
+_LONGEST_CELL: Final = 2**31 - 1
+
+
+class TableRow(NamedTuple):
+    line: int
+    cells: list[str]
+
+
+class _TableLayout(NamedTuple):
+    separator: str
+    headings: int
+    """Rows above the titles, without empty ones."""
+
+
+class TableRows:
+    """Returns the titles as the first row. Leaves out empty rows, and headings with a warning."""
+
+    def __init__(self, warn: Warn) -> None:
+        self._warn = warn
+        self._separators: Sequence[str] = _SEPARATORS
+        self._sample: list[str] = []
+        """The first lines, until the layout is known."""
+        self._layout: _TableLayout | None = None
+        self._lines = 0
+        self._rows = 0
+        self._begun: list[str] = []
+        """Lines of a row whose quoted cell has not ended."""
+        csv.field_size_limit(_LONGEST_CELL)  # the topic limits the size of records
+
+    def read(self, line: str) -> Iterator[TableRow]:
+        """Raises `LineError`."""
+        if self._layout is not None:
+            yield from self._rows_ending_in(line, self._layout)
+            return
+        if not self._sample and (declared := _DECLARED.fullmatch(line)):
+            self._separators = (declared[1],)
+            line = ""
+        self._sample.append(line)
+        yield from self._decide(must=len(self._sample) >= _SAMPLE_LINES and any(self._sample))
+
+    def end(self) -> Iterator[TableRow]:
+        """Raises `LineError`."""
+        if self._layout is None:
+            yield from self._decide(must=True)
+        if self._begun:
+            raise LineError(f'the text ends within a quoted cell: its " is missing in {self._begun[0][:80]!r}')
+
+    def _decide(self, *, must: bool) -> Iterator[TableRow]:
+        text = "\n".join(self._sample)
+        tables = {separator: _filled(_parsed(text, separator, strict=False)) for separator in self._separators}
+        layout = self._layout = _plain_layout(tables) or (_likely_layout(tables) if must else None)
+        if layout is not None:
+            for line in self._sample:
+                yield from self._rows_ending_in(line, layout)
+
+    def _rows_ending_in(self, line: str, layout: _TableLayout) -> Iterator[TableRow]:
+        """Yields at most one row, or all of a file whose lines end with CR alone. Raises `LineError`."""
+        self._lines += 1
+        self._begun.append(line)
+        if len(self._begun) > 1 and '"' not in line:
+            return
+        text = "\n".join(self._begun)
+        try:
+            rows = _parsed(text, layout.separator, strict=True)
+        except csv.Error as problem:
+            if "unexpected end" in str(problem):
+                return  # a quoted cell goes on in the next line
+            if self._rows >= layout.headings:
+                raise LineError(f"{text[:80]!r} is no row of CSV: {problem}", self._lines) from None
+            rows = [[text]]
+        self._begun = []
+        for cells in _filled(rows):
+            self._rows += 1
+            if self._rows > layout.headings:
+                yield TableRow(self._lines, cells)
+            else:
+                self._warn(f"line {self._lines} is left out as a heading above the table: {''.join(cells)[:80]!r}")
+
+
+def _parsed(text: str, separator: str, *, strict: bool) -> list[list[str]]:
+    """Raises `csv.Error` if `strict`."""
+    return list(csv.reader(io.StringIO(text, newline=""), delimiter=separator, skipinitialspace=True, strict=strict))
+
+
+def _filled(rows: Sequence[list[str]]) -> list[list[str]]:
+    return [cells for cells in rows if any(map(str.strip, cells))]
+
+
+def _may_be_titles(cells: Sequence[str]) -> bool:
+    """Returns False for a heading: one cell, which a spreadsheet may have padded with empty ones."""
+    return sum(bool(cell.strip()) for cell in cells) > 1 or (len(cells) > 1 and bool(cells[-1].strip()))
+
+
+def _plain_layout(tables: dict[str, list[list[str]]]) -> _TableLayout | None:
+    """Returns the layout if the first two rows agree on it, so that most input is written as it arrives."""
+    widths = {
+        separator: len(rows[0])
+        for separator, rows in tables.items()
+        if len(rows) > 1 and _may_be_titles(rows[0]) and len(rows[0]) == len(rows[1])
+    }
+    if widths:
+        return _TableLayout(max(widths, key=widths.__getitem__), 0)
+    if all(rows[:1] == [["value"]] for rows in tables.values()):
+        return _TableLayout(_NO_SEPARATOR, 0)
+    return None
+
+
+def _likely_layout(tables: dict[str, list[list[str]]]) -> _TableLayout:
+    """Returns the layout that explains most of the rows. Without any, the table has one column."""
+    scores: dict[_TableLayout, tuple[bool, int, int]] = {}
+    for separator, rows in tables.items():
+        headings = next((index for index, cells in enumerate(rows) if _may_be_titles(cells)), None)
+        if headings is None or headings > _MOST_HEADINGS:
+            continue
+        titles, *body = rows[headings:]
+        split = sum(len(cells) > 1 for cells in body)
+        if not headings or 2 * split > len(body):
+            fitting = sum(len(cells) == len(titles) for cells in body)
+            scores[_TableLayout(separator, headings)] = (not headings and split > 0, fitting, len(titles))
+    if scores:
+        return max(scores, key=scores.__getitem__)
+    padding = next((separator for separator, rows in tables.items() if rows and len(rows[0]) > 1), _NO_SEPARATOR)
+    return _TableLayout(padding, 0)
