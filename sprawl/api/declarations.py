@@ -45,6 +45,8 @@ class ApiCall:
     """Brokers whose part the answer lacks, because they did not answer. The header `SILENT_BROKERS` names them."""
     answer_headers: list[tuple[str, str]] = field(default_factory=list)
     """The operation may add headers of the response here."""
+    begin_long_poll: Callable[[], bool] = lambda: True
+    """See `HttpRequest`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +80,8 @@ class HttpOperation:
     body: Schema | None = None
     other_query: bool = False
     """True: unknown parameters are ignored, because another program builds the address."""
+    any_content_type: bool = False
+    """True: programs need not declare the body as JSON. Browsers, which send `Origin`, still must."""
     needs_login: bool = True
     """False: the operation itself identifies the caller. Such a path has no parameters."""
     problems: tuple[int, ...] = ()

@@ -8,12 +8,17 @@ from typing import Any
 
 from sprawl.api.declarations import HttpOperation, path_parameter
 from sprawl.api.problems import CONTENT_TYPE
-from sprawl.api.shapes import integer, obj, text
+from sprawl.api.shapes import array, integer, obj, text
 
 PROBLEM = {
     **obj(
         {"type": text(format="uri"), "title": text(), "status": integer(), "detail": text(), "instance": text()},
-        {"error": text("Kafka's name of the error.")},
+        {
+            "error": text("Kafka's name of the error."),
+            "refused": array(
+                obj({"receipt": text(), "error": text(), "detail": text()}), "Receipts that do not count."
+            ),
+        },
     ),
     "description": "RFC 9457 problem details.",
 }
@@ -31,6 +36,7 @@ _SPECIAL = {
     413: "Too large.",
     416: "Offset out of range.",
     422: "Refused by a policy.",
+    429: "A quota or a limit is used up; try again after `Retry-After`.",
     501: "Not supported, or switched off by a setting.",
 }
 

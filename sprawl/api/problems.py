@@ -97,6 +97,8 @@ class Problem(Exception):
         self.detail = detail
         self.error = error
         self.headers = headers
+        self.refused: list[dict[str, str]] = []
+        """The refused parts of a request whose other parts count."""
 
     def page(self, path: str) -> HttpPage:
         details: dict[str, Any] = {
@@ -108,6 +110,8 @@ class Problem(Exception):
         }
         if self.error:
             details["error"] = self.error
+        if self.refused:
+            details["refused"] = self.refused
         headers = tuple((name.replace("_", "-"), value) for name, value in self.headers.items())
         return HttpPage(self.status, CONTENT_TYPE, json.dumps(details).encode() + b"\n", headers)
 

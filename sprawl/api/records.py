@@ -13,8 +13,9 @@ from typing import Any, Final
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, Parameter, route
 from sprawl.api.problems import Problem, problem_of
-from sprawl.api.shapes import INT32, INT64, array, boolean, integer, obj, text
+from sprawl.api.shapes import INT32, INT64, array, boolean, integer, nullable, obj, text
 from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.dead_letters import letters_at, plan_redrive, redrive
 from sprawl.operations.events import read_events
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition
 from sprawl.operations.record_lines import Content, RecordLine
@@ -93,6 +94,15 @@ EVENT = {
     "required": ["id", "time", "kind", "subject"],
     "additionalProperties": True,
 }
+_LETTER = obj({"partition": integer(minimum=0, maximum=INT32), "offset": integer(minimum=0, maximum=INT64)})
+RETURNED = obj(
+    {
+        "id": text("The dead letter: TOPIC-PARTITION@OFFSET."),
+        "from": text("The original record, likewise."),
+        "into": nullable("string", "Topic of the original."),
+        "problem": nullable("string", "Reason why it was not sent back; null: it was."),
+    }
+)
 _LIMIT = Parameter("limit", integer(minimum=1, maximum=MOST_RECORDS), "Most records per response.", 100)
 _OFFSET = Parameter(
     "offset",
@@ -184,6 +194,25 @@ class RecordRoutes(HttpRoutes):
             "next_offset": records[-1].offset + 1 if records else next_offset(data.records, offset),
             "end_offset": data.high_watermark,
         }
+
+    @route(
+        "POST",
+        "/v1/topics/{topic}/redrive",
+        array(RETURNED),
+        body=obj({"letters": array(_LETTER, minItems=1, maxItems=MOST_RECORDS)}),
+        problems=(404, 413),
+    )
+    async def redrive_letters(self, call: ApiCall) -> list[dict[str, Any]]:
+        """Write dead letters to their original topics again. The letters stay in this topic."""
+        cluster = self._cluster.of(call.caller)
+        in_thread = self._cluster.runtime.in_thread
+        places = list(dict.fromkeys((letter["partition"], letter["offset"]) for letter in call.body["letters"]))
+        returns = await plan_redrive(
+            cluster, await letters_at(cluster, call.path["topic"], places, in_thread), "", in_thread
+        )
+        await redrive(cluster, returns, in_thread)
+        rows = (planned.row() for planned in returns)
+        return [{name: row[name] for name in RETURNED["properties"]} for row in rows]  # reasons may quote masked fields
 
     @route("GET", "/v1/events", array(EVENT), query=(_LIMIT,))
     async def list_events(self, call: ApiCall) -> list[dict[str, Any]]:

@@ -134,7 +134,7 @@ class ApiService:
         in_path, query = _path_parameters(names), _query(operation, request.query)
         read = partial(_body, operation, request)
         body = read() if len(request.body) <= _AT_ONCE_BYTES else await self._in_thread(read)
-        call = ApiCall(caller, in_path, query, body, request.headers)
+        call = ApiCall(caller, in_path, query, body, request.headers, begin_long_poll=request.begin_long_poll)
         if request.method in SAFE:  # a coordinator or leader may be about to answer
             answer = await patiently(lambda: operation.do(call), _PATIENCE, only_reads=True)
         else:
@@ -220,7 +220,7 @@ def _body(operation: HttpOperation, request: HttpRequest) -> Any:
             raise Problem(400, "this operation takes no body")
         return None
     kind = request.headers.get("content-type", "").partition(";")[0].strip().lower()
-    if kind != _JSON:
+    if kind != _JSON and (not operation.any_content_type or "origin" in request.headers):
         raise Problem(415, f"the body must be JSON with Content-Type {_JSON}", Accept=_JSON)
     coding = request.headers.get("content-encoding", _PLAIN).strip().lower()
     if coding != _PLAIN:

@@ -25,7 +25,7 @@ from sprawl.share.queue_reading import QueueReader
 from sprawl.share.reading import Delivered, DeliveryLimits, deliver, readable_bytes
 from sprawl.share.record_states import read_acknowledgements
 from sprawl.share.share_partitions import SharePartitions
-from sprawl.share.share_sessions import CLOSING, OPENING, ShareMember, ShareSession
+from sprawl.share.share_sessions import CLOSING, OPENING, SESSIONLESS, ShareMember, ShareSession
 from sprawl.share.state_client import all_of
 from sprawl.storage.large_batches import InThread
 from sprawl.wire.dispatch import RequestContext
@@ -48,7 +48,7 @@ from sprawl_protocol.messages.share_groups import (
 )
 
 _LONGEST_MEMBER_ID: Final = 36
-_EXACT: Final = 1
+EXACT: Final = 1
 """The acquire mode that never exceeds `MaxRecords`."""
 
 _LOADING_SECONDS: Final = 1.0
@@ -132,7 +132,10 @@ class ShareFetchHandlers(ApiHandlers):
         _check_renewal(request)
         asked = [(each.topic_id, partition.partition_index) for each in request.topics for partition in each.partitions]
         if context.passed_on:
-            self._follow(context, member)
+            if request.share_session_epoch == SESSIONLESS:
+                self._shares.expect_sessionless(member.group_id)
+            else:
+                self._follow(context, member)
             return member, ShareSession(context.connection_id, partitions=dict.fromkeys(asked))
         return member, await self._session(context, request, member, asked)
 
@@ -140,7 +143,7 @@ class ShareFetchHandlers(ApiHandlers):
         """Releases the member's records once the other node ends the connection that it has for this client."""
         sessions, connection_id = self._shares.sessions, context.connection_id
         watched = sessions.has_connection(connection_id)
-        self._shares.expect(member)
+        self._shares.expect(member.group_id)
         sessions.follow(member, connection_id)
         if not watched:
             context.when_closed(lambda: self._shares.disconnected(connection_id))
@@ -163,7 +166,7 @@ class ShareFetchHandlers(ApiHandlers):
         if acknowledged_in(request):
             raise ApiError(ErrorCode.INVALID_REQUEST, "the first request of a share session has acknowledgements")
         watched = sessions.has_connection(context.connection_id)
-        self._shares.expect(member)
+        self._shares.expect(member.group_id)
         try:
             session = sessions.open(member, asked, context.connection_id)
         except ApiError:
@@ -256,7 +259,7 @@ class ShareFetchHandlers(ApiHandlers):
             if max_records <= 0 or max_bytes <= 0:
                 return
             limits = DeliveryLimits(
-                max_records, room, max(request.batch_size, 1), exact=request.share_acquire_mode == _EXACT
+                max_records, room, max(request.batch_size, 1), exact=request.share_acquire_mode == EXACT
             )
             try:
                 await share.loaded()

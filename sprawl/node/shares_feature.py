@@ -5,7 +5,9 @@ The groups themselves are in `groups_feature.py`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import asyncio
+from collections.abc import Coroutine, Iterable, Mapping
+from typing import Any
 
 from sprawl.handlers.any_node_shares import AnyNodeShares
 from sprawl.handlers.api import ApiHandlers
@@ -13,6 +15,7 @@ from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.key_promises import KeyPromises
 from sprawl.handlers.share_fetch import ShareFetchHandlers
 from sprawl.handlers.share_groups import ShareStateHandlers
+from sprawl.handlers.share_receipts import ACKNOWLEDGE_RECEIPTS, ReceiptHandler
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
@@ -28,8 +31,11 @@ from sprawl_protocol.api import ApiKey
 
 class SharesFeature(NodeFeature):
     def __init__(self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature) -> None:
-        self._quorum, self._access, self._lifecycle = node.quorum, metadata.authorizer, records.lifecycle
-        config, clock = node.config, node.runtime.clock
+        self._quorum = node.quorum
+        self._access = metadata.authorizer
+        self._lifecycle = records.lifecycle
+        config = node.config
+        clock = node.runtime.clock
         self.state = ShareStateService(
             clock,
             ShareStateSettings.of(config),
@@ -48,7 +54,7 @@ class SharesFeature(NodeFeature):
             clock,
             config.group_share_max_share_sessions,
         )
-        self._fetch = ShareFetchHandlers(
+        self.fetch = ShareFetchHandlers(
             self.partitions,
             metadata.authorizer,
             clock,
@@ -58,14 +64,23 @@ class SharesFeature(NodeFeature):
             records.read_scheduler,
             node.runtime.in_thread,
         )
+        self.receipts = ReceiptHandler(self.partitions, metadata.authorizer)
+        metadata.internal_rpc.add(ACKNOWLEDGE_RECEIPTS, self.receipts.acknowledge, any_node=True)
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def run_until_stop(self, work: Coroutine[Any, Any, None], name: str) -> None:
+        """Runs work that outlasts a request, until it ends or the node stops."""
+        task = asyncio.create_task(work, name=name)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     def handlers(self) -> Iterable[ApiHandlers]:
         lifecycle = self._lifecycle
         states = ShareStateHandlers(self.state.coordinator, self._access, lambda: lifecycle.surely_active)
-        return (self._fetch, states)
+        return (self.fetch, states)
 
     def any_node_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
-        return AnyNodeShares(self._fetch, forwarder).routes()
+        return AnyNodeShares(self.fetch, forwarder).routes()
 
     async def start(self) -> None:
         self._quorum.subscribe(self.state.topic.image_changed)
@@ -73,5 +88,9 @@ class SharesFeature(NodeFeature):
         self._quorum.subscribe(self.partitions.image_changed)
 
     async def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        if self._tasks:
+            await asyncio.wait(self._tasks)
         self.partitions.stop()
         await self.state.topic.stop()

@@ -14,12 +14,16 @@ from functools import partial
 from typing import Any, Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError
-from sprawl.operations.offsets import Partition
+from sprawl.operations.errors import DENIED, NOT_FOUND, PARTIAL, ClusterRefusedError, must_succeed
+from sprawl.operations.offsets import Partition, leaders_of
 from sprawl.operations.record_lines import RecordLine
-from sprawl.operations.record_reading import Reader, StartPosition, begins
+from sprawl.operations.record_reading import Reader, StartPosition, begins, visible_records
 from sprawl.operations.record_writing import Writer
+from sprawl.routing.topic_client import Leader, fetch_of
+from sprawl.runtime.turns import InThread, without_thread
 from sprawl_protocol.compression import Codec
+from sprawl_protocol.errors import ErrorCode, ProtocolError
+from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.records import Record
 
 MOST: Final = 1000
@@ -54,7 +58,7 @@ class Letter:
     why: str
     tries: int | None
     sparse: bool
-    """True for letters of share groups. They never have the original headers, and may lack key and value."""
+    """True for letters of share groups. They may lack the key, the value and the headers of the original."""
 
     @property
     def id(self) -> str:
@@ -98,11 +102,11 @@ _TOPICS: Final = frozenset(f"{family.prefix}{family.origin}topic" for family in 
 
 def letter_of(part: Partition, record: Record) -> Letter:
     """Reads any record as a dead letter. What its headers do not tell stays unknown."""
-    given = {name: bytes(value or b"") for name, value in record.headers}
+    headers = {name: bytes(value or b"") for name, value in record.headers}
     for family in _FAMILIES:
-        told = {name.removeprefix(family.prefix): raw for name, raw in given.items() if name.startswith(family.prefix)}
-        if told:
-            return _letter_of(part, record, family, told)
+        own = {name.removeprefix(family.prefix): raw for name, raw in headers.items() if name.startswith(family.prefix)}
+        if own:
+            return _letter_of(part, record, family, own)
     return Letter(part, record, None, -1, "", "", None, False)
 
 
@@ -117,28 +121,28 @@ def schema_topic(topic: str, record: Record) -> str:
     return next(iter(origins_of(record)), topic) if record.headers else topic
 
 
-def _letter_of(part: Partition, record: Record, family: _Family, told: Mapping[str, bytes]) -> Letter:
+def _letter_of(part: Partition, record: Record, family: _Family, headers: Mapping[str, bytes]) -> Letter:
     try:
-        origin = told[f"{family.origin}topic"].decode(), family.number(told[f"{family.origin}partition"])
-        offset = family.number(told[f"{family.origin}offset"])
+        origin = headers[f"{family.origin}topic"].decode(), family.number(headers[f"{family.origin}partition"])
+        offset = family.number(headers[f"{family.origin}offset"])
     except (KeyError, ValueError):  # anybody may write to the topic
         origin, offset = None, -1
-    tries = told.get(family.tries, b"")
+    tries = headers.get(family.tries, b"")
     return Letter(
         part,
         record,
         origin,
         offset,
-        _first(told, family.who),
-        _first(told, family.why),
+        _first(headers, family.who),
+        _first(headers, family.why),
         int(tries) if tries.isdigit() else None,
         family.sparse,
     )
 
 
-def _first(told: Mapping[str, bytes], names: Sequence[str]) -> str:
+def _first(headers: Mapping[str, bytes], names: Sequence[str]) -> str:
     """Returns the first header that has a value."""
-    return next((told[name].decode(errors="replace") for name in names if told.get(name)), "")
+    return next((headers[name].decode(errors="replace") for name in names if headers.get(name)), "")
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,35 +168,39 @@ async def read_letters(
 ) -> list[Letter]:
     """Returns at most `MOST` letters, ordered by partition."""
     reader = Reader(cluster, await begins(cluster, topic, partition, begin), committed=True)
-    found = [letter_of(*one) for one in await reader.take(MOST)]
-    return sorted(found, key=lambda each: (each.part, each.record.offset))
+    letters = [letter_of(*pair) for pair in await reader.take(MOST)]
+    return sorted(letters, key=lambda letter: (letter.part, letter.record.offset))
 
 
-async def letters_at(cluster: ClusterQueries, topic: str, places: Sequence[tuple[int, int]]) -> list[Letter]:
+async def letters_at(
+    cluster: ClusterQueries, topic: str, places: Sequence[tuple[int, int]], in_thread: InThread = without_thread
+) -> list[Letter]:
     """Returns the letters at these partitions and offsets."""
-    found = []
+    letters = []
     for partition, offset in places:
-        record = await _record_at(cluster, (topic, partition), offset)
+        record = await _record_at(cluster, (topic, partition), offset, in_thread)
         if record is None:
             raise ClusterRefusedError(f"{topic} has no record at {partition}@{offset}", NOT_FOUND)
-        found.append(letter_of((topic, partition), record))
-    return found
+        letters.append(letter_of((topic, partition), record))
+    return letters
 
 
-async def plan_redrive(cluster: ClusterQueries, letters: Sequence[Letter], into: str = "") -> list[Return]:
+async def plan_redrive(
+    cluster: ClusterQueries, letters: Sequence[Letter], into: str = "", in_thread: InThread = without_thread
+) -> list[Return]:
     """`into`: another topic than where they came from."""
-    return [await _planned(cluster, each, into) for each in letters]
+    return [await _planned(cluster, letter, into, in_thread) for letter in letters]
 
 
-async def redrive(cluster: ClusterQueries, returns: Sequence[Return]) -> int:
+async def redrive(cluster: ClusterQueries, returns: Sequence[Return], in_thread: InThread = without_thread) -> int:
     """Writes the records back and returns their number. Raises `ClusterRefusedError` with the number written before."""
     by_topic: defaultdict[str, list[RecordLine]] = defaultdict(list)
-    for each in returns:
-        if each.line is not None:
-            by_topic[each.into].append(each.line)
+    for planned in returns:
+        if planned.line is not None:
+            by_topic[planned.into].append(planned.line)
     written = 0
     for topic, lines in by_topic.items():
-        writer = Writer(cluster, topic, Codec.NONE)
+        writer = Writer(cluster, topic, Codec.NONE, in_thread=in_thread)
         for at in range(0, len(lines), _BATCH):
             try:
                 await writer.write(lines[at : at + _BATCH])
@@ -202,25 +210,48 @@ async def redrive(cluster: ClusterQueries, returns: Sequence[Return]) -> int:
     return written
 
 
-async def _planned(cluster: ClusterQueries, letter: Letter, into: str) -> Return:
+async def _planned(cluster: ClusterQueries, letter: Letter, into: str, in_thread: InThread) -> Return:
     target = into or ("" if letter.origin is None else letter.origin[0])
     if not target:
         return Return(letter, "", None, "no header says where it came from: name a topic")
     record = letter.record
     if letter.sparse and letter.origin is not None:
-        first = await _record_at(cluster, letter.origin, letter.offset)
-        if first is None and record.value is None:
-            return Return(letter, target, None, f"{letter.came_from} is not there any more")
-        record = first or record
+        missing = "is not there any more"
+        try:
+            original = await _record_at(cluster, letter.origin, letter.offset, in_thread)
+        except ClusterRefusedError as refusal:
+            if refusal.exit_code not in (NOT_FOUND, DENIED):
+                raise
+            original = None
+            missing = f"cannot be read: {refusal}"
+        is_copy = record.key is not None or record.value is not None
+        if original is None and not is_copy:
+            return Return(letter, target, None, f"{letter.came_from} {missing}")
+        # A topic that was created again has another record at this offset.
+        if original is not None and (not is_copy or (original.key, original.value) == (record.key, record.value)):
+            record = original
     line = RecordLine.of(record)
     own = tuple(header for header in line.headers if not header[0].startswith(_PREFIXES))
     partition = letter.origin[1] if letter.origin is not None and target == letter.origin[0] else None
     return Return(letter, target, replace(line, headers=own, partition=partition))
 
 
-async def _record_at(cluster: ClusterQueries, part: Partition, offset: int) -> Record | None:
+async def _record_at(cluster: ClusterQueries, part: Partition, offset: int, in_thread: InThread) -> Record | None:
+    """Returns None if the partition has no committed record there. Raises `ClusterRefusedError`."""
+
+    async def fetch() -> PartitionData | None:
+        leader = (await leaders_of(cluster, [part[0]])).get(part)
+        if leader is None:
+            return None
+        data = (await fetch_of(cluster, {part: Leader(leader)}, {part: offset}, partition_bytes=1))[part]
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            return None
+        must_succeed(f"{part[0]}-{part[1]}", data)
+        return data
+
+    data = await cluster.patiently(fetch, only_reads=True)
     try:
-        found = await Reader(cluster, {part: offset}, committed=True).take(1)
-    except (ClusterRefusedError, KeyError):  # its topic or its partition is gone
-        return None
-    return next((record for _, record in found if record.offset == offset), None)
+        record = None if data is None else await in_thread(lambda: next(visible_records(data, offset), None))
+    except ProtocolError as problem:
+        raise ClusterRefusedError(f"{part[0]}-{part[1]}@{offset} cannot be read: {problem}") from None
+    return record if record is not None and record.offset == offset else None

@@ -30,6 +30,8 @@ MAX_CONNECTIONS: Final = 64
 """Limit of connections that wait for a request or for the rest of one."""
 MAX_ANSWERS: Final = 64
 """Limit of requests that the service answers at the same time."""
+MAX_LONG_POLLS: Final = 1000
+"""Limit of further requests, which only wait for something to answer."""
 MAX_HEADER_BYTES: Final = 32 * 1024
 """As much as nginx takes. Cookies of other services on the same host come along, and often exceed 8 KiB."""
 MAX_BODY_BYTES: Final = 2 * 1024 * 1024
@@ -53,6 +55,8 @@ class HttpRequest:
     client_host: str = ""
     client_certificate: bytes | None = field(default=None, repr=False)
     """In DER; None if the client has shown none."""
+    begin_long_poll: Callable[[], bool] = field(default=lambda: True, repr=False, compare=False)
+    """Makes room for other requests while this one waits. Returns False if too many wait already."""
 
 
 class Service(Protocol):
@@ -77,6 +81,7 @@ class StatusServer:
         self._listener: ListeningSocket | None = None
         self.connections: dict[_Connection, None] = {}
         """Ordered by waiting time: the connection that has waited longest for a request comes first."""
+        self.long_polls: set[_Connection] = set()
 
     async def start(self, host: str, port: int) -> int:
         """Starts to listen and returns the port. Raises `OSError`."""
@@ -100,7 +105,7 @@ class StatusServer:
 
     @property
     def busy(self) -> bool:
-        return sum(each.answering for each in self.connections) >= MAX_ANSWERS
+        return sum(connection.answering for connection in self.connections) - len(self.long_polls) >= MAX_ANSWERS
 
 
 class _Connection(asyncio.Protocol):
@@ -132,6 +137,7 @@ class _Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._server.connections.pop(self, None)
+        self._server.long_polls.discard(self)
         self._expect_nothing()
         self._transport = None
         if self._answering is not None:
@@ -141,6 +147,8 @@ class _Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._ended:
             return
+        if self._answering is not None and self._transport is not None:
+            self._transport.pause_reading()  # the next request has come during a long poll
         if self._http.their_state is h11.IDLE and not data.isascii() and b"\n" not in self._http.trailing_data[0]:
             data = _with_encoded_target(data)
         self._http.receive_data(data)
@@ -269,8 +277,17 @@ class _Connection(asyncio.Protocol):
             bytes(body),
             self._client_host,
             self._client_certificate,
+            self._begin_long_poll,
         )
         self._answer_later(self._server.service.answer(asked))
+
+    def _begin_long_poll(self) -> bool:
+        """Also reads from the connection again, so that the request is cancelled as soon as its client has gone."""
+        if self._transport is None or len(self._server.long_polls) >= MAX_LONG_POLLS:
+            return False
+        self._server.long_polls.add(self)
+        self._transport.resume_reading()
+        return True
 
     def _answer_with_page(self, method: bytes, path: str) -> None:
         if method not in (b"GET", b"HEAD", b"OPTIONS"):  # HAProxy checks a server by OPTIONS unless told otherwise
@@ -299,6 +316,7 @@ class _Connection(asyncio.Protocol):
                 log.exception("status: request failed, answered with status 500")
                 made = HttpPage(500, _TEXT, b"internal error: see the log of this node\n")
             self._answering = None
+            self._server.long_polls.discard(self)
             if self._transport is None or self._transport.is_closing():
                 return
             self._transport.resume_reading()

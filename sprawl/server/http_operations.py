@@ -21,6 +21,7 @@ from sprawl.api.links import LinkRoutes
 from sprawl.api.loads import LoadRoutes
 from sprawl.api.login_routes import LoginRoutes
 from sprawl.api.nodes import NodeRoutes
+from sprawl.api.queues import QueueRoutes
 from sprawl.api.record_search import SearchRoutes
 from sprawl.api.records import RecordRoutes
 from sprawl.api.rights import RightsRoutes
@@ -53,6 +54,7 @@ ROUTES: Final = (
     TopicTableRoutes,
     DelayRoutes,
     GroupRoutes,
+    QueueRoutes,
     NodeRoutes,
     DiagnosisRoutes,
     ConnectorRoutes,

@@ -176,6 +176,12 @@ class LedSharePartition:
         return 0 if self._records is None else self._records.locked_records()
 
     @property
+    def has_locks_or_pauses(self) -> bool:
+        records = self._records
+        is_paused = isinstance(records, QueuedSharePartition) and bool(records.queue.pauses)
+        return is_paused or self.locked_records() > 0
+
+    @property
     def stuck(self) -> StuckKey | None:
         """Returns the key that keeps the group from further records of the partition."""
         records = self._records

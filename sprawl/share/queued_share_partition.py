@@ -68,11 +68,12 @@ class KeyedRun(NamedTuple):
 class OutOfOrderError(ApiError):
     """Refuses acknowledgements that end a record before an earlier one of its key."""
 
-    def __init__(self, offset: int, write: StateWrite | None) -> None:
+    def __init__(self, offsets: Sequence[int], write: StateWrite | None) -> None:
         super().__init__(
             ErrorCode.INVALID_RECORD_STATE,
-            f"the record at offset {offset} follows one of the same key that is not finished: release both",
+            f"the record at offset {min(offsets)} follows one of the same key that is not finished: release both",
         )
+        self.offsets = offsets
         self.write = write
         """The other acknowledgements of the request, which hold once this is stored."""
 
@@ -358,7 +359,7 @@ class QueuedSharePartition:
             acknowledgements = self._in_order(acknowledgements, refused)
         write = self._apply(acknowledgements, now_ms)
         if refused:
-            raise OutOfOrderError(min(refused), write)
+            raise OutOfOrderError(refused, write)
         return write
 
     def _apply(self, acknowledgements: Iterable[Acknowledgement], now_ms: float) -> StateWrite | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from math import inf
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
@@ -21,6 +22,9 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.share.waiting_records import StuckKey
+
+SESSIONLESS_SECONDS: Final = 5.0
+"""Time after a fetch without a session for which the group is sure to have a member."""
 
 
 class SharePartitions:
@@ -44,6 +48,8 @@ class SharePartitions:
         self._led: dict[SharePartitionKey, LedSharePartition] = {}
         self._settings: dict[str, tuple[Mapping[str, str], int, ShareSettings]] = {}
         """The own settings of groups, the level of `share.version`, and all settings that follow from both."""
+        self._sessionless: dict[str, float] = {}
+        """Time of the last fetch without a session, by group."""
 
     def check_served(self) -> None:
         """Raises `ApiError` while the cluster does not serve share groups."""
@@ -57,8 +63,8 @@ class SharePartitions:
         known = self._settings.get(group_id)
         level = self._image().features.get(SHARE_VERSION, 0)
         if known is None or known[0] is not own or known[1] != level:
-            found = self._defaults.of_group(own, has_dead_letters=level >= DEAD_LETTERS_SINCE)
-            known = self._settings[group_id] = own, level, found
+            settings = self._defaults.of_group(own, has_dead_letters=level >= DEAD_LETTERS_SINCE)
+            known = self._settings[group_id] = own, level, settings
         return known[2]
 
     def topic_name(self, topic_id: UUID) -> str:
@@ -68,12 +74,12 @@ class SharePartitions:
     def get(self, key: SharePartitionKey) -> LedSharePartition:
         """Returns a share partition that may still have to load its state. Raises `ApiError`."""
         partition = self._router.leader_by_id(key.topic_id, key.partition)
-        found = self._led.get(key)
-        if found is not None and found.partition is partition and found.leader_epoch == partition.leader_epoch:
-            return found
-        if found is not None:
-            self._drop(found)
-        found = self._led[key] = LedSharePartition(
+        share = self._led.get(key)
+        if share is not None and share.partition is partition and share.leader_epoch == partition.leader_epoch:
+            return share
+        if share is not None:
+            self._drop(share)
+        share = self._led[key] = LedSharePartition(
             key,
             partition,
             self._states,
@@ -82,7 +88,7 @@ class SharePartitions:
             self._clock,
             self._drop,
         )
-        return found
+        return share
 
     def _drop(self, share: LedSharePartition) -> None:
         if self._led.get(share.key) is share:
@@ -123,25 +129,37 @@ class SharePartitions:
     def stuck(self) -> dict[tuple[str, str, int], StuckKey]:
         """Returns the keys that keep groups from further records, by group, topic and partition."""
         return {
-            (key.group_id, share.partition.topic, key.partition): found
+            (key.group_id, share.partition.topic, key.partition): stuck
             for key, share in self._led.items()
-            if (found := share.stuck) is not None
+            if (stuck := share.stuck) is not None
         }
 
     # Members
 
-    def expect(self, member: ShareMember) -> None:
+    def expect(self, group_id: str) -> None:
         """Call it before a member begins a session. The first one of its group gets the stored states, because an
         administrator may have set offsets or deleted the group while it had no members.
 
-        Also forgets other groups without members, which may never have any again.
+        Also forgets other groups without members, which may never have any again. Keeps the locks and pauses of
+        workers over HTTP, which have no sessions.
         """
-        served = self.sessions.groups()
-        if member.group_id in served:
+        since = self._clock.monotonic() - SESSIONLESS_SECONDS
+        served = self.sessions.groups() | {group for group, time in self._sessionless.items() if time > since}
+        if group_id in served:
             return
         for key, share in tuple(self._led.items()):
-            if key.group_id not in served and share.is_stored:
+            is_in_use = key.group_id in served or (key.group_id in self._sessionless and share.has_locks_or_pauses)
+            if not is_in_use and share.is_stored:
                 self._drop(share)
+        for group in self._sessionless.keys() - served - {key.group_id for key in self._led}:
+            del self._sessionless[group]
+
+    def expect_sessionless(self, group_id: str) -> None:
+        """Call it before each fetch without a session."""
+        now = self._clock.monotonic()
+        if now - self._sessionless.get(group_id, -inf) >= SESSIONLESS_SECONDS:
+            self.expect(group_id)
+        self._sessionless[group_id] = now
 
     def release(self, member: ShareMember, *, closes: bool = True) -> None:
         """Ends the member's session, and releases all records that it holds here.

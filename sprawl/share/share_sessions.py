@@ -16,6 +16,8 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 OPENING: Final = 0
 CLOSING: Final = -1
 """Epochs of the first and the last request of a session."""
+SESSIONLESS: Final = -2
+"""Epoch of a fetch that a node makes for a worker over HTTP. Only the ends of their locks release its records."""
 _GREATEST_EPOCH: Final = 2**31 - 1
 
 

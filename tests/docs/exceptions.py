@@ -92,7 +92,7 @@ BEFORE = {
 """Set-up that a page assumes, from its first command on or from the first one that begins with the given words."""
 
 _EXIT_CODES = {
-    r"sprawl-admin share deliveries": {3},  # nothing has read as this group
+    r"sprawl-admin share deliveries": {0, 3},  # on some pages, nothing has read as this group
     r"sprawl-admin share ": {0, 2},  # a broker that does not serve it yet
     r"sprawl-admin group describe sprawl-table-orders": {0, 3},  # the table has no group before its first commit
     r"sprawl-admin user create alice(?! <)": {2},  # asks for a password, and nobody is there

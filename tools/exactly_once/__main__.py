@@ -17,6 +17,7 @@ from tools.exactly_once.copier import Copier
 from tools.exactly_once.course import ExactlyOncePlan, run
 from tools.exactly_once.streams import StreamsGroups, StreamsSmoke
 from tools.exactly_once.workload import Workload
+from tools.sharing.http_workload import HttpSharing
 from tools.sharing.keyed_workload import KeyedSharing
 from tools.sharing.workload import Sharing
 
@@ -26,6 +27,7 @@ class WorkloadName(Enum):
     COPIER = "copier"
     SHARING = "sharing"
     SHARING_BY_KEY = "sharing-by-key"
+    SHARING_OVER_HTTP = "sharing-over-http"
     STREAMS = "streams"
     STREAMS_GROUPS = "streams-groups"
 
@@ -37,6 +39,7 @@ _WORKLOADS: Final[dict[WorkloadName, type[Workload]]] = {
     WorkloadName.COPIER: Copier,
     WorkloadName.SHARING: Sharing,
     WorkloadName.SHARING_BY_KEY: KeyedSharing,
+    WorkloadName.SHARING_OVER_HTTP: HttpSharing,
     WorkloadName.STREAMS: StreamsSmoke,
     WorkloadName.STREAMS_GROUPS: StreamsGroups,
 }

@@ -90,7 +90,8 @@ def run(
         if bucket is not None:
             bucket.start()
         cluster.start()
-        workload = workload_class(WorkloadPlace(cluster.bootstrap, plan.directory, observer, plan.seconds))
+        http = [network.http(node) for node in range(1, plan.nodes + 1)]
+        workload = workload_class(WorkloadPlace(cluster.bootstrap, plan.directory, observer, plan.seconds, http))
         fleet = Fleet(workload.begin(), plan.seed, workload.kill_seconds)
         fleet.start()
         timeline.note("applications run")

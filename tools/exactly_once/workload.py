@@ -21,6 +21,8 @@ class WorkloadPlace:
     observer: Observer
     seconds: float
     """Time with faults."""
+    http: Sequence[tuple[str, int]] = ()
+    """HTTP addresses of the nodes."""
 
 
 class Workload(ABC):

@@ -21,15 +21,14 @@ from tools.exactly_once.workload import Workload, WorkloadPlace
 from tools.sharing.work_log import WorkLog
 from tools.sharing.workload import unfinished_records
 
-_TOPIC: Final = "ordered"
-_GROUP: Final = "ordered-workers"
+TOPIC: Final = "ordered"
+GROUP: Final = "ordered-workers"
 _PARTITIONS: Final = 4
 _KEYS: Final = 10_000
 _RECORDS_PER_SECOND: Final = 2500
 """Seven minutes have more than 1,000,000 records."""
 _DELIVERY_LIMIT: Final = 5
-_SOURCES: Final = Path(__file__).parent / "workers"
-_WORKERS: Final = {"java": 4, "librdkafka": 6, "franz": 6}
+SOURCES: Final = Path(__file__).parent / "workers"
 _SETTINGS: Final = {"share.key.order.mode": "strict", "share.auto.offset.reset": "earliest"}
 
 
@@ -42,28 +41,33 @@ class KeyedSharing(Workload):
         self._errors: list[str] = []
         self._feeding = threading.Thread(target=self._feed, name="feeder", daemon=True)
         self._log = WorkLog()
-        where = (place.bootstrap, _TOPIC, _GROUP)
-        franz = place.directory / "keyed_worker"
-        subprocess.run(["go", "build", "-o", str(franz), "."], cwd=_SOURCES, check=True)
-        commands = {
-            "java": java_command(
-                "KeyedWorker", *where, classpath=compiled(_SOURCES / "KeyedWorker.java", obtain().classpath)
-            ),
-            "librdkafka": [sys.executable, str(_SOURCES / "keyed_worker.py"), *where],
-            "franz": [str(franz), *where],
-        }
         self._applications = [
-            Application(f"{client}-{number}", commands[client], place.directory)
-            for client, count in _WORKERS.items()
+            Application(f"{client}-{number}", command, place.directory)
+            for client, (count, command) in self.workers().items()
             for number in range(count)
         ]
 
+    def workers(self) -> Mapping[str, tuple[int, list[str]]]:
+        """Returns the number of workers and their command, by client."""
+        where = (self.place.bootstrap, TOPIC, GROUP)
+        franz = self.place.directory / "keyed_worker"
+        subprocess.run(["go", "build", "-o", str(franz), "."], cwd=SOURCES, check=True)
+        return {
+            "java": (4, self.java_worker()),
+            "librdkafka": (6, [sys.executable, str(SOURCES / "keyed_worker.py"), *where]),
+            "franz": (6, [str(franz), *where]),
+        }
+
+    def java_worker(self) -> list[str]:
+        classpath = compiled(SOURCES / "KeyedWorker.java", obtain().classpath)
+        return java_command("KeyedWorker", self.place.bootstrap, TOPIC, GROUP, classpath=classpath)
+
     def begin(self) -> Sequence[Application]:
-        self.place.observer.create(_TOPIC, _PARTITIONS, 3, {"min.insync.replicas": "2"})
+        self.place.observer.create(TOPIC, _PARTITIONS, 3, {"min.insync.replicas": "2"})
         entries = [
             ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET) for name, value in _SETTINGS.items()
         ]
-        resource = ConfigResource(ResourceType.GROUP, _GROUP, incremental_configs=entries)
+        resource = ConfigResource(ResourceType.GROUP, GROUP, incremental_configs=entries)
         admin = AdminClient({"bootstrap.servers": self.place.bootstrap})
         admin.incremental_alter_configs([resource])[resource].result(60)
         self._feeding.start()
@@ -77,7 +81,7 @@ class KeyedSharing(Workload):
                 producer.poll(0.05)
             while True:
                 try:
-                    producer.produce(_TOPIC, b"x" * 100, str(random.randrange(_KEYS)), on_delivery=self._delivered)
+                    producer.produce(TOPIC, b"x" * 100, str(random.randrange(_KEYS)), on_delivery=self._delivered)
                     break
                 except BufferError:
                     producer.poll(0.1)
@@ -95,7 +99,7 @@ class KeyedSharing(Workload):
     def unfinished(self) -> list[str]:
         if self._feeding.is_alive():
             return ["records are still being written"]
-        return unfinished_records(self.place.bootstrap, _GROUP, _PARTITIONS)
+        return unfinished_records(self.place.bootstrap, GROUP, _PARTITIONS)
 
     def verdict(self) -> list[str]:
         for each in self._applications:

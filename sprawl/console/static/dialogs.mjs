@@ -16,15 +16,15 @@ export function Dialog({ title, close, children }) {
   </dialog>`;
 }
 
-/** A form that calls `act` and closes once that has succeeded. */
-export function FormDialog({ title, verb, act, close, children, tone = "", ready = true }) {
+/** A form that calls `act` and closes once that has succeeded, unless it `stays` for its owner to show the result. */
+export function FormDialog({ title, verb, act, close, children, tone = "", ready = true, stays = false }) {
   const [state, setState] = useState({ busy: false, error: null });
   const submit = async (event) => {
     event.preventDefault();
     setState({ busy: true, error: null });
     try {
       await act();
-      close();
+      if (!stays) close();
     } catch (error) {
       setState({ busy: false, error });
     }

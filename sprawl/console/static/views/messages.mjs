@@ -8,6 +8,7 @@ import { letterOf } from "../letters.mjs";
 import { Badge, Copy, Empty, Panel, Problem, Search } from "../parts.mjs";
 import { count, plural, time, visible } from "../text.mjs";
 import { Download, Progress } from "./download.mjs";
+import { Redrive, useOriginal } from "./redrive.mjs";
 import { Send } from "./send.mjs";
 
 const PAGE = 50;
@@ -63,19 +64,22 @@ const Whole = ({ data, root, pick }) =>
 
 const linkTo = (topic, place) => `${path`#/topics/${topic.name}`}?partition=${place.partition}&offset=${place.offset}`;
 
-function Details({ topic, record, again, pick }) {
+function Details({ topic, record, again, sendBack, pick }) {
+  const letter = letterOf(record.headers);
+  const original = useOriginal(record, letter);
+  const content = original.record ?? record;
   const link = linkTo(topic, record);
   const text = (data) => (data === null ? "" : typeof data === "object" ? data.base64 : data);
   const part = (title, name) => {
-    const { json, schema, problem } = record.decoded?.[name] ?? {};
-    const data = json ?? record[name];
+    const { json, schema, problem } = content.decoded?.[name] ?? {};
+    const data = json ?? content[name];
     return html`<h2>
         ${title}${schema && html`<${Badge}>schema ${visible(schema)}<//>`}${data !== null && html`<${Copy} text=${text(data)} />`}
       </h2>
       ${problem && html`<p class="letter">Not decoded: ${visible(problem)}</p>`}
       <${Whole} data=${data} root=${name} pick=${pick} />`;
   };
-  const letter = letterOf(record.headers);
+  const headers = [...(original.record?.headers ?? []), ...record.headers];
   return html`<div class="detail">
     <p class="about">
       <span>${record.timestamp < 0 ? "No time" : new Date(record.timestamp).toISOString()}</span>
@@ -88,15 +92,16 @@ function Details({ topic, record, again, pick }) {
     html`<p class="letter">
       A dead letter: ${visible(letter.who) || "a consumer"} could not process
       ${" "}<a href=${`${path`#/topics/${letter.topic}`}?${new URLSearchParams({ partition: letter.partition, offset: letter.offset })}`}><bdi>${visible(letter.topic)}</bdi></a>, partition ${visible(letter.partition)}, offset
-      ${" "}${visible(letter.offset)}. ${visible(letter.why)}
+      ${" "}${visible(letter.offset)}${letter.tries && `, in ${plural(Number(letter.tries), "delivery", "deliveries")}`}. ${visible(letter.why)}
+      ${" "}${original.note}${" "}<button class="small" onClick=${sendBack}>Send back</button>
     </p>`}
     ${part("Key", "key")}${part("Value", "value")}
-    ${record.headers.length > 0 &&
+    ${headers.length > 0 &&
     html`<h2>Headers</h2>
       <div class="scroll">
         <table aria-label="Headers">
           <tbody>
-            ${record.headers.map((each) => html`<tr>
+            ${headers.map((each) => html`<tr>
               <td><bdi>${visible(each.name)}</bdi></td>
               <td class="code">
                 ${typeof each.value === "string" && each.value
@@ -110,16 +115,20 @@ function Details({ topic, record, again, pick }) {
   </div>`;
 }
 
-function Row({ topic, record, text, opened, again, pick }) {
+function Row({ topic, record, text, opened, again, sendBack, pick }) {
   const [open, setOpen] = useState(opened);
+  const letter = letterOf(record.headers);
   return html`<li class=${opened && "chosen"}>
     <button class="record" aria-expanded=${open} onClick=${() => setOpen(!open)}>
       <span class="when">${time(record.timestamp, { exact: true })}</span>
       <span class="place">${record.partition} · ${count(record.offset)}</span>
       <span class="key code"><bdi>${previewOf(record, "key", text)}</bdi></span>
-      <span class="what code"><bdi>${previewOf(record, "value", text)}</bdi></span>
+      <span class="what code">
+        ${letter && html`<${Badge} tone="warn">${visible(`${letter.topic}-${letter.partition}@${letter.offset}: ${letter.why.slice(0, 60)}`)}<//>`}
+        ${!(letter && record.value === null) && html`<bdi>${previewOf(record, "value", text)}</bdi>`}
+      </span>
     </button>
-    ${open && html`<${Details} topic=${topic} record=${record} again=${again} pick=${pick} />`}
+    ${open && html`<${Details} topic=${topic} record=${record} again=${again} sendBack=${sendBack} pick=${pick} />`}
   </li>`;
 }
 
@@ -327,6 +336,7 @@ export function Messages({ topic, may }) {
   };
   const chosen = (record) => offset !== undefined && query.partition === String(record.partition) && offset === String(record.offset);
   const gone = offset && query.partition && !found.busy && found.rows.length > 0 && !find && !chosen(found.rows[0]);
+  const letters = found.rows.filter((record) => letterOf(record.headers));
   const sent = (place) => {
     setPlaced(place);
     if (!live && newest) found.follow();
@@ -338,6 +348,7 @@ export function Messages({ topic, may }) {
         ${live && newest ? "Live: on" : "Live: off"}
       </button>
       <div class="actions">
+        ${letters.length > 0 && html`<button onClick=${() => setDialog({ letters })}>Send ${plural(letters.length, "dead letter")} back</button>`}
         <button onClick=${() => setDialog({ download: true })}>Download</button>
         <button class="primary" ...${may("topic", "write")} onClick=${() => setDialog({})}>Send a message</button>
       </div>
@@ -369,7 +380,8 @@ export function Messages({ topic, may }) {
       </div>
       <ul class="records" aria-label="Messages">
         ${found.rows.map((each) => html`<${Row} key=${`${each.partition}-${each.offset}`} topic=${topic} record=${each}
-          text=${wanted.contains ?? ""} opened=${chosen(each)} again=${() => setDialog({ from: each })} pick=${pick} />`)}
+          text=${wanted.contains ?? ""} opened=${chosen(each)} again=${() => setDialog({ from: each })}
+          sendBack=${() => setDialog({ letters: [each] })} pick=${pick} />`)}
       </ul>
       ${!found.finished && !found.busy && found.rows.length < MOST && html`<button class="more" onClick=${found.more}>Show more</button>`}
     <//>`}
@@ -383,6 +395,7 @@ export function Messages({ topic, may }) {
           : "Send one here, or start a producer. New messages appear at once while “Live” is on."}
     <//>`}
     ${dialog?.download && html`<${Download} topic=${topic} wanted=${wanted} close=${() => setDialog(null)} />`}
-    ${dialog && !dialog.download &&
+    ${dialog?.letters && html`<${Redrive} topic=${topic} records=${dialog.letters} close=${() => setDialog(null)} />`}
+    ${dialog && !dialog.download && !dialog.letters &&
     html`<${Send} topic=${topic} from=${dialog.from} close=${() => setDialog(null)} sent=${sent} />`}`;
 }
