@@ -192,6 +192,40 @@ def test_delayed_records_are_shown_and_delivered_at_once(page: Browser, node: st
     page.shows("tomorrow")
 
 
+def test_a_dead_letter_shows_its_original_and_goes_back(page: Browser, node: str, ask: Ask) -> None:
+    for name in ("bills", "dlq.bills"):
+        ask("POST", "/v1/topics", {"name": name})
+    ask(
+        "POST",
+        "/v1/topics/bills/records",
+        {"records": [{"value": "unpaid", "headers": [{"name": "trace", "value": "t-17"}]}]},
+    )
+    origin = {
+        "topic": "bills",
+        "partition": "0",
+        "offset": "0",
+        "group": "payer",
+        "delivery.count": "5",
+        "message": HOSTILE,
+    }
+    headers = [{"name": f"__dlq.errors.{name}", "value": value} for name, value in origin.items()]
+    ask("POST", "/v1/topics/dlq.bills/records", {"records": [{"value": None, "headers": headers}]})
+    log_in(page, node, "admin", PASSWORD)
+    page.shows("User:admin on node 1")
+    page.problems()  # the login began with a refusal
+    page.go("#/topics/dlq.bills")
+    page.shows("bills-0@0: <img")
+    page.click("button.record")
+    page.shows("payer could not process", "5 deliveries", "unpaid", "t-17")
+    page.click("button", "Send 1 dead letter back")
+    page.click("dialog button", "Send back")
+    page.shows("1 of 1 dead letter sent back")
+    assert [record["value"] for record in ask("GET", "/v1/topics/bills/partitions/0/records")["records"]] == [
+        "unpaid"
+    ] * 2
+    assert page.problems() == []
+
+
 def test_users_are_added_and_deleted(page: Browser, node: str, ask: Ask) -> None:
     log_in(page, node, "admin", PASSWORD)
     page.shows("User:admin on node 1")
