@@ -189,6 +189,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "new records of {{ $labels.topic }}-{{ $labels.partition }} no longer reach the former source: see sprawl-admin link describe"
+      - alert: SprawlLinkDiffers
+        expr: sprawl_link_findings > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "the link {{ $labels.link }} leaves out something of its source: see sprawl-admin link verify"
       - alert: SprawlTableLate
         expr: sprawl_table_lag_seconds > 10 * sprawl_table_target_seconds
         for: 1m

@@ -30,6 +30,7 @@ from sprawl.wire.client import (
     VersionRange,
 )
 from sprawl.wire.sasl import SaslError, prove
+from sprawl_protocol.layout import UnsupportedField
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
     ApiVersionsRequest,
@@ -106,6 +107,8 @@ class Session:
             newest = client.version_for(type(message))
             chosen = newest if version is None else min(version, newest)
             return await client.request(message, chosen, timeout=timeout, expect=answer)
+        except UnsupportedField as problem:
+            raise ClusterRefusedError(f"The broker is too old for this command: {problem}.") from None
         except ClientError as problem:
             raise refusal_of(problem) from problem
 
@@ -237,6 +240,11 @@ class Session:
     def offers(self, request: type[Request]) -> bool:
         """Returns True if the broker announces this request."""
         return int(request.API_KEY) in self._client.versions
+
+    def version_of(self, request: type[Request]) -> int:
+        """Returns the newest version of a request that both sides know. Raises `ClusterRefusedError`."""
+        self.must_offer(request)
+        return self._client.version_for(request)
 
     def must_offer(self, request: type[Request]) -> None:
         """Checks that the broker announces a request to which it would otherwise answer with nothing. Raises

@@ -316,6 +316,9 @@ class CallerQueries:
     def offers(self, request: type[Request]) -> bool:
         return True
 
+    def version_of(self, request: type[Request]) -> int:
+        return request.MAX_VERSION
+
     def must_offer(self, request: type[Request]) -> None:
         """Does nothing, because this node knows all requests."""
 

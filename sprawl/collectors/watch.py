@@ -124,6 +124,12 @@ class Watch:
         measure_tables(registry, lambda: services.tables.service)
         measure_delays(registry, lambda: services.delays.service)
         measure_links(registry, lambda: services.mirrors.service)
+        registry.table(
+            "sprawl_link_findings",
+            "Lasting findings of `link verify` for which an operator must act. The controller reports them.",
+            ("link",),
+            lambda: [((link,), len(findings)) for link, findings in self._link_findings().items()],
+        )
         self.foreseen: ExpectedLoadMetrics | None = None
         if services.balancer.load_monitor is not None:
             measure_forecast(registry, services.balancer.load_monitor, services.image, clock.wall_ms)
@@ -206,6 +212,11 @@ class Watch:
         kind, severity = "alert" if change.firing else "alert-over", str(alert.severity)
         self._services.metadata.events.note(kind, subject, alert.text, alert=alert.name, severity=severity)
 
+    def _link_findings(self) -> dict[str, list[str]]:
+        verifier = self._services.mirrors.verifier
+        alerts = {} if verifier is None else verifier.alerts()
+        return {link: [str(finding) for finding in findings] for link, findings in alerts.items()}
+
     async def _readings(self) -> Readings:
         ailments = await finish_in_turns(self.partitions.counting_ailments())
         scaling, tables = self._services.balancer.scaling, self._services.tables.service
@@ -262,6 +273,7 @@ class Watch:
             connections_full=self._services.listeners.admission.full,
             throttled=self.quotas.throttled,
             table_lags={} if tables is None else tables.lags(),
+            link_findings=self._link_findings(),
             link_lags={} if mirrors is None else mirrors.lags(),
             stopped_mirrors={} if mirrors is None else mirrors.stopped(),
             left_behind={} if mirrors is None else mirrors.left_behind(),

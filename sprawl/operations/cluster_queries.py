@@ -61,6 +61,10 @@ class ClusterQueries(Protocol):
         """Returns True if brokers announce this request."""
         ...
 
+    def version_of(self, request: type[Request]) -> int:
+        """Returns the newest version of a request that brokers know. Raises `ClusterRefusedError`."""
+        ...
+
     def must_offer(self, request: type[Request]) -> None:
         """Raises `ClusterRefusedError` if brokers do not announce this request."""
         ...

@@ -67,6 +67,8 @@ DESCRIBE: Final[Mapping[str, tuple[Callable[[list[str]], Request], type[Response
 """Requests and responses that describe the groups of each kind. Most groups are classic."""
 _NAMES_TOPICS: Final = 9
 """The last version of OffsetFetch that names topics; newer ones want their ids."""
+_SEVERAL_GROUPS: Final = 8
+"""The first version that takes several groups. Redpanda, and Kafka before 3.0, do not have it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -325,17 +327,25 @@ async def committed(
 ) -> dict[str, dict[Partition, OffsetFetchResponsePartitions]]:
     """Returns the committed offsets of the groups that this broker still coordinates. Raises `ClusterRefusedError` if a
     single group is refused."""
-    request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=name, topics=None) for name in names])
-    answer = await cluster.ask(request, OffsetFetchResponse, coordinator, version=_NAMES_TOPICS)
-    _refuse_one(names, [each.error_code for each in answer.groups])
+    groups: dict[str, Any] = {}
+    if cluster.version_of(OffsetFetchRequest) >= _SEVERAL_GROUPS:
+        request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=name, topics=None) for name in names])
+        answer = await cluster.ask(request, OffsetFetchResponse, coordinator, version=_NAMES_TOPICS)
+        groups = {group.group_id: group for group in answer.groups}
+    else:
+        for name in names:
+            groups[name] = await cluster.ask(
+                OffsetFetchRequest(group_id=name, topics=None), OffsetFetchResponse, coordinator
+            )
+    _refuse_one(names, [group.error_code for group in groups.values()])
     return {
-        group.group_id: {
-            (topic.name, each.partition_index): each
+        name: {
+            (topic.name, partition.partition_index): partition
             for topic in group.topics
-            for each in topic.partitions
-            if each.committed_offset >= 0
+            for partition in topic.partitions
+            if partition.committed_offset >= 0
         }
-        for group in answer.groups
+        for name, group in groups.items()
         if not group.error_code
     }
 

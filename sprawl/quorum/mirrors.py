@@ -169,16 +169,6 @@ def check_mirror_settings(topic: str, before: Mapping[str, str], after: Mapping[
         )
 
 
-def promoted_from(own: Mapping[str, str]) -> tuple[str, list[int]]:
-    """Returns the former link of a promoted topic, and its ends. The link is empty for all other topics."""
-    topic = LinkedTopic.of(own)
-    return topic.link if topic.is_promoted else "", list(topic.ends)
-
-
-def has_failed_over(own: Mapping[str, str]) -> bool:
-    return LinkedTopic.of(own).state is MirrorState.FAILED_OVER
-
-
 def kept_settings(own: Mapping[str, str]) -> dict[str, str]:
     """Returns the settings of a topic that stay if a client resets all."""
     kept = FOLLOWED | LINKS_OWN if LINK in own else LINKS_OWN

@@ -163,7 +163,7 @@ class RegistryLeader:
     def _prepare(self, request: RestRequest, access: SubjectAccess) -> tuple[Mapping[str, Any], list[KeyValue]]:
         """Returns the answer and the records to write. All work on large schemas happens here, in a thread."""
         answer, state = self._decide(request, access), self._log.state
-        pairs = [(state.stored_key(each.key), each.encoded_value()) for each in answer.records]
+        pairs = [pair for record in answer.records for pair in state.to_store(record)]
         return {"status": answer.status, "body": answer.body}, pairs
 
     def _decide(self, request: RestRequest, access: SubjectAccess) -> RestAnswer:

@@ -5,12 +5,13 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any, Final
 from uuid import UUID
 
-from sprawl.registry.stored_records import JsonObject, RegisteredSchema, StoredKey, StoredKind, read_key
+from sprawl.registry.stored_records import JsonObject, RegisteredSchema, SchemaRecord, StoredKey, StoredKind, read_key
 from sprawl.registry.subject_name import GLOBAL_CONTEXT, SubjectName
 
 DEFAULT_LEVEL: Final = "BACKWARD"
@@ -36,6 +37,9 @@ class RegistryState:
         self._by_guid: dict[tuple[str, UUID], int] = {}
         self._referring: dict[tuple[str, int], set[tuple[str, int]]] = {}
         self._spellings: dict[StoredKey, bytes] = {}
+        self._numbered_keys: dict[int, bytes] = {}
+        """Redpanda's keys, by the offset (`seq`) that their writer expected."""
+        self._numbered_spellings: dict[StoredKey, set[bytes]] = {}
 
     # -- records ------------------------------------------------------------------------------------------------------
 
@@ -52,8 +56,8 @@ class RegistryState:
             if value is not None:
                 self.associations[key] = value
             return
-        if key != found.encoded():
-            self._spellings[found] = key
+        if key != found.encoded() and not self._note_spelling(found, key, is_deletion=value is None):
+            return
         if value is None:
             self._delete(found)
             return
@@ -78,6 +82,18 @@ class RegistryState:
                 for context, highest in (value.get(_MAX_IDS) or {}).items():
                     self.max_ids[context] = max(self.max_ids.get(context, 0), int(highest))
 
+    def _note_spelling(self, key: StoredKey, spelling: bytes, *, is_deletion: bool) -> bool:
+        """Returns False for a record that Redpanda ignores: two of its nodes wrote at once, and it came second."""
+        number = json.loads(spelling).get("seq")
+        if number is None:
+            self._spellings[key] = spelling
+        elif is_deletion:
+            self._numbered_spellings.get(key, set()).discard(spelling)
+        else:
+            self._numbered_spellings.setdefault(key, set()).add(spelling)
+            return self._numbered_keys.setdefault(number, spelling) == spelling
+        return True
+
     def _delete(self, key: StoredKey) -> None:
         match key.kind:
             case StoredKind.SCHEMA:
@@ -89,10 +105,13 @@ class RegistryState:
             case StoredKind.CONTEXT:
                 self.contexts.discard(str(key.subject))
 
-    def stored_key(self, key: StoredKey) -> bytes:
-        """Returns the key as it stands in the topic. Compaction compares bytes, and other registries spell it
-        differently."""
-        return self._spellings.get(key) or key.encoded()
+    def to_store(self, record: SchemaRecord) -> list[tuple[bytes, bytes | None]]:
+        """Returns keys and values for the topic. Compaction compares bytes, and registries spell keys differently.
+
+        Redpanda has another key for each write, so a deletion needs a tombstone for each of these keys."""
+        value = record.encoded_value()
+        numbered = sorted(self._numbered_spellings.get(record.key, ())) if value is None else []
+        return [(key, value) for key in (*numbered, self._spellings.get(record.key) or record.key.encoded())]
 
     def highest_ids(self) -> JsonObject:
         """Returns a value for `NOOP` that keeps the ids of permanently deleted schemas from being given again."""

@@ -90,6 +90,8 @@ class Readings:
     """Topics that no longer follow another cluster, or are stale, with link and reason; known on the controller."""
     left_behind: Mapping[tuple[str, int], tuple[str, str]] = field(default_factory=dict)
     """Promoted partitions that no longer reach their former source, with the link and the reason."""
+    link_findings: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """Lasting differences from the source for which an operator must act, by link; known on the controller."""
     stuck_share_groups: Mapping[str, str] = field(default_factory=dict)
     """Share groups that get no further records of a partition led by this node, with the record that they wait for."""
     late_deliveries: Mapping[str, str] = field(default_factory=dict)

@@ -290,6 +290,15 @@ def link_stopped(readings: Readings) -> Iterator[ActiveCondition]:
         yield ActiveCondition(topic, 1, text)
 
 
+def link_differs(readings: Readings) -> Iterator[ActiveCondition]:
+    """Holds if something of another cluster is not copied, and will not be without an operator."""
+    for link, findings in readings.link_findings.items():
+        if findings:
+            others = f" and {len(findings) - 1} more" if len(findings) > 1 else ""
+            text = f"{findings[0]}. `sprawl-admin link verify {link}` shows this finding{others}"
+            yield ActiveCondition(link, len(findings), text)
+
+
 def link_left_behind(readings: Readings) -> Iterator[ActiveCondition]:
     """Holds if a promoted topic no longer gets its records at its former source."""
     for (topic, partition), (link, reason) in readings.left_behind.items():
@@ -425,6 +434,7 @@ def built_in() -> list[AlertRule]:
         AlertRule("SprawlLinkLagging", WARNING, 60.0, link_lagging),
         AlertRule("SprawlLinkStopped", WARNING, 0.0, link_stopped),
         AlertRule("SprawlLinkLeftBehind", WARNING, 0.0, link_left_behind),
+        AlertRule("SprawlLinkDiffers", WARNING, 0.0, link_differs),
         AlertRule("SprawlTableLate", WARNING, 60.0, table_late),
         AlertRule("SprawlLagGrowing", WARNING, 300.0, LagGrowing(60.0)),
         AlertRule("SprawlShareGroupStuck", WARNING, 60.0, share_group_stuck),

@@ -24,8 +24,9 @@ class AskedRegistry:
         path, _, query = target.partition("?")
         request = RestRequest(method, path, query, "" if body is None else json.dumps(body))
         answer = RegistryApi(self.state, "the-cluster", "1").answer(request, self.access)
-        for each in answer.records:
-            self.append(self.state.stored_key(each.key), each.encoded_value())
+        for record in answer.records:
+            for key, value in self.state.to_store(record):
+                self.append(key, value)
         return answer.status, json.loads(answer.body) if answer.body else None
 
     def append(self, key: bytes, value: bytes | None) -> None:

@@ -208,6 +208,20 @@ def test_a_key_of_another_registry_is_deleted_as_it_was_written() -> None:
     assert registry.topic[-1] == (key, None)
 
 
+def test_of_two_records_that_redpanda_wrote_at_once_the_first_counts() -> None:
+    registry = AskedRegistry()
+    for seq, subject, number, schema in ((0, "a", 1, "string"), (0, "b", 1, "long"), (2, "b", 2, "long")):
+        key = {"keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1, "seq": seq, "node": 0}
+        value = {"subject": subject, "version": 1, "id": number, "schema": f'"{schema}"', "deleted": False}
+        registry.append(json.dumps(key).encode(), json.dumps(value).encode())
+        assert registry.get("/schemas/ids/1")["schema"] == '"string"'
+    assert registry.get("/subjects/b/versions/1")["id"] == 2
+    registry.ask("DELETE", "/subjects/b/versions/1")
+    assert b"seq" not in registry.topic[-1][0], "Redpanda would ignore it"
+    registry.ask("DELETE", "/subjects/b/versions/1?permanent=true")
+    assert not [key for key, value in dict(registry.topic).items() if value and json.loads(key).get("subject") == "b"]
+
+
 def test_access_to_a_subject_is_that_to_its_topic() -> None:
     class OnlyOrders(AllowAll):
         def authorize(self, requester: Any, operation: Operation, resource: Resource, *, quiet: bool = False) -> bool:

@@ -1,0 +1,58 @@
+"""Commands and links meet a source with the API versions of Redpanda."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+from typer.testing import CliRunner
+
+from compat_tests.admin.redpanda_relay import WITH_TOPIC_IDS, WITHOUT_TOPIC_IDS, redpanda_relay
+from compat_tests.admin.test_link import until
+from compat_tests.brokers import is_kafka
+from compat_tests.conftest import StartBroker
+from sprawl.admin import cli
+
+pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")
+
+
+def admin(bootstrap: str, line: str, code: int | None = 0) -> Any:
+    result = CliRunner().invoke(cli.app, [*line.split(), "-b", bootstrap], catch_exceptions=False)
+    assert code in (None, result.exit_code), f"{line}: {result.output}"
+    return result
+
+
+def test_a_move_from_redpanda_is_verified_before_each_step(start_broker: StartBroker) -> None:
+    with redpanda_relay() as relay:
+        relay.broker = start_broker({"advertised.listeners": f"PLAINTEXT://{relay.address}"}).bootstrap
+        source = relay.address
+        here = start_broker({}).bootstrap
+        relay.versions = WITHOUT_TOPIC_IDS
+        admin(source, "topic create orders --partitions 1")
+        for value in "abc":
+            admin(source, f"topic produce orders --value {value}")
+        admin(source, "group seek billing --topic orders --to-offset 2 --yes")
+        assert json.loads(admin(source, "group describe billing").stdout)["partitions"][0]["lag"] == 1
+        assert "billing" in admin(source, "group list").output
+        assert "the source has no topic ids" in admin(here, f"link create old --from {source} --yes", 1).output
+
+        relay.versions = WITH_TOPIC_IDS
+        admin(here, f"link create old --from {source} --set writes=forward --yes")
+        until(lambda: admin(here, "link verify old", None).exit_code == 0)
+        verified = json.loads(admin(here, "link verify old").stdout)
+        assert (verified["topics"], verified["groups"], verified["equal_records"]) == (1, 1, 3)
+        admin(here, "topic produce orders --value forwarded")
+
+        admin(here, "link pause old")
+        assert "MATTERS  link old: is paused" in admin(here, "link verify old -o table", 7).output
+        assert "Nothing was promoted. link old: is paused" in admin(here, "link promote old --all --yes", 1).output
+        admin(here, "link resume old")
+        until(lambda: admin(here, "link promote old --all --quiet 0 --yes", None).exit_code == 0)
+        admin(here, "topic produce orders --value promoted")
+        until(lambda: json.loads(admin(here, "link verify old", None).stdout)["equal_records"] == 5)
+
+        admin(source, "topic alter orders --partitions 2")
+        assert "has 2 partitions at the source" in admin(here, "link delete old --yes", 1).output
+        assert "link verify old" in admin(here, "link describe old -o table").output
+        admin(here, "link delete old --yes --force")
