@@ -186,13 +186,13 @@ def read_header(buf: Buffer, pos: int = 0) -> BatchHeader:
 
 def headers(buf: Buffer) -> list[tuple[int, BatchHeader]]:
     """Position and header of each batch in `buf`, which holds whole batches only. Raises `ProtocolError`."""
-    found = []
+    batch_headers = []
     pos = 0
     while pos < len(buf):
         header = read_header(buf, pos)
-        found.append((pos, header))
+        batch_headers.append((pos, header))
         pos += header.size
-    return found
+    return batch_headers
 
 
 def in_a_row(buf: memoryview, pos: int, end: int, due: int, epoch: int, until: int) -> tuple[int, int]:
@@ -307,14 +307,14 @@ def with_records(batch: Buffer, header: BatchHeader, records: Iterable[Buffer], 
 
     2 us, because nothing of the header is packed anew but what differs.
     """
-    found = bytearray(batch[:HEADER_SIZE])
-    for each in records:
-        found += each
-    _LENGTH.pack_into(found, _LENGTH_AT, len(found) - LOG_OVERHEAD)
-    _ATTRIBUTES.pack_into(found, CRC_FROM, header.attributes & ~CODEC_MASK)
-    _LENGTH.pack_into(found, _COUNT_AT, count)
-    _CRC.pack_into(found, _CRC_AT, crc32c(memoryview(found)[CRC_FROM:]))
-    return found
+    rebuilt = bytearray(batch[:HEADER_SIZE])
+    for record in records:
+        rebuilt += record
+    _LENGTH.pack_into(rebuilt, _LENGTH_AT, len(rebuilt) - LOG_OVERHEAD)
+    _ATTRIBUTES.pack_into(rebuilt, CRC_FROM, header.attributes & ~CODEC_MASK)
+    _LENGTH.pack_into(rebuilt, _COUNT_AT, count)
+    _CRC.pack_into(rebuilt, _CRC_AT, crc32c(memoryview(rebuilt)[CRC_FROM:]))
+    return rebuilt
 
 
 def pack_batch(

@@ -546,14 +546,14 @@ class _BuilderEmitter(_Emitter):
         self.line(f"        {self.out} = bytearray()")
 
     def sequence(self, content: Sequence, source: str, name: str) -> None:
-        items, one = self.var("d"), self.var("e")
+        items, element = self.var("d"), self.var("e")
         self.line(f"{items} = {source}")
         self.length(content, items, name)
         self.line(f"if {items}:")
         self.depth += 1
-        self.line(f"for {one} in {items}:")
+        self.line(f"for {element} in {items}:")
         self.depth += 1
-        self.value(content.element, one, name)
+        self.value(content.element, element, name)
         self.flush()
         self.depth -= 2
 
@@ -563,8 +563,8 @@ class _BuilderEmitter(_Emitter):
         if not layout.tags.known:
             self.line(f"{self.out}.append(0)")
             return
-        found = self.var("tags")
-        self.line(f"{found} = []")
+        tag_count = self.var("tags")
+        self.line(f"{tag_count} = []")
         outer, outer_in_tag = self.out, self.in_tag
         for number, (field, content) in layout.tags.known.items():
             variable = self.var("v")
@@ -576,15 +576,15 @@ class _BuilderEmitter(_Emitter):
             self.line(f"{self.out} = bytearray()")
             self.value(content, variable, field.name)
             self.flush()
-            self.line(f"{found}.append(({number}, {self.out}))")
+            self.line(f"{tag_count}.append(({number}, {self.out}))")
             self.depth -= 1
             self.out, self.in_tag = outer, outer_in_tag
         tag, data = self.var("tag"), self.var("d")
-        self.line(f"if not {found}: {self.out}.append(0)")
+        self.line(f"if not {tag_count}: {self.out}.append(0)")
         self.line("else:")
         assert max(layout.tags.known) < 128, "each tag takes one byte"
-        self.line(f"    {self.out}.append(len({found}))")
-        self.line(f"    for {tag}, {data} in {found}:")
+        self.line(f"    {self.out}.append(len({tag_count}))")
+        self.line(f"    for {tag}, {data} in {tag_count}:")
         self.line(f"        {self.out}.append({tag})")
         self.line(f"        if len({data}) < 128: {self.out}.append(len({data}))")
         self.line(f"        else: put_varint({self.out}, len({data}))")

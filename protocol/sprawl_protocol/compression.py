@@ -95,12 +95,12 @@ def compress(codec: Codec, data: Buffer, level: int | None = None) -> Buffer:
 def _holds(codec: Codec, packed: Buffer, data: Buffer) -> bool:
     """Compares piece by piece. Two memoryviews would be compared byte by byte, which takes 30 times as long."""
     try:
-        found = _decompressed(codec, packed, len(data), len(data))
+        unpacked = _decompressed(codec, packed, len(data), len(data))
     except ProtocolError:
         return False
     pieces = range(0, len(data), _PIECE)
-    return len(found) == len(data) and all(
-        bytearray(found[at : at + _PIECE]) == data[at : at + _PIECE] for at in pieces
+    return len(unpacked) == len(data) and all(
+        bytearray(unpacked[at : at + _PIECE]) == data[at : at + _PIECE] for at in pieces
     )
 
 
@@ -156,9 +156,9 @@ def _decompress_into(work: Callable[[Any, Any], int], codec: Codec, data: Buffer
     """
     room = min(limit, guess)
     while room <= max(_MAPPED, _FIRST_GUESS * len(data)):
-        found = _in_room(work, codec, data, room)
-        if found is not None:
-            return found
+        output = _in_room(work, codec, data, room)
+        if output is not None:
+            return output
         if room >= limit:
             raise _too_large(codec, data, limit)
         room = min(limit, _GROWTH * room)
@@ -168,17 +168,17 @@ def _decompress_into(work: Callable[[Any, Any], int], codec: Codec, data: Buffer
         size = limit
     if size > limit:
         raise _too_large(codec, data, limit)
-    found = _in_room(work, codec, data, max(size, 1))
-    if found is None:
+    output = _in_room(work, codec, data, max(size, 1))
+    if output is None:
         raise ProtocolError(f"{codec.name.lower()} data of {len(data)} bytes have no certain size")
-    return found
+    return output
 
 
 def _in_room(work: Callable[[Any, Any], int], codec: Codec, data: Buffer, room: int) -> Buffer | None:
     """Returns None if the data become more than `room` bytes. Raises `ProtocolError`."""
     if room <= _MAPPED:
-        found = _attempt(work, codec, data, bytearray(room))
-        return found if found is None or 2 * len(found) >= room else bytes(found)
+        output = _attempt(work, codec, data, bytearray(room))
+        return output if output is None or 2 * len(output) >= room else bytes(output)
     with _one_large:
         space = mmap.mmap(-1, room, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
         return _attempt(work, codec, data, space)

@@ -47,16 +47,20 @@ class Items:
     def of(self, request: Any) -> Iterator[Any]:
         """The items themselves, or their names where a request lists only those."""
         first, *deeper = self.asked.split(".")
-        found = iter(getattr(request, first) or ())
+        items = iter(getattr(request, first) or ())
         for name in deeper:
-            found = (item for each in list(found) for item in getattr(each, name) or ())
-        return found
+            items = (item for parent in list(items) for item in getattr(parent, name) or ())
+        return items
 
     def element(self, response: type[Struct]) -> type[Struct]:
         """Returns the element type of the response's list."""
-        found = _field(response, self.answered)
-        assert found is not None and found.type.element is not None and found.type.element.struct is not None
-        return found.type.element.struct
+        answer_field = _field(response, self.answered)
+        assert (
+            answer_field is not None
+            and answer_field.type.element is not None
+            and answer_field.type.element.struct is not None
+        )
+        return answer_field.type.element.struct
 
     def answer(self, response: type[Struct], item: Any) -> Any:
         """An empty answer to `item`, as an element of `response`'s list."""
@@ -66,10 +70,10 @@ class Items:
         if isinstance(item, str | int):
             setattr(made, next(name for name in names if name not in ("error_code", "error_message")), item)
             return made
-        for each in item.FIELDS:
-            name = self.renamed.get(each.name, each.name)
-            if name in names and (each.name in _IDENTITY or each.name in self.renamed):
-                setattr(made, name, getattr(item, each.name))
+        for field in item.FIELDS:
+            name = self.renamed.get(field.name, field.name)
+            if name in names and (field.name in _IDENTITY or field.name in self.renamed):
+                setattr(made, name, getattr(item, field.name))
         return made
 
     def refusal(self, response: type[Struct], item: Any, version: int, code: int, message: str | None) -> Any:
@@ -78,7 +82,10 @@ class Items:
         has_code = next((name for name in _CODES if _is_in(type(made), name, version)), None)
         if has_code is None:
             assert self.within is not None, f"no error code in {type(made).__name__}"
-            refused = [self.within.refusal(type(made), each, version, code, message) for each in self.within.of(item)]
+            refused = [
+                self.within.refusal(type(made), item_within, version, code, message)
+                for item_within in self.within.of(item)
+            ]
             setattr(made, self.within.answered, refused)
             return made
         for name, value in {has_code: code, **self.refused}.items():
@@ -108,28 +115,30 @@ def refused_items(
 ) -> Response:
     """The response that refuses each item of `request`, whether or not it has a code for all."""
     response: Any = type(request).RESPONSE()
-    for each in lists:
-        refused = [each.refusal(type(response), item, version, code, message) for item in each.of(request)]
-        getattr(response, each.answered).extend(refused)
+    for items in lists:
+        refused = [items.refusal(type(response), item, version, code, message) for item in items.of(request)]
+        getattr(response, items.answered).extend(refused)
     return response  # type: ignore[no-any-return]
 
 
 def can_refuse(kind: type[Request]) -> bool:
     """Returns True if the responses of all versions have a field for errors."""
     versions = range(kind.MIN_VERSION, kind.MAX_VERSION + 1)
-    return all(_refused_one_by_one(kind, each) or _is_in(kind.RESPONSE, "error_code", each) for each in versions)
+    return all(
+        _refused_one_by_one(kind, version) or _is_in(kind.RESPONSE, "error_code", version) for version in versions
+    )
 
 
 def _refused_one_by_one(kind: type[Request], version: int) -> list[Items]:
-    lists = [each for each in kind.ITEMS if version <= each.until]
-    return [each for each in lists if _is_in(kind, each.asked.partition(".")[0], version)]
+    lists = [item for item in kind.ITEMS if version <= item.until]
+    return [items for items in lists if _is_in(kind, items.asked.partition(".")[0], version)]
 
 
 @lru_cache(maxsize=1024)
 def _field(struct: type[Struct], name: str) -> Field | None:
-    return next((each for each in struct.FIELDS if each.name == name), None)
+    return next((field for field in struct.FIELDS if field.name == name), None)
 
 
 def _is_in(struct: type[Struct], name: str, version: int) -> bool:
-    found = _field(struct, name)
-    return found is not None and version in found.versions
+    declared = _field(struct, name)
+    return declared is not None and version in declared.versions

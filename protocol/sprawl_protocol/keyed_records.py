@@ -51,10 +51,10 @@ def with_times_from(content: bytes, count: int, earlier: int) -> Buffer:
     out = bytearray()
     for some in keyed_records(content, count):
         for time, behind, end in zip(some.times, some.behind_times, some.begins[1:], strict=True):
-            told = varint(time + earlier)
-            out += varint(1 + len(told) + end - behind)
+            encoded_time = varint(time + earlier)
+            out += varint(1 + len(encoded_time) + end - behind)
             out += b"\0"
-            out += told
+            out += encoded_time
             out += content[behind:end]
     return out
 
@@ -71,8 +71,8 @@ def _read_in_columns(content: bytes, at: int, count: int) -> KeyedRecords | None
         return None
     places = zip(piece.keys.tolist(), (piece.keys + piece.key_sizes).tolist(), strict=True)
     keys: list[bytes | None] = [content[begin:end] for begin, end in places]
-    for each in (piece.key_sizes < 0).nonzero()[0].tolist():
-        keys[each] = None
+    for keyless in (piece.key_sizes < 0).nonzero()[0].tolist():
+        keys[keyless] = None
     return KeyedRecords(
         [*piece.begins.tolist(), piece.end],
         piece.times.tolist(),

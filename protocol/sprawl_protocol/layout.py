@@ -51,7 +51,7 @@ class Tags(construct.Construct):
         self.known = dict(sorted(known.items()))
 
     def _parse(self, stream: io.BytesIO, context: Any, path: str) -> dict[str, Any]:
-        found: dict[str, Any] = {}
+        values: dict[str, Any] = {}
         count = VARINT.parse_stream(stream)
         if count * 2 > bytes_left(stream):
             raise ProtocolError(f"{count} tagged fields where {bytes_left(stream)} bytes are left")
@@ -65,10 +65,10 @@ class Tags(construct.Construct):
             if tag in self.known:
                 field, content = self.known[tag]
                 inner = io.BytesIO(data)
-                found[field.name] = content._parse(inner, context, path)
+                values[field.name] = content._parse(inner, context, path)
                 if bytes_left(inner):
                     raise ProtocolError(f"{bytes_left(inner)} bytes too many in tagged field {tag}")
-        return found
+        return values
 
     def _build(self, obj: Any, stream: io.BytesIO, context: Any, path: str) -> Any:
         parts = []
@@ -159,11 +159,11 @@ def construct_of(cls: type[Struct], version: int) -> Layout:
 def interpret(cls: type[Struct], buffer: bytes, version: int) -> Struct:
     """Parse by interpretation. Raises `ProtocolError`."""
     stream = io.BytesIO(buffer)
-    found = construct_of(cls, version)._parse(stream, None, "")
+    parsed = construct_of(cls, version)._parse(stream, None, "")
     if bytes_left(stream):
         raise ProtocolError(f"{bytes_left(stream)} bytes behind the end of {cls.__name__}")
-    assert found is not None
-    return found
+    assert parsed is not None
+    return parsed
 
 
 def interpret_build(message: Struct, version: int) -> bytes:

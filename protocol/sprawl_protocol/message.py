@@ -217,8 +217,8 @@ class Struct(metaclass=_Declared):
         return b"".join(self.build(version))
 
     def _values(self) -> Iterator[tuple[str, Any]]:
-        for one in self.FIELDS:
-            yield one.name, getattr(self, one.name)
+        for field in self.FIELDS:
+            yield field.name, getattr(self, field.name)
 
     __hash__ = None  # type: ignore[assignment]
 

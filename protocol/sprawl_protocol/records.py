@@ -139,10 +139,10 @@ def newest_timestamp(buf: Buffer, pos: int, header: BatchHeader) -> int:
     if not header.record_count:
         return newest
     try:
-        found = read_contents(content_of(buf, pos, header), header.record_count, gaps=True)
+        contents = read_contents(content_of(buf, pos, header), header.record_count, gaps=True)
     except ProtocolError:
         return header.base_timestamp
-    return min(max(header.base_timestamp + found.newest, NO_TIMESTAMP), INT64_MAX)
+    return min(max(header.base_timestamp + contents.newest, NO_TIMESTAMP), INT64_MAX)
 
 
 def _field(content: memoryview, at: int, end: int) -> tuple[memoryview | None, int]:
@@ -161,14 +161,14 @@ def read_record_headers(content: memoryview, at: int, end: int) -> tuple[list[tu
     count, at = read_varint(content, at)
     if not 0 <= count <= end - at:
         raise ProtocolError(f"{count} record headers where {end - at} bytes are left")
-    found: list[tuple[str, Buffer | None]] = []
+    record_headers: list[tuple[str, Buffer | None]] = []
     for _ in range(count):
         name, at = _field(content, at, end)
         if name is None:
             raise ProtocolError("a record header without a name")
         value, at = _field(content, at, end)
-        found.append((str(name, "utf-8", _NAME_ERRORS), value))
-    return found, at
+        record_headers.append((str(name, "utf-8", _NAME_ERRORS), value))
+    return record_headers, at
 
 
 # -- building ----------------------------------------------------------------------------------------------------

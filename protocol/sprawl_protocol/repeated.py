@@ -138,12 +138,12 @@ class RepeatedRequests:
         """Requests that were remembered since one was recognized."""
 
     def recognize(self, frame: memoryview) -> RepeatedRequest | None:
-        for each in self._known:
-            if each.take(frame):
+        for known in self._known:
+            if known.take(frame):
                 self._pause = self._fruitless = 0
-                if each is not self._latest:
-                    self._follow(each)
-                return each
+                if known is not self._latest:
+                    self._follow(known)
+                return known
         return None
 
     def note_unknown(self, frame: memoryview, header: FrameHeader, request: Request) -> None:
@@ -194,7 +194,7 @@ def _repeated(frame: memoryview, header: FrameHeader, request: Request) -> Repea
         setattr(owner, name, other)
         encoded.append(request.encode(version))
     setattr(owner, name, value)
-    differing = [at for at, (one, another) in enumerate(zip(*encoded, strict=True)) if one != another]
+    differing = [at for at, (byte, another) in enumerate(zip(*encoded, strict=True)) if byte != another]
     if not differing:  # this version does not have the field
         return RepeatedRequest(data, header, request, data[_HEAD:])
     head, tail = data[_HEAD:body] + encoded[0][: differing[0]], encoded[0][differing[-1] + 1 :]

@@ -67,7 +67,9 @@ class ReadCommitted:
 
     def __init__(self, aborted: Iterable[AbortedTransaction] | None) -> None:
         """`aborted`: what the response says; it names none for a read_uncommitted consumer."""
-        self._ahead = sorted(((each.first_offset, each.producer_id) for each in aborted or ()), reverse=True)
+        self._ahead = sorted(
+            ((transaction.first_offset, transaction.producer_id) for transaction in aborted or ()), reverse=True
+        )
         self._aborting: set[int] = set()
         """Producers whose aborted transaction is open at the present batch."""
 

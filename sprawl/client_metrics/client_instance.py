@@ -139,10 +139,10 @@ class RequestedMetrics:
 
 def read_subscriptions(configs: Mapping[str, Mapping[str, str]]) -> tuple[Subscription, ...]:
     """Parses the settings of all CLIENT_METRICS resources."""
-    found = []
+    subscriptions = []
     for name, settings in configs.items():
         try:
-            found.append(
+            subscriptions.append(
                 Subscription(
                     frozenset(split_list(settings.get(METRICS, ""))),
                     int(settings.get(INTERVAL_MS, DEFAULT_INTERVAL_MS)),
@@ -151,7 +151,7 @@ def read_subscriptions(configs: Mapping[str, Mapping[str, str]]) -> tuple[Subscr
             )
         except ValueError as problem:
             log.warning("client metrics subscription %r: ignored because its settings are invalid: %s", name, problem)
-    return tuple(found)
+    return tuple(subscriptions)
 
 
 def requested_metrics(
@@ -162,10 +162,10 @@ def requested_metrics(
     The shortest interval wins. Subscriptions are CLIENT_METRICS resources of the cluster's metadata. All nodes compute
     the same subscription id for a client, because clients push to whichever node they are connected to.
     """
-    matching = [each for each in subscriptions if each.matches(client)]
-    interval_ms = min((each.interval_ms for each in matching), default=DEFAULT_INTERVAL_MS)
+    matching = [subscription for subscription in subscriptions if subscription.matches(client)]
+    interval_ms = min((subscription.interval_ms for subscription in matching), default=DEFAULT_INTERVAL_MS)
     interval_ms = min(interval_ms, DEFAULT_INTERVAL_MS)
-    prefixes = tuple(sorted({prefix for each in matching for prefix in each.metrics}))
+    prefixes = tuple(sorted({prefix for subscription in matching for prefix in subscription.metrics}))
     if ALL_METRICS in prefixes:
         prefixes = (ALL_METRICS,)
     return RequestedMetrics(_subscription_id(prefixes, interval_ms, instance_id), prefixes, interval_ms)
@@ -173,6 +173,6 @@ def requested_metrics(
 
 def _subscription_id(prefixes: tuple[str, ...], interval_ms: int, instance_id: UUID) -> int:
     """Returns a signed 32-bit number that changes with each argument."""
-    told = f"{instance_id}\n{interval_ms}\n{','.join(prefixes)}"
-    number = crc32(told.encode())
+    text = f"{instance_id}\n{interval_ms}\n{','.join(prefixes)}"
+    number = crc32(text.encode())
     return number - 2**32 if number >= 2**31 else number

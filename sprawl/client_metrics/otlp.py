@@ -197,14 +197,14 @@ class _MetricsReader:
 
     def _resource(self, span: Span) -> Attributes:
         key = self._data[span[0] : span[1]]
-        found = self._resources.get(key)
-        if found is None:
+        resource = self._resources.get(key)
+        if resource is None:
             attributes: dict[str, AttributeValue] = {}
             for tag, part in _fields(self._data, span):
                 if tag == _RESOURCE_ATTRIBUTE:
                     self._add_attribute(part, attributes)
-            found = self._resources[key] = attributes
-        return found
+            resource = self._resources[key] = attributes
+        return resource
 
     def _read_metric(self, span: Span, resource: Attributes) -> None:
         name = description = unit = ""
@@ -262,10 +262,10 @@ class _MetricsReader:
     def _add_attribute(self, span: Span, attributes: dict[str, AttributeValue]) -> None:
         """Lists and maps are left out, because no client of Kafka has any."""
         key = self._data[span[0] : span[1]]
-        found = self._attributes.get(key)
-        if found is None:
-            found = self._attributes[key] = self._read_attribute(span)
-        name, value = found
+        attribute = self._attributes.get(key)
+        if attribute is None:
+            attribute = self._attributes[key] = self._read_attribute(span)
+        name, value = attribute
         if value is None:
             return
         attributes[name] = value
@@ -279,9 +279,9 @@ class _MetricsReader:
             if tag == _KEY:
                 name = _text(self._data, part)
             elif tag == _VALUE:
-                for inner, found in _fields(self._data, part):
+                for inner, content in _fields(self._data, part):
                     read = _VALUES.get(inner)
-                    value = value if read is None else read(self._data, found)
+                    value = value if read is None else read(self._data, content)
         return name, value
 
 

@@ -225,7 +225,7 @@ def logins_on(
     under which a key was set. Raises `ConfigError`."""
     enabled = own.sasl_enabled_mechanisms
     key = "sasl.enabled.mechanisms"
-    unknown = [each for each in enabled if each not in MECHANISMS]
+    unknown = [mechanism for mechanism in enabled if mechanism not in MECHANISMS]
     if unknown or not enabled:
         raise ConfigError(
             names(key),
@@ -243,7 +243,9 @@ def logins_on(
             )
         users = _users(settings(PLAIN).sasl_jaas_config or "", endpoint, names)
     bearer = bearer_rules(settings(OAUTHBEARER), names, insecure=insecure) if OAUTHBEARER in enabled else None
-    return ListenerLogins({each: max(settings(each).connections_max_reauth_ms, 0) for each in enabled}, users, bearer)
+    return ListenerLogins(
+        {mechanism: max(settings(mechanism).connections_max_reauth_ms, 0) for mechanism in enabled}, users, bearer
+    )
 
 
 def _users(jaas: str, endpoint: ListenerEndpoint, names: Callable[[str], str]) -> Mapping[str, str]:
@@ -252,19 +254,21 @@ def _users(jaas: str, endpoint: ListenerEndpoint, names: Callable[[str], str]) -
         modules = parse_jaas(jaas)
     except JaasError as problem:
         raise ConfigError(names("sasl.jaas.config"), "(hidden)", f"{problem}.") from None
-    found: dict[str, str] = {}
-    for each in modules:
-        if each.module.endswith(_PLAIN_MODULE):
-            given = {name.removeprefix(_USER): value for name, value in each.options.items() if name.startswith(_USER)}
-            found.update(given)
-    if not found:
+    users: dict[str, str] = {}
+    for module in modules:
+        if module.module.endswith(_PLAIN_MODULE):
+            passwords = {
+                name.removeprefix(_USER): value for name, value in module.options.items() if name.startswith(_USER)
+            }
+            users.update(passwords)
+    if not users:
         raise ConfigError(
             names("sasl.jaas.config"),
             None,
             f"PLAIN needs users on listener {endpoint.name}: set listener.name.{endpoint.name.lower()}.plain."
             f'sasl.jaas.config to `{_PLAIN_MODULE} required user_alice="PASSWORD";`.',
         )
-    return found
+    return users
 
 
 _FLAGS: Final = frozenset({"required", "requisite", "sufficient", "optional"})
@@ -326,22 +330,22 @@ class _JaasReader:
 
     def take(self, pattern: re.Pattern[str] | str) -> re.Match[str] | None:
         """Moves behind the match and the space that follows it."""
-        found = re.compile(pattern).match(self._text, self._at)
-        if found is not None:
-            self._at = (_SPACE.match(self._text, found.end()) or found).end()
-        return found
+        matched = re.compile(pattern).match(self._text, self._at)
+        if matched is not None:
+            self._at = (_SPACE.match(self._text, matched.end()) or matched).end()
+        return matched
 
     def word(self, expected: str) -> str:
-        found = self.take(_WORD)
-        if found is None:
+        word = self.take(_WORD)
+        if word is None:
             raise JaasError(f"{expected} is missing at character {self._at + 1}")
-        return found[0]
+        return word[0]
 
     def value(self, option: str) -> str:
-        found = self.take(_VALUE)
-        if found is None:
+        value = self.take(_VALUE)
+        if value is None:
             raise JaasError(f"the option {option} has no value, or a quote is not closed")
-        return found[3] or _ESCAPE.sub(lambda escape: _ESCAPES.get(escape[1], escape[1]), found[1] or found[2] or "")
+        return value[3] or _ESCAPE.sub(lambda escape: _ESCAPES.get(escape[1], escape[1]), value[1] or value[2] or "")
 
 
 _AUTHORIZERS: Final = frozenset(
@@ -358,7 +362,7 @@ _PRINCIPAL: Final = re.compile(r"[^:]+:.+", re.DOTALL)
 
 def principals_in(text: str) -> frozenset[str]:
     """Splits at semicolons, because the subjects of certificates have commas."""
-    return frozenset(each.strip() for each in text.split(";")) - {""}
+    return frozenset(principal.strip() for principal in text.split(";")) - {""}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -382,7 +386,7 @@ class AccessConfig:
         "`User:admin;User:CN=ops,O=Example;Group:operators`.",
         Allowed(
             "principals such as User:admin, separated by semicolons",
-            lambda text: all(_PRINCIPAL.fullmatch(each) for each in principals_in(text)),
+            lambda text: all(_PRINCIPAL.fullmatch(principal) for principal in principals_in(text)),
         ),
     )
     allow_everyone_if_no_acl_found: bool = setting(BOOLEAN, False, "Allows everything on resources without ACLs.")

@@ -108,7 +108,7 @@ class ConsumerGroupConfig(GroupSettingChecks):
         LIST,
         ("uniform", "range"),
         "Assignors that members may request. The first one is the default.",
-        Allowed("a list of uniform, range", lambda value: all(each in _ASSIGNORS for each in value)),
+        Allowed("a list of uniform, range", lambda value: all(name in _ASSIGNORS for name in value)),
     )
     group_consumer_assignment_interval_ms: int = setting(
         INT, 1_000, "Shortest time between two assignments of a group.", between(0, 15_000), dynamic=True
@@ -132,7 +132,7 @@ class ConsumerGroupConfig(GroupSettingChecks):
 
     @property
     def consumer_group_assignors(self) -> tuple[str, ...]:
-        return tuple(dict.fromkeys(_ASSIGNORS[each] for each in self.group_consumer_assignors))
+        return tuple(dict.fromkeys(_ASSIGNORS[name] for name in self.group_consumer_assignors))
 
     @property
     def consumer_group_timeouts(self) -> tuple[int, int]:

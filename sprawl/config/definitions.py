@@ -224,12 +224,12 @@ def setting(
 def definitions_of(settings: type[Any]) -> dict[str, Definition]:
     """Every key that a settings dataclass declares, by name, in order; its own before those it inherits."""
     fields = {field.name: field for field in dataclasses.fields(settings)}
-    found: dict[str, Definition] = {}
-    for each in (name for kind in settings.__mro__ for name in inspect.get_annotations(kind)):
-        if each in fields and _KEY in fields[each].metadata:
-            name = each.replace("__", "-").replace("_", ".")
-            found[name] = dataclasses.replace(fields[each].metadata[_KEY], name=name)
-    return found
+    definitions: dict[str, Definition] = {}
+    for attribute in (name for kind in settings.__mro__ for name in inspect.get_annotations(kind)):
+        if attribute in fields and _KEY in fields[attribute].metadata:
+            name = attribute.replace("__", "-").replace("_", ".")
+            definitions[name] = dataclasses.replace(fields[attribute].metadata[_KEY], name=name)
+    return definitions
 
 
 def attribute(name: str) -> str:

@@ -117,8 +117,8 @@ _INTERNAL: Final = (
 )
 
 GROUP_DEFINITIONS: Final[Mapping[str, Definition]] = {
-    **{one.name: one for one in _DEFINITIONS},
-    **{one.name: replace(one, internal=True) for one in _INTERNAL},
+    **{definition.name: definition for definition in _DEFINITIONS},
+    **{definition.name: replace(definition, internal=True) for definition in _INTERNAL},
 }
 
 
@@ -144,10 +144,10 @@ _MILLISECONDS: Final = (86_400_000, 3_600_000, 60_000, 1_000)
 
 def duration_ms(text: str) -> int | None:
     """Parses an ISO 8601 duration such as `PT1H30M` or `P2D`, as Java's `Duration` does. None if it is none."""
-    found = _DURATION.fullmatch(text)
-    if found is None:
+    matched = _DURATION.fullmatch(text)
+    if matched is None:
         return None
-    sign, days, times, hours, minutes, seconds = found.groups()
+    sign, days, times, hours, minutes, seconds = matched.groups()
     parts = (days, hours, minutes, seconds and seconds.replace(",", "."))
     if not any(parts) or (times is not None and not any(parts[1:])):
         return None

@@ -75,8 +75,8 @@ def check_cluster_id(text: str) -> str:
 
 
 def identity_in(state: SmallState) -> Identity | None:
-    found = state.get(_KEY)
-    return None if found is None else Identity(**found)
+    stored = state.get(_KEY)
+    return None if stored is None else Identity(**stored)
 
 
 def establish(state: SmallState, runtime: Runtime, *, node_id: int | None = None, cluster_id: str = "") -> Identity:
@@ -84,27 +84,27 @@ def establish(state: SmallState, runtime: Runtime, *, node_id: int | None = None
 
     Raises `ConfigError`.
     """
-    found = identity_in(state)
-    if found is None:
-        found = Identity(
+    identity = identity_in(state)
+    if identity is None:
+        identity = Identity(
             cluster_id=check_cluster_id(cluster_id) if cluster_id else text_of(new_uuid(runtime.token_bytes)),
             node_id=1 if node_id is None else node_id,
             directory_id=text_of(new_uuid(runtime.token_bytes)),
         )
-        state[_KEY] = asdict(found)
-    if node_id is not None and node_id != found.node_id:
+        state[_KEY] = asdict(identity)
+    if node_id is not None and node_id != identity.node_id:
         raise ConfigError(
             "node.id",
             str(node_id),
-            f"the data directory belongs to node {found.node_id}: use this id, or another directory.",
+            f"the data directory belongs to node {identity.node_id}: use this id, or another directory.",
         )
-    if cluster_id and cluster_id != found.cluster_id:
+    if cluster_id and cluster_id != identity.cluster_id:
         raise ConfigError(
             "cluster id",
             cluster_id,
-            f"the data directory belongs to cluster {found.cluster_id}; use another directory.",
+            f"the data directory belongs to cluster {identity.cluster_id}; use another directory.",
         )
-    return found
+    return identity
 
 
 COPY_FILE: Final = STATE_FILE + ".copy"
@@ -172,16 +172,16 @@ class KeptTwice(SmallState):
         self._rows: dict[str, dict[str, Any]] = {}
         used = [copy for copy in (first, second) if len(copy)]
         for name in sorted({*first, *second}):
-            found = [_read(name, copy) for copy in used if name in copy]
-            rows = [row for row in found if row is not None]
-            if not rows and len(found) < len(used):
+            values = [_read(name, copy) for copy in used if name in copy]
+            rows = [row for row in values if row is not None]
+            if not rows and len(values) < len(used):
                 log.error("%s or its copy has something under the name %r that nobody wrote", STATE_FILE, name)
                 continue
             if not rows:
                 raise OSError(f"what {STATE_FILE} says of {name!r} is damaged. {_WITHOUT}")
             newest = max(rows, key=lambda row: int(row["generation"]))
             behind = max(int(newest["generation"]) - int(row["generation"]) for row in rows)
-            if len(rows) < len(found):
+            if len(rows) < len(values):
                 log.error("%s or its copy is damaged at %r: using the other. Check the disk", STATE_FILE, name)
             elif behind > 1:
                 log.warning(
@@ -236,9 +236,9 @@ def _checksum(name: str, value: Any, generation: int) -> int:
 def _read(name: str, copy: SmallState) -> dict[str, Any] | None:
     """Returns a row, or None if it is damaged. Rows of old versions have no checksum, and rank lowest."""
     try:
-        found = copy[name]
+        value = copy[name]
     except ValueError:
         return None
-    if not isinstance(found, dict) or found.keys() != _ROW:
-        return _row(name, found, 0)
-    return found if found == _row(name, found["value"], found["generation"]) else None
+    if not isinstance(value, dict) or value.keys() != _ROW:
+        return _row(name, value, 0)
+    return value if value == _row(name, value["value"], value["generation"]) else None

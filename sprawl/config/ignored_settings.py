@@ -242,13 +242,13 @@ socket.send.buffer.bytes INT 102400
 
 @cache
 def inert_definitions() -> Mapping[str, Definition]:
-    found: dict[str, Definition] = {}
+    definitions: dict[str, Definition] = {}
     for reason, lines in _KEYS.items():
         for line in lines.split("\n"):
             if line:
                 definition = _definition(line, reason)
-                found[definition.name] = definition
-    return found
+                definitions[definition.name] = definition
+    return definitions
 
 
 def custom_definition(name: str) -> Definition | None:
@@ -338,5 +338,5 @@ def explain(key: str) -> str | None:
 
     A file that has served a Kafka for years is full of them. Returns None if nothing is known of the key.
     """
-    found = _FOREIGN_KEYS.get(key)
-    return found or next((why for beginning, why in _BEGINNINGS.items() if key.startswith(beginning)), None)
+    reason = _FOREIGN_KEYS.get(key)
+    return reason or next((why for beginning, why in _BEGINNINGS.items() if key.startswith(beginning)), None)

@@ -26,15 +26,15 @@ _IDENTIFICATION: Final = "ssl.endpoint.identification.algorithm"
 
 def java_settings(given: Mapping[str, str]) -> dict[str, str]:
     """Returns all settings by the names of Java's clients. A setting with such a name counts for more."""
-    found = {
+    translated = {
         _JAVA_NAMES[name]: value
         for name, value in given.items()
         if name in _JAVA_NAMES and (name, value) != ("ssl.ca.location", _OF_THIS_MACHINE)
     }
-    found |= {name: value for name, value in given.items() if name not in _JAVA_NAMES}
-    certificate, key = found.pop("ssl.certificate.location", ""), found.pop("ssl.key.location", "")
+    translated |= {name: value for name, value in given.items() if name not in _JAVA_NAMES}
+    certificate, key = translated.pop("ssl.certificate.location", ""), translated.pop("ssl.key.location", "")
     if certificate or key:
-        found.setdefault("ssl.keystore.location", ",".join(filter(None, (key, certificate))))
-    if found.get(_IDENTIFICATION) == "none":
-        found[_IDENTIFICATION] = ""
-    return found
+        translated.setdefault("ssl.keystore.location", ",".join(filter(None, (key, certificate))))
+    if translated.get(_IDENTIFICATION) == "none":
+        translated[_IDENTIFICATION] = ""
+    return translated

@@ -79,11 +79,11 @@ def load(
     config = configured(chosen)
     if host_name is not None and not all(endpoint.advertised_host for endpoint in config.all_endpoints):
         host = host_name()
-        told = ",".join(
-            f"{each.name}://{address(each.advertised_host or host, each.advertised_port)}"
-            for each in config.all_endpoints
+        names = ",".join(
+            f"{endpoint.name}://{address(endpoint.advertised_host or host, endpoint.advertised_port)}"
+            for endpoint in config.all_endpoints
         )
-        chosen["advertised.listeners"] = Setting("advertised.listeners", told, "the name of this machine")
+        chosen["advertised.listeners"] = Setting("advertised.listeners", names, "the name of this machine")
         config = configured(chosen)
     return Loaded(config, (*notices_of(chosen), *replaced, *closed_listeners(config)))
 
@@ -136,11 +136,11 @@ def parse_file(path: str, text: str, wrong: list[ConfigError] | None = None) -> 
         try:
             document = tomllib.loads(text)
         except tomllib.TOMLDecodeError as problem:
-            told = f"not a TOML file: {problem}."
+            message = f"not a TOML file: {problem}."
             if "overwrite" in str(problem):
-                told += " A key is there twice, or continues another one, which then needs quotes: "
-                told += '"max.connections" = 9 beside "max.connections.per.ip" = 3.'
-            raise ConfigError(path, None, told) from None
+                message += " A key is there twice, or continues another one, which then needs quotes: "
+                message += '"max.connections" = 9 beside "max.connections.per.ip" = 3.'
+            raise ConfigError(path, None, message) from None
         broker = document.pop("broker", {})
         if not isinstance(broker, dict):
             raise ConfigError("broker", str(broker), "must be a table: [broker].", path)
@@ -221,29 +221,29 @@ def notices_of(chosen: Mapping[str, Setting]) -> Iterator[Notice]:
 
 def closed_listeners(config: BrokerConfig) -> Iterator[Notice]:
     """Controller listeners that stay closed, because the node can serve clients without them."""
-    for each in config.controller_listeners:
-        if isinstance(each, ConfigError):
-            yield Notice(each.key, each.source, f"{each.value} stays closed: {each.problem}")
+    for listener in config.controller_listeners:
+        if isinstance(listener, ConfigError):
+            yield Notice(listener.key, listener.source, f"{listener.value} stays closed: {listener.problem}")
 
 
 def _listener_names(chosen: Mapping[str, Setting]) -> list[str]:
     """Returns the names of the listeners in lower case, those for clients first."""
-    given = {key: setting.value for key, setting in chosen.items()}
-    texts = split_list(given["listeners"]) if "listeners" in given else BROKER_DEFINITIONS["listeners"].default
+    values = {key: setting.value for key, setting in chosen.items()}
+    texts = split_list(values["listeners"]) if "listeners" in values else BROKER_DEFINITIONS["listeners"].default
     assert isinstance(texts, tuple), "a list of listeners"
-    controllers = {name.lower() for name in split_list(given.get("controller.listener.names", ""))}
+    controllers = {name.lower() for name in split_list(values.get("controller.listener.names", ""))}
     return sorted((name_of(text).lower() for text in texts), key=controllers.__contains__)
 
 
 def _overruled(keys: Iterable[str]) -> dict[str, str]:
     """Returns settings that another one overrules. Among synonyms, the finer unit wins, as in Kafka."""
-    found: dict[str, str] = {}
-    given = set(keys)
+    overruled: dict[str, str] = {}
+    present = set(keys)
     meanings = [[synonym.name for synonym in definition.synonyms] for definition in TOPIC_DEFINITIONS.values()]
     for names in [*meanings, ["log.dirs", "log.dir"], ["node.id", "broker.id"]]:
-        first, *others = [name for name in names if name in given] or [""]
-        found.update(dict.fromkeys(others, first))
-    return found
+        first, *others = [name for name in names if name in present] or [""]
+        overruled.update(dict.fromkeys(others, first))
+    return overruled
 
 
 def _unknown(key: str) -> str:
@@ -281,21 +281,23 @@ class Placeholders:
         """Raises `ConfigError`."""
         if "${" not in text:
             return text
-        return _PROVIDED.sub(lambda found: self._value(found, key, source), text)
+        return _PROVIDED.sub(lambda reference: self._value(reference, key, source), text)
 
-    def _value(self, found: re.Match[str], key: str, source: str) -> str:
-        provider, path, name = found[1], found[2], found[3]
+    def _value(self, reference: re.Match[str], key: str, source: str) -> str:
+        provider, path, name = reference[1], reference[2], reference[3]
         if provider == "env":
             value = self._environment.get(name or path)
         elif name is None:
-            raise ConfigError(key, found[0], f"{provider} needs a path and a name: ${{{provider}:PATH:NAME}}.", source)
+            raise ConfigError(
+                key, reference[0], f"{provider} needs a path and a name: ${{{provider}:PATH:NAME}}.", source
+            )
         elif provider == "directory":
             return self._read(f"{path}/{name}").rstrip("\r\n")
         else:
             value = self._in_properties(path, name)
         if value is None:
             what = "no environment variable has this name" if provider == "env" else f"{path} has no key {name}"
-            raise ConfigError(key, found[0], f"{what}.", source)
+            raise ConfigError(key, reference[0], f"{what}.", source)
         return value
 
     def _in_properties(self, path: str, name: str) -> str | None:
@@ -339,8 +341,8 @@ def _decoded(key: str, value: str, variable: str) -> str:
     try:
         return parse_value(value)
     except PropertiesError as problem:
-        told = f"a backslash begins an escape in this variable, so write it twice ({problem})."
-        raise ConfigError(key, "(hidden)", told, variable) from None
+        message = f"a backslash begins an escape in this variable, so write it twice ({problem})."
+        raise ConfigError(key, "(hidden)", message, variable) from None
 
 
 def _ours(environment: Mapping[str, str]) -> Iterator[tuple[int, str, str]]:
@@ -435,14 +437,14 @@ def _without(settings: Mapping[str, Setting], problem: ConfigError) -> dict[str,
         return {key: setting for key, setting in settings.items() if key not in gone}
     name = name_of(problem.value or "")
     kept = {
-        key: [each for each in split_list(settings[key].value) if name_of(each) != name]
+        key: [listener for listener in split_list(settings[key].value) if name_of(listener) != name]
         for key in _LISTENERS
         if key in settings
     }
     rest = {key: setting for key, setting in settings.items() if key not in kept}
     controllers = rest.get("controller.listener.names")
-    others = {name_of(each) for each in split_list(controllers.value)} if controllers else set()
-    if {name_of(each) for each in kept.get("listeners", ())} <= others:
+    others = {name_of(listener) for listener in split_list(controllers.value)} if controllers else set()
+    if {name_of(listener) for listener in kept.get("listeners", ())} <= others:
         return {
             key: setting for key, setting in rest.items() if key != "controller.listener.names"
         }  # the default is right

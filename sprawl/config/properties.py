@@ -34,10 +34,10 @@ _ESCAPES: Final = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 
 def parse_properties(text: str) -> Iterator[PropertyLine]:
     """Raises `PropertiesError`."""
-    for found in entries_and_errors(text):
-        if isinstance(found, PropertiesError):
-            raise found
-        yield found
+    for entry in entries_and_errors(text):
+        if isinstance(entry, PropertiesError):
+            raise entry
+        yield entry
 
 
 def entries_and_errors(text: str) -> Iterator[PropertyLine | PropertiesError]:

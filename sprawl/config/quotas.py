@@ -21,14 +21,14 @@ _HOST_NAME: Final = re.compile(r"(?:[A-Za-z0-9_-]+\.)*(?![0-9]+\.?$)[A-Za-z0-9_-
 @lru_cache(maxsize=16)
 def counts_by_host(text: str) -> dict[str, int] | None:
     """Returns None if the text is malformed. Addresses of IPv6 contain colons, so the last one counts."""
-    found: dict[str, int] = {}
+    counts: dict[str, int] = {}
     for item in filter(None, (part.strip() for part in text.split(","))):
         host, _, count = (part.strip() for part in item.rpartition(":"))
         address = usual_address(host.strip("[]"))
         if not re.fullmatch(r"[0-9]{1,10}", count, re.ASCII) or not (address or _HOST_NAME.fullmatch(host)):
             return None
-        found[address or host.lower()] = int(count)
-    return found
+        counts[address or host.lower()] = int(count)
+    return counts
 
 
 @lru_cache(maxsize=4096)

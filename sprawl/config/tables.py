@@ -60,7 +60,7 @@ class TableConfig:
 
 def column_types(text: str) -> dict[str, str]:
     """Reads `amount double, customer.since timestamptz`. Raises `ValueError`."""
-    found = {}
+    types = {}
     for each in filter(None, map(str.strip, _COLUMN_ENDS.split(text))):
         column = _COLUMN.fullmatch(each)
         if column is None:
@@ -74,10 +74,10 @@ def column_types(text: str) -> dict[str, str]:
             raise ValueError(f"`{each}` has several types: separate columns by commas")
         if int(scale or 0) > int(digits or 0):
             raise ValueError(f"`{each}`: more digits behind the point than in all")
-        if name in found:
+        if name in types:
             raise ValueError(f"`{name}` has two types")
-        found[name] = _NAMES[kind.lower()] if kind else f"decimal({digits},{scale or 0})"
-    return found
+        types[name] = _NAMES[kind.lower()] if kind else f"decimal({digits},{scale or 0})"
+    return types
 
 
 def column_problem(text: str) -> str:
@@ -96,7 +96,7 @@ def has_table(given: Mapping[str, str]) -> bool:
 
 def can_write_tables() -> bool:
     """Returns True if the libraries of the extra are installed. Arrow takes 170 MB."""
-    return all(find_spec(each) is not None for each in ("fastavro", "pyarrow"))
+    return all(find_spec(module) is not None for module in ("fastavro", "pyarrow"))
 
 
 def check_table(config: TopicConfig, broker: BrokerConfig, *, internal: bool, before: TopicConfig | None) -> None:

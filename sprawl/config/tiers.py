@@ -206,9 +206,9 @@ def _check_within(name: str, value: int, limit_name: str, limit: int) -> None:
     """Raises `ApiError` if a value is above its limit. -1 means no limit; a derived value always fits."""
     derived = -2 if name.startswith("local.") else -1
     if limit >= 0 and value != derived and not 0 <= value <= limit:
-        told = "-1, no limit" if value == -1 else value
+        shown = "-1, no limit" if value == -1 else value
         raise _refusal(
-            f"{name} ({told}) must not be above {limit_name} ({limit}). Change either, or set {name}={derived}: "
+            f"{name} ({shown}) must not be above {limit_name} ({limit}). Change either, or set {name}={derived}: "
             "then it follows the other."
         )
 

@@ -239,15 +239,15 @@ class CoordinatorJournal:
         entries = self._take_batch()
         try:
             appends = self._append(entries)
-            for each in appends:
-                if each.commit is not None:
+            for append in appends:
+                if append.commit is not None:
                     try:
-                        await each.commit.wait()
+                        await append.commit.wait()
                     except ApiError as refusal:
-                        each.error = refusal
-            for each in appends:
-                error = self._note(each)
-                for _ in each.entries:
+                        append.error = refusal
+            for append in appends:
+                error = self._note(append)
+                for _ in append.entries:
                     entries.popleft().done(error)
         finally:
             # After a cancellation or a bug, `close` follows and fails those that were not told their result.
@@ -261,11 +261,11 @@ class CoordinatorJournal:
                 appends[-1].entries.append(entry)
             else:
                 appends.append(_JournalAppend([entry]))
-        for each in appends:
+        for append in appends:
             try:
-                each.commit = self._put_in_log(each.entries)
+                append.commit = self._put_in_log(append.entries)
             except ApiError as refusal:
-                each.error = refusal
+                append.error = refusal
         return appends
 
     def _put_in_log(self, entries: list[_JournalEntry]) -> Commit | None:

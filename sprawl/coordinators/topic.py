@@ -146,4 +146,10 @@ class CoordinatorTopic(Generic[ShardT]):
             self.led.follow({})  # a new topic of the same name: drop the state of the old one
             self._topic_id = None if topic is None else topic.id
         partitions = () if topic is None else topic.partitions
-        self.led.follow({each.index: each.leader_epoch for each in partitions if each.leader == self._node.node_id})
+        self.led.follow(
+            {
+                partition.index: partition.leader_epoch
+                for partition in partitions
+                if partition.leader == self._node.node_id
+            }
+        )

@@ -81,11 +81,11 @@ def encode(digest: Digest) -> bytes:
         loop_lag_ms=_packed(digest.loop_lag_ms, 1, _MOST_16, _UNKNOWN_16),
         hottest=[
             _Hot(
-                topic_id=one.topic_id,
-                partition=one.partition,
-                rate=_packed(one.bytes_per_s, _UNIT, _MOST_32, _UNKNOWN_32),
+                topic_id=hot.topic_id,
+                partition=hot.partition,
+                rate=_packed(hot.bytes_per_s, _UNIT, _MOST_32, _UNKNOWN_32),
             )
-            for one in digest.hottest[:MOST_PARTITIONS]
+            for hot in digest.hottest[:MOST_PARTITIONS]
         ],
         wall_ms=_NO_TIME if digest.wall_ms is None else digest.wall_ms,
     ).encode(_VERSION)
@@ -105,7 +105,7 @@ def decode(data: Buffer) -> Digest:
         disk_free=_unpacked(decoded.disk_free, _DISK_UNIT, _UNKNOWN_32),
         disk_write=_unpacked(decoded.disk_write, _UNIT, _UNKNOWN_32),
         loop_lag_ms=_unpacked(decoded.loop_lag_ms, 1, _UNKNOWN_16),
-        hottest=tuple(HotPartition(one.topic_id, one.partition, float(one.rate * _UNIT)) for one in decoded.hottest),
+        hottest=tuple(HotPartition(hot.topic_id, hot.partition, float(hot.rate * _UNIT)) for hot in decoded.hottest),
         wall_ms=None if decoded.wall_ms == _NO_TIME else decoded.wall_ms,
     )
 

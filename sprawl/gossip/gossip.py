@@ -185,13 +185,13 @@ class Gossip:
 
     def clocks(self) -> dict[int, int]:
         """Returns the offset of each other node's wall clock to the monotonic clock of this one, in milliseconds."""
-        found = {}
+        clocks = {}
         for note, heard_at in self._swim.digests_of_others():
             with contextlib.suppress(ProtocolError):  # written by a later version
                 wall_ms = digests.decode(note.content).wall_ms
                 if wall_ms is not None:
-                    found[note.node_id] = wall_ms - int(heard_at * 1000)
-        return found
+                    clocks[note.node_id] = wall_ms - int(heard_at * 1000)
+        return clocks
 
     def set_digest(self, digest: Digest) -> None:
         self._swim.set_digest(digests.encode(digest), self._now())
@@ -311,7 +311,7 @@ class Gossip:
         """Finds the cluster, and finds it again if this node is alone or a seed is missing."""
         mine: set[Address] = set()
         while True:
-            present = {(one.host, one.gossip_port) for one, state in self.members() if state.present}
+            present = {(member.host, member.gossip_port) for member, state in self.members() if state.present}
             alone = len(present) == 1
             missing = [seed for seed in self._seeds if seed not in present and seed not in mine]
             if missing:

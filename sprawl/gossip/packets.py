@@ -181,8 +181,8 @@ def check(member: GossipMember) -> None:
 def _split(rumours: tuple[Rumour, ...]) -> tuple[list[_Record], list[_Opinion]]:
     """Splits rumours into those with a member record and the others. Their order may change, because rumours
     commute."""
-    records = [_record(one, one.member) for one in rumours if one.member is not None]
-    return records, [_opinion(one) for one in rumours if one.member is None]
+    records = [_record(rumour, rumour.member) for rumour in rumours if rumour.member is not None]
+    return records, [_opinion(rumour) for rumour in rumours if rumour.member is None]
 
 
 def _record(rumour: Rumour, member: GossipMember) -> _Record:
@@ -218,35 +218,35 @@ def _digest(note: DigestNote) -> _DigestEntry:
 
 
 def _joined(records: list[_Record], opinions: list[_Opinion]) -> tuple[Rumour, ...]:
-    with_record = [_rumour(one, _member(one)) for one in records]
-    return tuple(with_record + [_rumour(one, None) for one in opinions])
+    with_record = [_rumour(record, _member(record)) for record in records]
+    return tuple(with_record + [_rumour(opinion, None) for opinion in opinions])
 
 
-def _rumour(one: _Record | _Opinion, member: GossipMember | None) -> Rumour:
-    if one.node_id < 0 or one.life < 0 or one.incarnation < 0:
-        raise ProtocolError(f"invalid rumour: node {one.node_id}, life {one.life}, incarnation {one.incarnation}")
+def _rumour(entry: _Record | _Opinion, member: GossipMember | None) -> Rumour:
+    if entry.node_id < 0 or entry.life < 0 or entry.incarnation < 0:
+        raise ProtocolError(f"invalid rumour: node {entry.node_id}, life {entry.life}, incarnation {entry.incarnation}")
     try:
-        state = State(one.state)
+        state = State(entry.state)
     except ValueError:
-        raise ProtocolError(f"unknown member state {one.state}") from None
-    return Rumour(one.node_id, state, one.life, one.incarnation, one.by, member)
+        raise ProtocolError(f"unknown member state {entry.state}") from None
+    return Rumour(entry.node_id, state, entry.life, entry.incarnation, entry.by, member)
 
 
-def _member(one: _Record) -> GossipMember:
-    if not (0 < one.gossip_port < 65536 and 0 <= one.peer_port < 65536):
-        raise ProtocolError(f"invalid ports {one.gossip_port} and {one.peer_port}")
+def _member(record: _Record) -> GossipMember:
+    if not (0 < record.gossip_port < 65536 and 0 <= record.peer_port < 65536):
+        raise ProtocolError(f"invalid ports {record.gossip_port} and {record.peer_port}")
     member = GossipMember(
-        node_id=one.node_id,
-        directory_id=one.directory_id,
-        host=one.host,
-        gossip_port=one.gossip_port,
-        peer_host=one.peer_host,
-        peer_port=one.peer_port,
-        rack=one.rack,
-        host_label=one.host_label,
-        version=one.software,
-        life=one.life,
-        incarnation=one.incarnation,
+        node_id=record.node_id,
+        directory_id=record.directory_id,
+        host=record.host,
+        gossip_port=record.gossip_port,
+        peer_host=record.peer_host,
+        peer_port=record.peer_port,
+        rack=record.rack,
+        host_label=record.host_label,
+        version=record.software,
+        life=record.life,
+        incarnation=record.incarnation,
     )
     try:
         check(member)
@@ -256,7 +256,9 @@ def _member(one: _Record) -> GossipMember:
 
 
 def _notes(digests: list[_DigestEntry]) -> tuple[DigestNote, ...]:
-    for one in digests:
-        if one.node_id < 0 or one.life < 0 or one.version < 0 or len(one.content) > MAX_DIGEST_BYTES:
-            raise ProtocolError(f"invalid digest: node {one.node_id}, version {one.version}, {len(one.content)} bytes")
+    for digest in digests:
+        if digest.node_id < 0 or digest.life < 0 or digest.version < 0 or len(digest.content) > MAX_DIGEST_BYTES:
+            raise ProtocolError(
+                f"invalid digest: node {digest.node_id}, version {digest.version}, {len(digest.content)} bytes"
+            )
     return tuple(DigestNote(one.node_id, one.life, one.version, bytes(one.content)) for one in digests)

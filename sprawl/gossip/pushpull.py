@@ -176,7 +176,7 @@ class Exchanges:
             timeout=_REQUEST_TIMEOUT,
             tls=await self._tls_to(host, port),
         )
-        found: list[T] = []
+        results: list[T] = []
 
         async def send(frame: bytes) -> bytes:
             answer = await client.request(
@@ -192,12 +192,12 @@ class Exchanges:
             )
             if offered.error_code:
                 raise NoGossipPeer("the remote end does not gossip, or not yet")
-            found.append(await talk(send))
+            results.append(await talk(send))
 
         async with asyncio.timeout(_REQUEST_TIMEOUT):
             await client.connect(host, port, authenticate=begin)
         client.abort()
-        return found[0]
+        return results[0]
 
     async def _resolved(self, host: str, port: int, addresses: Addresses) -> None:
         try:
@@ -206,8 +206,8 @@ class Exchanges:
         except (OSError, ValueError) as problem:
             log.debug("gossip: %s:%d: %s", host, port, problem)
         else:
-            found = transport.get_extra_info("peername")
-            addresses.learn(host, str(found[0]) if found else "")
+            peer = transport.get_extra_info("peername")
+            addresses.learn(host, str(peer[0]) if peer else "")
             transport.close()
 
     def _welcome(self, client: PeerIdentity) -> None:

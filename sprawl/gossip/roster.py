@@ -76,8 +76,8 @@ class Roster:
     def random_members(self, count: int, besides: Collection[int] = ()) -> list[GossipMember]:
         """Returns up to `count` random present members."""
         wanted = min(count + len(besides), len(self._round))
-        drawn = [one for one in self._rng.sample(self._round, wanted) if one not in besides]
-        return [self.entries[one].member for one in drawn[:count]]
+        drawn = [node_id for node_id in self._rng.sample(self._round, wanted) if node_id not in besides]
+        return [self.entries[node_id].member for node_id in drawn[:count]]
 
     def random_dead_member(self) -> GossipMember | None:
         dead = [entry.member for entry in self.entries.values() if entry.state is State.DEAD]

@@ -133,7 +133,7 @@ class LatestDigests:
     def but(self, me: int) -> list[tuple[DigestNote, float]]:
         """Returns the latest digest of each other node that came without delay, and the time at which it came. Others
         may have sent one of an earlier run of this node."""
-        return [heard for each, heard in self._prompt.items() if each != me]
+        return [heard for node_id, heard in self._prompt.items() if node_id != me]
 
     def all(self) -> tuple[DigestNote, ...]:
         return tuple(self._latest.values())

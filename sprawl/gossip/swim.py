@@ -277,9 +277,9 @@ class Swim:
             self._apply(about(entry.member, State.SUSPECT, self.me.node_id), now)
 
     def _acknowledged(self, message: GossipMessage, source: Peer, now: float) -> None:
-        asked = self._relays.answered(message.number, source.node_id)
-        if asked is not None:
-            self._send(self._known(asked.asker), MessageKind.ACK, asked.number, source.node_id)
+        requester = self._relays.answered(message.number, source.node_id)
+        if requester is not None:
+            self._send(self._known(requester.asker), MessageKind.ACK, requester.number, source.node_id)
             return
         probe = self._probe
         if probe is not None and (probe.number, probe.target.node_id) == (message.number, message.subject):
@@ -418,23 +418,23 @@ class Relays:
 
     def answered(self, own: int, by: int) -> Relayed | None:
         """Returns the relayed ping that this ACK answers, or None."""
-        found = self._open.get(own)
-        if found is None or found.subject != by:
+        relay = self._open.get(own)
+        if relay is None or relay.subject != by:
             return None
         return self._open.pop(own)
 
     def overdue(self, now: float) -> list[tuple[Peer, MessageKind, int, int]]:
         """Returns NACKs for the nodes whose relayed pings have no answer yet."""
         nacks = []
-        for own, one in list(self._open.items()):
-            if now >= one.ends:
+        for own, relay in list(self._open.items()):
+            if now >= relay.ends:
                 del self._open[own]
-            elif now >= one.nack_at:
-                one.nack_at = float("inf")
+            elif now >= relay.nack_at:
+                relay.nack_at = float("inf")
                 if self._lifeguard:
-                    nacks.append((one.asker, MessageKind.NACK, one.number, one.subject))
+                    nacks.append((relay.asker, MessageKind.NACK, relay.number, relay.subject))
         return nacks
 
     @property
     def next_due(self) -> float:
-        return min(min(one.nack_at, one.ends) for one in self._open.values()) if self._open else math.inf
+        return min(min(relay.nack_at, relay.ends) for relay in self._open.values()) if self._open else math.inf

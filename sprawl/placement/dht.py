@@ -115,7 +115,7 @@ def rebalance(
     placements.judge(bounds(fair), bounds(leaders))
 
     rebalancing = Rebalancing(placements, budget)
-    draining = {one.id for one in candidates if one.weight <= 0}
+    draining = {candidate.id for candidate in candidates if candidate.weight <= 0}
     _evacuate(placements, rebalancing, {placements.places[node] for node in draining if node in placements.places})
     _spread(placements, rebalancing)
     rebalancing.replicas()

@@ -26,12 +26,14 @@ class Placements:
     def __init__(self, ring: Ring) -> None:
         self.ring: Final = ring
         self.live: Final = len(ring.candidates)
-        self.ids: Final = [one.id for one in ring.candidates]
+        self.ids: Final = [candidate.id for candidate in ring.candidates]
         self.places: Final = {node: place for place, node in enumerate(self.ids)}
         racks: dict[str, int] = {}
         hosts: dict[tuple[str, str], int] = {}
-        self.rack: Final = [racks.setdefault(one.rack, len(racks)) for one in ring.candidates]
-        self.host: Final = [hosts.setdefault((one.rack, one.host), len(hosts)) for one in ring.candidates]
+        self.rack: Final = [racks.setdefault(candidate.rack, len(racks)) for candidate in ring.candidates]
+        self.host: Final = [
+            hosts.setdefault((candidate.rack, candidate.host), len(hosts)) for candidate in ring.candidates
+        ]
         self.replicas: Final[list[list[int]]] = []
         self.slots: Final[list[int]] = []
         self.counts: Final = [0] * self.live
@@ -81,10 +83,10 @@ class Placements:
 
     def judge(self, replicas: Bounds, leaders: Bounds) -> None:
         """Sets the bounds. They cover the nodes of the ring; the bounds of all others are 0."""
-        for each in (replicas, leaders):
-            beyond = len(self.ids) - len(each.fair)
-            each.fair.extend([0.0] * beyond)
-            for limit in (each.low, each.tight, each.high):
+        for counts in (replicas, leaders):
+            beyond = len(self.ids) - len(counts.fair)
+            counts.fair.extend([0.0] * beyond)
+            for limit in (counts.low, counts.tight, counts.high):
                 limit.extend([0] * beyond)
         self.bounds, self.lead_bounds = replicas, leaders
         self._open = None
@@ -104,18 +106,18 @@ class Placements:
             if counts[place] < tight[place] and self._fits(place, others, portion, portion.per_rack):
                 return place
         if len(order) < self.live:
-            found = self._emptiest(sorted(self._below_tight()), others, portion)
-            if found is not None:
-                return found
+            node = self._emptiest(sorted(self._below_tight()), others, portion)
+            if node is not None:
+                return node
         for place in order:
             if counts[place] < high[place] and self._fits(place, others, portion, portion.per_rack):
                 return place
-        found = self._emptiest(order, others, portion)
-        if found is None or counts[found] >= high[found]:
+        node = self._emptiest(order, others, portion)
+        if node is None or counts[node] >= high[node]:
             below = [place for place in range(self.live) if counts[place] < high[place]]
             if (roomy := self._emptiest(below, others, portion)) is not None:
                 return roomy
-        return self._emptiest(range(self.live), others, portion) if found is None else found
+        return self._emptiest(range(self.live), others, portion) if node is None else node
 
     def leading_home(self, slot: int) -> int | None:
         """Returns the first node in ring order that is below its fair share of both replicas and leaders."""
@@ -260,15 +262,15 @@ def portion(nodes: Sequence[Candidate], replication_factor: int) -> Portion:
         shares = _shares(nodes, racks, replication_factor, per_host, per_rack)
         if all(share <= STRAIN * free + _DUST for share, free in zip(shares, unbound, strict=True)):
             break
-    leaders = _pour(1.0, [one.weight for one in nodes], shares)
+    leaders = _pour(1.0, [node.weight for node in nodes], shares)
     return Portion(per_host, per_rack, wished, tuple(shares), tuple(leaders))
 
 
 def _racks(nodes: Sequence[Candidate]) -> list[list[list[int]]]:
     """Groups the places of nodes by rack and host. Hosts of the same name in two racks are two hosts."""
     racks: dict[str, dict[str, list[int]]] = {}
-    for place, one in enumerate(nodes):
-        racks.setdefault(one.rack, {}).setdefault(one.host, []).append(place)
+    for place, node in enumerate(nodes):
+        racks.setdefault(node.rack, {}).setdefault(node.host, []).append(place)
     return [list(hosts.values()) for hosts in racks.values()]
 
 
@@ -302,7 +304,7 @@ def _pour(amount: float, weights: Sequence[float], caps: Sequence[float]) -> lis
     """Divides `amount` by weight. The part above a cap goes to the others."""
     poured = [0.0] * len(weights)
     left = sum(weights)
-    for place in sorted(range(len(weights)), key=lambda one: caps[one] / weights[one]):
+    for place in sorted(range(len(weights)), key=lambda index: caps[index] / weights[index]):
         poured[place] = min(caps[place], max(0.0, amount) * weights[place] / left) if left > 0 else 0.0
         amount -= poured[place]
         left -= weights[place]

@@ -92,8 +92,8 @@ class Rebalancing:
                 self._take(place, missing, givers, favourites, reason)
         self._chain(
             lambda: placements.counts[place] < bounds.low[place],
-            lambda: [one for one in range(placements.live) if placements.counts[one] > bounds.low[one]],
-            lambda one: one == place,
+            lambda: [node for node in range(placements.live) if placements.counts[node] > bounds.low[node]],
+            lambda node: node == place,
             reason,
         )
 
@@ -112,11 +112,11 @@ class Rebalancing:
         for slot in favourites:
             for partition in by_slot[slot]:
                 replicas = placements.replicas[partition]
-                rich = [one for one in replicas if counts[one] > givers[one]]
+                rich = [replica for replica in replicas if counts[replica] > givers[replica]]
                 if not rich or place in replicas:
                     continue
-                rich.sort(key=lambda one: fair[one] - counts[one])
-                giver = next((one for one in rich if placements.may(partition, one, place)), None)
+                rich.sort(key=lambda node: fair[node] - counts[node])
+                giver = next((node for node in rich if placements.may(partition, node, place)), None)
                 if giver is None:
                     continue
                 if self.spent:
@@ -131,19 +131,19 @@ class Rebalancing:
         if all(map(int.__ge__, counts, bounds.high)):
             return
         # Moved replicas come first, because they need no further copy.
-        for partition in sorted(held, key=lambda one: (one, place) not in placements.fresh):
+        for partition in sorted(held, key=lambda candidate: (candidate, place) not in placements.fresh):
             if counts[place] <= bounds.high[place] or self.spent:
                 return
             if place not in placements.replicas[partition]:
                 continue
-            others = [one for one in placements.replicas[partition] if one != place]
+            others = [node for node in placements.replicas[partition] if node != place]
             coming = placements.home(placements.slots[partition], others, placements.portion(len(others) + 1))
             if coming is not None and counts[coming] < bounds.high[coming]:
                 placements.move(partition, place, coming, OVER)
         self._chain(
             lambda: counts[place] > bounds.high[place],
             lambda: [place],
-            lambda one: counts[one] < bounds.high[one],
+            lambda node: counts[node] < bounds.high[node],
             OVER,
         )
 
@@ -188,9 +188,9 @@ class Rebalancing:
                 if leads[place] <= bounds.high[place]:
                     return
                 first, *others = placements.replicas[partition]
-                roomy = [one for one in others if leads[one] < room[one]]
+                roomy = [node for node in others if leads[node] < room[node]]
                 if first == place and roomy:
-                    placements.lead(partition, min(roomy, key=lambda one: leads[one] - bounds.fair[one]), LEADS_OVER)
+                    placements.lead(partition, min(roomy, key=lambda node: leads[node] - bounds.fair[node]), LEADS_OVER)
 
     def _take_over(self, place: int, held: Sequence[int]) -> None:
         placements, leads, bounds = self._placements, self._placements.leads, self._placements.lead_bounds
@@ -247,17 +247,17 @@ class Rebalancing:
     def _trade(self, giver: int, taker: int, held: dict[int, list[int]]) -> bool:
         placements, counts, bounds = self._placements, self._placements.counts, self._placements.bounds
         one_way = counts[taker] < bounds.high[taker] and counts[giver] > bounds.low[giver]
-        for given in held[giver]:
+        for offered in held[giver]:
             self._effort -= 1
-            if placements.replicas[given][0] != giver or not placements.may(given, giver, taker):
+            if placements.replicas[offered][0] != giver or not placements.may(offered, giver, taker):
                 continue
             if one_way:
-                placements.move(given, giver, taker, LEADS_OVER)
+                placements.move(offered, giver, taker, LEADS_OVER)
                 return True
             for returned in held[taker] if self._affords(2) else ():
                 self._effort -= 1
                 if placements.replicas[returned][0] != taker and placements.may(returned, taker, giver):
-                    placements.move(given, giver, taker, LEADS_OVER)
+                    placements.move(offered, giver, taker, LEADS_OVER)
                     placements.move(returned, taker, giver, LEADS_OVER)
                     return True
             if self._effort <= 0:
@@ -269,7 +269,7 @@ class Rebalancing:
     ) -> list[tuple[int, int, int]]:
         leads, live = self._placements.leads, self._placements.live
         if over:
-            path = self._path(over, lambda one: one < live and leads[one] < bounds.high[one], edges)
+            path = self._path(over, lambda node: node < live and leads[node] < bounds.high[node], edges)
             if path:
                 return path
         givers = [place for place in range(live) if leads[place] > bounds.low[place]]

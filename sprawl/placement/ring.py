@@ -40,8 +40,8 @@ class Ring:
     """Identifies nodes by their index in `candidates`, which is sorted by node id."""
 
     def __init__(self, candidates: Sequence[Candidate]) -> None:
-        self.candidates: Final = tuple(sorted(candidates, key=lambda one: one.id))
-        self._weights: Final = [one.weight for one in self.candidates]
+        self.candidates: Final = tuple(sorted(candidates, key=lambda candidate: candidate.id))
+        self._weights: Final = [candidate.weight for candidate in self.candidates]
         self._alike: Final = len(set(self._weights)) <= 1
         self._orders: dict[int, array[int]] = {}
         self._block = -1
@@ -49,12 +49,12 @@ class Ring:
 
     def order(self, slot: int) -> array[int]:
         """Returns the first `_DEPTH` nodes for `slot`, best first."""
-        found = self._orders.get(slot)
-        if found is None:
+        ranking = self._orders.get(slot)
+        if ranking is None:
             keys = self._keys(slot)
-            found = array("H", sorted(range(len(keys)), key=keys.__getitem__)[:_DEPTH])
-            self._orders[slot] = found
-        return found
+            ranking = array("H", sorted(range(len(keys)), key=keys.__getitem__)[:_DEPTH])
+            self._orders[slot] = ranking
+        return ranking
 
     def favourites(self, node: int, slots: Iterable[int]) -> list[int]:
         """Returns the slots in order of the node's draws, best first."""
@@ -66,7 +66,7 @@ class Ring:
         """Returns sort keys, smallest first: -ln(u) / weight, or -u if all weights are equal."""
         block, within = divmod(slot, _BLOCK)
         if block != self._block:
-            columns = [_words(one.id, block) for one in self.candidates]
+            columns = [_words(candidate.id, block) for candidate in self.candidates]
             self._rows = list(zip(*columns, strict=True))
             self._block = block
         row = self._rows[within]
@@ -78,7 +78,7 @@ class Ring:
 @lru_cache(maxsize=4)
 def ring_of(candidates: tuple[Candidate, ...]) -> Ring:
     """Returns the ring of the nodes that have weight. Caches the last memberships."""
-    return Ring([one for one in candidates if one.weight > 0])
+    return Ring([candidate for candidate in candidates if candidate.weight > 0])
 
 
 def first_slot(topic_id: UUID) -> int:

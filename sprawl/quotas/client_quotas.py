@@ -108,14 +108,14 @@ class ClientQuotas:
         limit = self.limits.of_address(address)
         if limit is None:
             return 0.0
-        found = Limit(limit, (address, None))
-        meter = self._meter(QuotaKey.CONNECTIONS, found)
+        address_limit = Limit(limit, (address, None))
+        meter = self._meter(QuotaKey.CONNECTIONS, address_limit)
         meter.rate.add(1, now)
         excess = meter.rate.excess_seconds(limit, now)
         if excess:
             meter.rate.add(-1, now)
             if meter.throttle(excess, now):
-                self._throttles(_use(QuotaKey.CONNECTIONS, found.shared_by, meter, now))
+                self._throttles(_use(QuotaKey.CONNECTIONS, address_limit.shared_by, meter, now))
         return excess
 
     def mutation_wait(self, user: str, client_id: str, now: float) -> float:
@@ -129,9 +129,9 @@ class ClientQuotas:
             self._mutations.of(limit.shared_by).take(partitions, limit.per_second, now)
 
     def _meter(self, key: QuotaKey, limit: Limit) -> _QuotaMeter:
-        found = self._meters.of((key, *limit.shared_by))
-        found.limit = limit.per_second
-        return found
+        meter = self._meters.of((key, *limit.shared_by))
+        meter.limit = limit.per_second
+        return meter
 
 
 class _QuotaMeter:
@@ -180,14 +180,14 @@ class _Measured(Generic[K, V]):
         self._by_client: OrderedDict[K, V] = OrderedDict()
 
     def of(self, client: K) -> V:
-        found = self._by_client.get(client)
-        if found is None:
-            found = self._by_client[client] = self._new()
+        meter = self._by_client.get(client)
+        if meter is None:
+            meter = self._by_client[client] = self._new()
             if len(self._by_client) > _MEASURED_MOST:
                 self._by_client.popitem(last=False)
         else:
             self._by_client.move_to_end(client)
-        return found
+        return meter
 
     def values(self) -> list[V]:
         return list(self._by_client.values())
@@ -235,26 +235,26 @@ class QuotaLimits:
     def of_client(self, key: QuotaKey, user: str, client_id: str) -> Limit | None:
         if key not in self._keys:
             return None
-        asked = key, user, client_id
-        if asked not in self._found:
+        cache_key = key, user, client_id
+        if cache_key not in self._found:
             if len(self._found) >= _LIMITS_KEPT:
                 self._found.clear()
-            self._found[asked] = self._most_specific(key, user, client_id)
-        return self._found[asked]
+            self._found[cache_key] = self._most_specific(key, user, client_id)
+        return self._found[cache_key]
 
     def _most_specific(self, key: QuotaKey, user: str, client_id: str) -> Limit | None:
         for user_name in (user, None):
             for client_name in (client_id, None):
-                found = self._value(key, {(USER, user_name), (CLIENT_ID, client_name)})
-                if found is not None:
-                    return Limit(found, (user, client_id))
-            found = self._value(key, {(USER, user_name)})
-            if found is not None:
-                return Limit(found, (user, None))
+                value = self._value(key, {(USER, user_name), (CLIENT_ID, client_name)})
+                if value is not None:
+                    return Limit(value, (user, client_id))
+            value = self._value(key, {(USER, user_name)})
+            if value is not None:
+                return Limit(value, (user, None))
         for client_name in (client_id, None):
-            found = self._value(key, {(CLIENT_ID, client_name)})
-            if found is not None:
-                return Limit(found, (None, client_id))
+            value = self._value(key, {(CLIENT_ID, client_name)})
+            if value is not None:
+                return Limit(value, (None, client_id))
         return None
 
     def of_address(self, address: str) -> float | None:

@@ -52,7 +52,7 @@ class ConnectionRules:
     @property
     def pace(self) -> object:
         config = self._present()
-        own = [(name, each.max_connection_creation_rate) for name, each in config.listener_limits.items()]
+        own = [(name, limits.max_connection_creation_rate) for name, limits in config.listener_limits.items()]
         return config.max_connection_creation_rate, own, self._quotas.limits
 
     def of_listener(self, listener: str) -> float:
@@ -77,10 +77,10 @@ class ConnectionRules:
     def excess_of_listener(self, listener: str) -> float:
         config, now = self._present(), self._now()
         limits = config.listener_limits.get(listener)
-        found = _charged(self._all, config.max_connection_creation_rate, now)
+        excess = _charged(self._all, config.max_connection_creation_rate, now)
         if limits is None:
-            return found
-        return max(found, _charged(self._by_listener[listener], limits.max_connection_creation_rate, now))
+            return excess
+        return max(excess, _charged(self._by_listener[listener], limits.max_connection_creation_rate, now))
 
 
 def _charged(rate: WindowedRate, most: int, now: float) -> float:

@@ -146,7 +146,9 @@ class RequestThrottle:
         if throttled.until <= now:
             return
         if left is None and len(self._left) >= _LEFT_MOST:
-            self._left = {client: each for client, each in self._left.items() if each.waiting or each.until > now}
+            self._left = {
+                client: departed for client, departed in self._left.items() if departed.waiting or departed.until > now
+            }
         if left is None and len(self._left) < _LEFT_MOST:
             self._left[throttled.client] = _Left(throttled.until)
 

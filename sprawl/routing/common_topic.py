@@ -84,10 +84,12 @@ class NodeLane:
         )
 
     async def leaders(self, topic: str) -> tuple[UUID | None, dict[int, Leader]]:
-        found = self.image.topics.get(topic)
-        if found is None:
+        topic_image = self.image.topics.get(topic)
+        if topic_image is None:
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{topic} does not exist")
-        return found.id, {each.index: Leader(each.leader, each.leader_epoch) for each in found.partitions}
+        return topic_image.id, {
+            partition.index: Leader(partition.leader, partition.leader_epoch) for partition in topic_image.partitions
+        }
 
 
 class CommonTopic:
@@ -114,7 +116,7 @@ class CommonTopic:
     async def make(self) -> None:
         """Creates the topic. Raises `ApiError`."""
         brokers = self._dependencies.quorum.image.brokers.values()
-        alive = sum(each.active for each in brokers)
+        alive = sum(broker.active for broker in brokers)
         fewest = min(len(brokers), 2)
         if alive < fewest:
             raise ApiError(
@@ -158,6 +160,6 @@ class CommonTopic:
         topic = self._waiting if max_wait else self._topic
         await topic.find()
         wait_ms = int(max_wait * 1000)
-        (found,) = await topic.fetch({0: offset}, committed=False, wait_ms=wait_ms, partition_bytes=_READ_BYTES)
-        check(found.error_code, f"{self.name}: read failed")
-        return bytes(found.records or b"")
+        (fetched,) = await topic.fetch({0: offset}, committed=False, wait_ms=wait_ms, partition_bytes=_READ_BYTES)
+        check(fetched.error_code, f"{self.name}: read failed")
+        return bytes(fetched.records or b"")

@@ -64,9 +64,9 @@ class Endpoints:
         """Returns None if the client cannot reach the broker."""
         if self._any_node:
             return self._advertised.get(client.listener) or AdvertisedAddress(*client.local_address)
-        for each in broker.listeners:
-            if each.name == client.listener:
-                return AdvertisedAddress(each.host, each.port)
+        for listener in broker.listeners:
+            if listener.name == client.listener:
+                return AdvertisedAddress(listener.host, listener.port)
         return None
 
     def routes(self, client: RequestContext) -> Routes:
@@ -85,5 +85,5 @@ class Endpoints:
 
     def reachable(self, client: RequestContext) -> dict[int, AdvertisedAddress]:
         """Returns the addresses of reachable brokers by id, without fenced ones."""
-        found = {id_: self.of(broker, client) for id_, broker in self._image().brokers.items() if not broker.fenced}
-        return {id_: at for id_, at in found.items() if at is not None}
+        endpoints = {id_: self.of(broker, client) for id_, broker in self._image().brokers.items() if not broker.fenced}
+        return {id_: at for id_, at in endpoints.items() if at is not None}

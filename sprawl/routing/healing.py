@@ -117,28 +117,30 @@ class Healing:
         if settings := list(self._own_settings(image)):
             return list(settings)
         partitions = {
-            (topic.id, each.index): each
+            (topic.id, partition.index): partition
             for topic in image.topics.values()
-            for each in topic.partitions
-            if each.replicas
+            for partition in topic.partitions
+            if partition.replicas
         }
-        gone = {each for each, since in self._away.items() if now - since >= self._grace}
+        gone = {node_id for node_id, since in self._away.items() if now - since >= self._grace}
         if hopeless := list(_moves_to_gone_nodes(image, partitions, gone)):
             return list(hopeless)
-        still = {key: each for key, each in partitions.items() if not Move.of(each).under_way}
+        still = {key: partition for key, partition in partitions.items() if not Move.of(partition).under_way}
         moving = len(partitions) - len(still)
         if moving >= self._at_once:
             return []
         if own := self._own_topics(image, gone)[: self._at_once - moving]:
             return list(own)
-        leaving = gone | {each for each in image.brokers if self._weight_in(image, each) == 0}
-        leaving |= {each for partition in partitions.values() for each in partition.replicas} - image.brokers.keys()
-        ramping = {each for each in image.brokers if RAMP in image.config(ConfigKind.BROKER, str(each))} - leaving
+        leaving = gone | {broker for broker in image.brokers if self._weight_in(image, broker) == 0}
+        leaving |= {
+            replica for partition in partitions.values() for replica in partition.replicas
+        } - image.brokers.keys()
+        ramping = {broker for broker in image.brokers if RAMP in image.config(ConfigKind.BROKER, str(broker))} - leaving
         if not leaving and not ramping:
             if not moving and not self._away:
                 self._settled = image
             return []
-        whole = all(len(each.isr) == len(each.replicas) for each in still.values())
+        whole = all(len(partition.isr) == len(partition.replicas) for partition in still.values())
         moves = self._moves(image, still, gone, leaving, ramping if whole else set(), full, self._at_once - moving)
         if moves or moving or not whole:
             return list(moves)
@@ -148,8 +150,8 @@ class Healing:
         return weight_of(image, broker_id, self._weight)
 
     def _note_away(self, image: MetadataImage, now: float) -> None:
-        fenced = {each.id for each in image.brokers.values() if each.fenced}
-        self._away = {each: self._away.get(each, now) for each in fenced}
+        fenced = {broker.id for broker in image.brokers.values() if broker.fenced}
+        self._away = {node_id: self._away.get(node_id, now) for node_id in fenced}
 
     def _own_settings(self, image: MetadataImage) -> Iterator[SetMinInSync]:
         configured = image.config(ConfigKind.BROKER, CLUSTER_WIDE).get(MIN_IN_SYNC)
@@ -162,7 +164,7 @@ class Healing:
                     yield SetMinInSync(topic.name, wanted)
 
     def _own_topics(self, image: MetadataImage, gone: set[int]) -> list[MovePartition]:
-        active = {each.id for each in image.brokers.values() if each.active}
+        active = {broker.id for broker in image.brokers.values() if broker.active}
         own = [topic for topic in image.topics.values() if is_own(topic)]
         return [
             _move(image, move) for move in fit_replicas(own, self._candidates(image, gone), active, self._own_replicas)
@@ -181,17 +183,19 @@ class Healing:
         """`still` are the partitions that do not move yet."""
         candidates = self._candidates(image, gone)
         roomy = [
-            each for each in candidates if each.weight > 0 and image.brokers[each.id].active and each.id not in full
+            candidate
+            for candidate in candidates
+            if candidate.weight > 0 and image.brokers[candidate.id].active and candidate.id not in full
         ]
-        held = Counter(node for each in still.values() for node in each.replicas) if full else Counter()
+        held = Counter(node for partition in still.values() for node in partition.replicas) if full else Counter()
         actions: list[MovePartition] = []
-        for move in dht.rebalance({key: each.replicas for key, each in still.items()}, candidates):
+        for move in dht.rebalance({key: partition.replicas for key, partition in still.items()}, candidates):
             came, went = set(move.new) - set(move.old), set(move.old) - set(move.new)
             if came & set(full):
                 move = replace(move, new=_elsewhere(move.old, leaving, candidates, roomy, held))
                 came = set(move.new) - set(move.old)
             wanted = bool(went & leaving or came & ramping)
-            if not wanted or not came or not all(image.brokers[each].active for each in came):
+            if not wanted or not came or not all(image.brokers[node_id].active for node_id in came):
                 continue
             actions.append(_move(image, move))
             if len(actions) == most:
@@ -199,34 +203,34 @@ class Healing:
         return actions
 
     def _candidates(self, image: MetadataImage, gone: set[int]) -> list[dht.Candidate]:
-        present = (each for each in image.brokers.values() if each.id not in gone)
-        return [_candidate(each, self._weight_in(image, each.id), self._host_of) for each in present]
+        present = (broker for broker in image.brokers.values() if broker.id not in gone)
+        return [_candidate(broker, self._weight_in(image, broker.id), self._host_of) for broker in present]
 
     def _next_steps(self, image: MetadataImage, ramping: set[int], now: float) -> Iterable[SetRamp]:
         """Yields the next step for each node that has all replicas of its present step."""
-        for each in sorted(ramping):
-            since = self._stepped.setdefault(each, now)
-            if now - since < self._step or not image.brokers[each].active:
+        for node_id in sorted(ramping):
+            since = self._stepped.setdefault(node_id, now)
+            if now - since < self._step or not image.brokers[node_id].active:
                 continue
-            self._stepped[each] = now
-            percent = int(setting_of(image, each, RAMP, FULL)) + RAMP_STEP_PERCENT
+            self._stepped[node_id] = now
+            percent = int(setting_of(image, node_id, RAMP, FULL)) + RAMP_STEP_PERCENT
             if percent <= FULL:
-                yield SetRamp(each, percent, "caught up with the previous step")
+                yield SetRamp(node_id, percent, "caught up with the previous step")
             else:
-                del self._stepped[each]
-                yield SetRamp(each, None, "has its full share")
+                del self._stepped[node_id]
+                yield SetRamp(node_id, None, "has its full share")
 
 
 def _moves_to_gone_nodes(
     image: MetadataImage, partitions: Mapping[tuple[UUID, int], PartitionImage], gone: set[int]
 ) -> Iterator[MovePartition]:
     """Yields the ends of moves to nodes that are gone. The former replicas stay, if one of them is in sync."""
-    for (topic_id, index), each in partitions.items():
-        lost = [node for node in each.adding_replicas if node in gone or node not in image.brokers]
-        before = Move.of(each).original
-        if lost and not set(before).isdisjoint(each.isr):
+    for (topic_id, index), partition in partitions.items():
+        lost = [node for node in partition.adding_replicas if node in gone or node not in image.brokers]
+        before = Move.of(partition).original
+        if lost and not set(before).isdisjoint(partition.isr):
             reassignment = Reassignment(image.topics_by_id[topic_id].name, index, before)
-            yield MovePartition(reassignment, each.replicas, f"node {lost[0]} left before it had a copy")
+            yield MovePartition(reassignment, partition.replicas, f"node {lost[0]} left before it had a copy")
 
 
 def _elsewhere(
@@ -237,9 +241,9 @@ def _elsewhere(
     held: Counter[int],
 ) -> tuple[int, ...]:
     """Replaces only the replicas on `leaving` nodes, by `roomy` nodes. Returns `old` if there are too few."""
-    staying = tuple(each for each in old if each not in leaving)
-    free = [each for each in roomy if each.id not in old]
-    present = [each for each in candidates if each.id in staying]
+    staying = tuple(replica for replica in old if replica not in leaving)
+    free = [candidate for candidate in roomy if candidate.id not in old]
+    present = [candidate for candidate in candidates if candidate.id in staying]
     new = staying + best_homes(free, present, len(old) - len(staying), held)
     return new if len(new) == len(old) else old
 
@@ -273,11 +277,11 @@ class RingPlacement:
         self, topic_id: UUID, partitions: range, replication_factor: int, brokers: Sequence[BrokerImage]
     ) -> list[tuple[int, ...]]:
         """Raises `ApiError` INVALID_REPLICATION_FACTOR."""
-        weighted = [each for each in brokers if self._weight_of(each.id) > 0]
+        weighted = [broker for broker in brokers if self._weight_of(broker.id) > 0]
         fit = placeable(weighted if len(weighted) >= replication_factor else brokers, replication_factor)
-        active = [each for each in fit if each.active and self._weight_of(each.id) > 0]
+        active = [broker for broker in fit if broker.active and self._weight_of(broker.id) > 0]
         chosen = active if len(active) >= replication_factor else fit
-        candidates = [_candidate(each, self._weight_of(each.id), self._host_of) for each in chosen]
+        candidates = [_candidate(broker, self._weight_of(broker.id), self._host_of) for broker in chosen]
         self._count(self._image())
         load = dht.Load(self._replicas, self._leaders)
         try:

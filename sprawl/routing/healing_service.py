@@ -71,23 +71,23 @@ class HealingService:
     async def _decide(self, healing: Healing) -> list[HealingAction]:
         """Drops moves that would fill a disk. The next decision gives these replicas to other nodes."""
         image, now = self._quorum.image, self._runtime.clock.monotonic()
-        self._full = {node: found for node, found in self._full.items() if now - found < _FULL_SECONDS}
+        self._full = {node: full_since for node, full_since in self._full.items() if now - full_since < _FULL_SECONDS}
         full = frozenset(self._full)
 
         def decide() -> tuple[list[HealingAction], list[ReplicaCopy]]:
             actions = healing.actions(image, now, full)
-            return actions, copies_under_way(image) if any(_copies(image, each) for each in actions) else []
+            return actions, copies_under_way(image) if any(_copies(image, action) for action in actions) else []
 
         # A thread, because the decision goes over all partitions of the cluster.
         actions, under_way = await self._runtime.in_thread(decide)
-        wanted = [copy for each in actions for copy in _copies(image, each)]
+        wanted = [copy for action in actions for copy in _copies(image, action)]
         if not wanted:
             return actions
         copies = [*under_way, *wanted]
         holders = {node for copy in copies for node in image.topics[copy.topic].partitions[copy.partition].isr}
-        asked = holders | {copy.target for copy in copies}
+        involved = holders | {copy.target for copy in copies}
         disks = await disks_of(
-            sorted(node for node in asked if node in image.brokers and image.brokers[node].active),
+            sorted(node for node in involved if node in image.brokers and image.brokers[node].active),
             self._dependencies,
             {(copy.topic, copy.partition) for copy in copies},
         )
@@ -100,7 +100,7 @@ class HealingService:
                 copy.topic,
                 copy.partition,
             )
-        return [each for each in actions if not set(refused).intersection(_copies(image, each))]
+        return [action for action in actions if not set(refused).intersection(_copies(image, action))]
 
     async def _do(self, action: HealingAction) -> None:
         try:
@@ -171,22 +171,22 @@ async def disks_of(
     """Asks the nodes for the sizes of their replicas and their free disk space. Returns the disks by node id, without
     nodes that do not answer. `partitions`: the replicas to list.
     """
-    asked, topics = list(nodes), None
+    node_ids, topics = list(nodes), None
     if partitions is not None:
         by_topic: dict[str, list[int]] = {}
         for name, index in partitions:
             by_topic.setdefault(name, []).append(index)
         topics = [TopicPartition(topic=name, partitions=indexes) for name, indexes in by_topic.items()]
-    found = await asyncio.gather(*(_disk_of(each, dependencies, topics) for each in asked))
-    return {node: disk for node, disk in zip(asked, found, strict=True) if disk is not None}
+    disks = await asyncio.gather(*(_disk_of(node_id, dependencies, topics) for node_id in node_ids))
+    return {node: disk for node, disk in zip(node_ids, disks, strict=True) if disk is not None}
 
 
 def copies_under_way(image: MetadataImage) -> list[ReplicaCopy]:
     return [
-        ReplicaCopy(topic.name, each.index, node)
+        ReplicaCopy(topic.name, partition.index, node)
         for topic in image.topics.values()
-        for each in topic.partitions
-        for node in each.adding_replicas
+        for partition in topic.partitions
+        for node in partition.adding_replicas
     ]
 
 
@@ -230,8 +230,8 @@ async def _disk_of(node: int, dependencies: TopicDependencies, topics: list[Topi
         return None
     (directory,) = answer.results
     sizes = {
-        (topic.name, each.partition_index): each.partition_size
+        (topic.name, partition.partition_index): partition.partition_size
         for topic in directory.topics
-        for each in topic.partitions
+        for partition in topic.partitions
     }
     return NodeDisk(sizes, max(directory.usable_bytes, 0), max(directory.total_bytes, 0))

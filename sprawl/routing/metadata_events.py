@@ -63,7 +63,7 @@ def events_of(step: Step, weight: float = 1.0) -> Iterator[MetadataEvent]:
 
 
 def _of_brokers(step: Step, records: Iterable[MetadataRecord]) -> Iterator[MetadataEvent]:
-    for broker_id in sorted({_broker_in(each) for each in records} - {NO_LEADER}):
+    for broker_id in sorted({_broker_in(record) for record in records} - {NO_LEADER}):
         before, after = step.before.brokers.get(broker_id), step.after.brokers.get(broker_id)
         subject, more = f"node {broker_id}", {"broker": broker_id}
         if before is None:
@@ -110,7 +110,7 @@ def _why_gone(before: BrokerImage | None, after: BrokerImage | None) -> str:
 def _of_partitions(step: Step, changes: Iterable[PartitionChangeRecord]) -> Iterator[MetadataEvent]:
     """Yields one event for all partitions with the same change and reason."""
     alike: dict[tuple[str, str, int, int], dict[str, list[int]]] = {}
-    for topic_id, index in dict.fromkeys((each.topic_id, each.partition_id) for each in changes):
+    for topic_id, index in dict.fromkeys((change.topic_id, change.partition_id) for change in changes):
         topic = step.after.topics_by_id.get(topic_id)
         before, after = step.before.partition(topic_id, index), step.after.partition(topic_id, index)
         if topic is None or before is None or after is None:
@@ -142,16 +142,16 @@ def _of_partition(step: Step, before: PartitionImage, after: PartitionImage) -> 
         yield "leader", _why_elected(step, before, after), before.leader, after.leader
     if after.directories is before.directories and after.replicas is before.replicas:
         return  # as after nearly all changes, of which there may be thousands at once
-    for each in sorted(set(after.lost) - set(before.lost)):
-        yield "damaged", f"node {each} reports that data of its replica is missing", each, NO_LEADER
-    for each in sorted(set(after.offline) - set(before.offline)):
-        yield "damaged", f"node {each} reports that its replica does not open", each, NO_LEADER
-    for each in sorted(set(before.offline) - {*after.offline, *after.lost}):
-        if each in after.replicas:
-            yield "repaired", "its log is open again", each, NO_LEADER
-    for each in sorted(set(before.lost) - set(after.lost)):
-        if each in after.replicas:
-            yield "repaired", "caught up with the leader", each, NO_LEADER
+    for replica in sorted(set(after.lost) - set(before.lost)):
+        yield "damaged", f"node {replica} reports that data of its replica is missing", replica, NO_LEADER
+    for replica in sorted(set(after.offline) - set(before.offline)):
+        yield "damaged", f"node {replica} reports that its replica does not open", replica, NO_LEADER
+    for replica in sorted(set(before.offline) - {*after.offline, *after.lost}):
+        if replica in after.replicas:
+            yield "repaired", "its log is open again", replica, NO_LEADER
+    for replica in sorted(set(before.lost) - set(after.lost)):
+        if replica in after.replicas:
+            yield "repaired", "caught up with the leader", replica, NO_LEADER
 
 
 def _why_elected(step: Step, before: PartitionImage, after: PartitionImage) -> str:
@@ -182,10 +182,10 @@ def _of_drains(
 ) -> Iterator[MetadataEvent]:
     before, after = step.before, step.after
     weighed = any(
-        isinstance(each, ConfigRecord) and each.resource_type == ConfigKind.BROKER and each.name == WEIGHT
-        for each in others
+        isinstance(change, ConfigRecord) and change.resource_type == ConfigKind.BROKER and change.name == WEIGHT
+        for change in others
     )
-    left = {id_ for each in (*changes, *others) for id_ in _who_left(before, each)}
+    left = {id_ for change in (*changes, *others) for id_ in _who_left(before, change)}
     for broker_id in sorted(after.brokers):
         if not weighed and broker_id not in left:
             continue
@@ -202,7 +202,7 @@ def _of_drains(
 def _who_left(before: MetadataImage, record: MetadataRecord) -> set[int]:
     if isinstance(record, RemoveTopicRecord):
         topic = before.topics_by_id.get(record.topic_id)
-        return set() if topic is None else {id_ for each in topic.partitions for id_ in each.replicas}
+        return set() if topic is None else {id_ for partition in topic.partitions for id_ in partition.replicas}
     if not isinstance(record, PartitionChangeRecord) or record.replicas is None:
         return set()
     partition = before.partition(record.topic_id, record.partition_id)
@@ -210,7 +210,7 @@ def _who_left(before: MetadataImage, record: MetadataRecord) -> set[int]:
 
 
 def _holds(image: MetadataImage, broker_id: int) -> bool:
-    return any(broker_id in each.replicas for topic in image.topics.values() for each in topic.partitions)
+    return any(broker_id in partition.replicas for topic in image.topics.values() for partition in topic.partitions)
 
 
 # -- voters -----------------------------------------------------------------------------------------------------------
@@ -235,7 +235,7 @@ def _voter(kind: str, key: ReplicaKey, reason: str, voters: list[int]) -> Metada
 
 
 def _key(keys: Iterable[ReplicaKey], node_id: int) -> ReplicaKey:
-    return next(each for each in keys if each.node_id == node_id)
+    return next(key for key in keys if key.node_id == node_id)
 
 
 def _why_lost(brokers: Mapping[int, BrokerImage], key: ReplicaKey) -> str:

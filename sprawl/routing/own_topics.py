@@ -43,23 +43,27 @@ def fit_replicas(
     that a topic should have, by its name.
     """
     own = list(topics)
-    homes = [each for each in nodes if each.weight > 0]
-    at_home = {each.id for each in homes}
+    homes = [node for node in nodes if node.weight > 0]
+    at_home = {home.id for home in homes}
     held = Counter(node for topic in own for each in topic.partitions for node in each.replicas)
     for topic in own:
-        for each in topic.partitions:
-            if not each.replicas or Copying.of(each).under_way:
+        for partition in topic.partitions:
+            if not partition.replicas or Copying.of(partition).under_way:
                 continue
-            staying = tuple(node for node in each.replicas if node in at_home)
-            missing = min(wanted(topic.name), len(homes)) - len(each.replicas)
-            if len(each.replicas) > len(homes) and 0 < len(staying) < len(each.replicas):
-                yield ReplicaMove(topic.id, each.index, each.replicas, staying, "fewer nodes than replicas")
-            elif missing > 0 and len(each.isr) == len(each.replicas):
-                present = [one for one in nodes if one.id in each.replicas]
-                coming = best_homes([one for one in homes if one.id in active], present, missing, held)
+            staying = tuple(node for node in partition.replicas if node in at_home)
+            missing = min(wanted(topic.name), len(homes)) - len(partition.replicas)
+            if len(partition.replicas) > len(homes) and 0 < len(staying) < len(partition.replicas):
+                yield ReplicaMove(topic.id, partition.index, partition.replicas, staying, "fewer nodes than replicas")
+            elif missing > 0 and len(partition.isr) == len(partition.replicas):
+                present = [node for node in nodes if node.id in partition.replicas]
+                coming = best_homes([home for home in homes if home.id in active], present, missing, held)
                 if coming:
                     yield ReplicaMove(
-                        topic.id, each.index, each.replicas, each.replicas + coming, "more nodes than replicas"
+                        topic.id,
+                        partition.index,
+                        partition.replicas,
+                        partition.replicas + coming,
+                        "more nodes than replicas",
                     )
 
 
@@ -72,9 +76,9 @@ def min_in_sync(topic: TopicImage, settings: Mapping[str, str], default: int) ->
     present = settings.get(MIN_IN_SYNC)
     if present not in (None, _OF_WIDE):
         return present
-    if any(len(Copying.of(each).target) < _WIDE for each in topic.partitions):
+    if any(len(Copying.of(partition).target) < _WIDE for partition in topic.partitions):
         return None
-    whole = all(len(each.isr) == len(each.replicas) for each in topic.partitions)
+    whole = all(len(partition.isr) == len(partition.replicas) for partition in topic.partitions)
     return _OF_WIDE if present is None and whole and default < int(_OF_WIDE) else present
 
 
@@ -86,11 +90,14 @@ def best_homes(
     having = list(present)
     coming: list[int] = []
     for _ in range(missing):
-        racks, hosts = {each.rack for each in having}, {each.host for each in having}
-        choice = [each for each in free if each not in having]
+        racks, hosts = {holder.rack for holder in having}, {holder.host for holder in having}
+        choice = [candidate for candidate in free if candidate not in having]
         if not choice:
             break
-        best = min(choice, key=lambda each: (each.rack in racks, each.host in hosts, held[each.id], each.id))
+        best = min(
+            choice,
+            key=lambda candidate: (candidate.rack in racks, candidate.host in hosts, held[candidate.id], candidate.id),
+        )
         held[best.id] += 1
         having.append(best)
         coming.append(best.id)

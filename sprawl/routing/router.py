@@ -63,9 +63,9 @@ class Router:
 
     def find(self, topic: str, topic_id: UUID, index: int) -> Partition:
         """Finds a partition by topic name if it is given, else by id. Requests carry one or the other, by version."""
-        found = self._partitions.find(topic, index) if topic else self._partitions.find_by_id(topic_id, index)
-        if found is not None and found.replica.insync is not None:
-            return found
+        partition = self._partitions.find(topic, index) if topic else self._partitions.find_by_id(topic_id, index)
+        if partition is not None and partition.replica.insync is not None:
+            return partition
         return self.leader(topic, index) if topic else self.leader_by_id(topic_id, index)
 
     async def find_once_open(self, topic: str, topic_id: UUID, index: int, began: float, seconds: float) -> Partition:
@@ -92,12 +92,12 @@ class Router:
 
         Without `whole`, also returns a damaged follower, whose readable committed records are still correct.
         """
-        found = self._partitions.find(topic, index) if topic else self._partitions.find_by_id(topic_id, index)
-        if found is None or found.leading:
+        partition = self._partitions.find(topic, index) if topic else self._partitions.find_by_id(topic_id, index)
+        if partition is None or partition.leading:
             return self.find(topic, topic_id, index)
         if whole:
-            found.refuse_unless_readable()
-        return found
+            partition.refuse_unless_readable()
+        return partition
 
     def topic_name(self, topic: str, topic_id: UUID) -> str:
         """Returns the topic name to authorize against; empty if the id is unknown."""

@@ -119,11 +119,11 @@ class TopicClient:
         self, which: int, partitions: Iterable[int] | None = None, *, committed: bool = False
     ) -> dict[int, int]:
         """Returns offsets of these partitions, or of all; see `offsets_of`. Raises `ApiError` if one is not known."""
-        asked = self._places(self.leaders if partitions is None else partitions)
-        found = await offsets_of(self._cluster, asked, which, committed=committed)
-        for (_, partition), one in found.items():
-            check(one.error_code, f"{self.name}-{partition}")
-        return {partition: one.offset for (_, partition), one in found.items()}
+        places = self._places(self.leaders if partitions is None else partitions)
+        answers = await offsets_of(self._cluster, places, which, committed=committed)
+        for (_, partition), answer in answers.items():
+            check(answer.error_code, f"{self.name}-{partition}")
+        return {partition: one.offset for (_, partition), one in answers.items()}
 
     async def fetch(
         self,
@@ -134,7 +134,7 @@ class TopicClient:
         partition_bytes: int = _FETCHED_BYTES,
     ) -> list[PartitionData]:
         """Reads each partition from its offset on. Returns records or an error for each one; see `fetch_of`."""
-        found = await fetch_of(
+        fetched = await fetch_of(
             self._cluster,
             self._places(offsets),
             {(self.name, partition): offset for partition, offset in offsets.items()},
@@ -143,7 +143,7 @@ class TopicClient:
             wait_ms=wait_ms,
             partition_bytes=partition_bytes,
         )
-        return list(found.values())
+        return list(fetched.values())
 
     async def write(
         self,
@@ -154,9 +154,9 @@ class TopicClient:
         transactional_id: str | None = None,
     ) -> int:
         """Returns the offset of the first record once all in-sync replicas have the batches. Raises `ApiError`."""
-        found = await self.produce(partition, batches, seconds=seconds, transactional_id=transactional_id)
-        check(found.error_code, found.error_message or f"{self.name}-{partition} refused the records")
-        return found.base_offset
+        response = await self.produce(partition, batches, seconds=seconds, transactional_id=transactional_id)
+        check(response.error_code, response.error_message or f"{self.name}-{partition} refused the records")
+        return response.base_offset
 
     async def produce(
         self,
@@ -177,7 +177,7 @@ class TopicClient:
         until = clock.time() + patience
         while True:
             leader = self.leaders.get(partition, _NO_LEADER)
-            found = PartitionProduceResponse(
+            response = PartitionProduceResponse(
                 index=partition,
                 error_code=ErrorCode.LEADER_NOT_AVAILABLE,
                 error_message=f"{self.name}-{partition} has no leader",
@@ -192,9 +192,9 @@ class TopicClient:
                 if leader.node >= 0:
                     version = _BY_NAME if self.id is None else _BY_ID
                     answer = await self._cluster.ask(request, ProduceResponse, leader.node, version=version)
-                    (found,) = answer.responses[0].partition_responses
-                if found.error_code not in _WRITE_AGAIN or clock.time() >= until:
-                    return found
+                    (response,) = answer.responses[0].partition_responses
+                if response.error_code not in _WRITE_AGAIN or clock.time() >= until:
+                    return response
             except UnansweredError as problem:
                 if not problem.not_done or clock.time() >= until:
                     raise
@@ -202,7 +202,7 @@ class TopicClient:
             await self.find()
 
     def _places(self, partitions: Iterable[int]) -> dict[Place, Leader]:
-        return {(self.name, each): self.leaders.get(each, _NO_LEADER) for each in partitions}
+        return {(self.name, partition): self.leaders.get(partition, _NO_LEADER) for partition in partitions}
 
 
 async def offsets_of(
@@ -228,21 +228,27 @@ async def offsets_of(
                     name=name,
                     partitions=[
                         ListOffsetsPartition(
-                            partition_index=each, current_leader_epoch=leaders[name, each].epoch, timestamp=which
+                            partition_index=partition,
+                            current_leader_epoch=leaders[name, partition].epoch,
+                            timestamp=which,
                         )
-                        for each in partitions
+                        for partition in partitions
                     ],
                 )
                 for name, partitions in topics.items()
             ],
         )
         answer = await cluster.ask(request, ListOffsetsResponse, node)
-        return {(topic.name, one.partition_index): one for topic in answer.topics for one in topic.partitions}
+        return {
+            (topic.name, partition.partition_index): partition
+            for topic in answer.topics
+            for partition in topic.partitions
+        }
 
-    found = await _ask_leaders(leaders, ask, unless)
+    answers = await _ask_leaders(leaders, ask, unless)
     code = ErrorCode.LEADER_NOT_AVAILABLE
     return {
-        place: found.get(place) or ListOffsetsPartitionResponse(partition_index=place[1], error_code=code, offset=-1)
+        place: answers.get(place) or ListOffsetsPartitionResponse(partition_index=place[1], error_code=code, offset=-1)
         for place in leaders
     }
 
@@ -264,7 +270,7 @@ async def fetch_of(
     for each partition, unless a single batch is larger. `unless`: see `offsets_of`.
     """
     ids = topic_ids or {}
-    names = {each: name for name, each in ids.items()}
+    names = {topic_id: name for name, topic_id in ids.items()}
     nodes = len({leader.node for leader in leaders.values()})
     wait = wait_ms if nodes == 1 else min(wait_ms, wait_ms // 10 * nodes)  # the slowest answer delays the others
 
@@ -280,12 +286,12 @@ async def fetch_of(
                     topic_id=ids.get(name, NO_ID),
                     partitions=[
                         FetchPartition(
-                            partition=each,
-                            fetch_offset=offsets[name, each],
-                            current_leader_epoch=leaders[name, each].epoch,
+                            partition=partition,
+                            fetch_offset=offsets[name, partition],
+                            current_leader_epoch=leaders[name, partition].epoch,
                             partition_max_bytes=partition_bytes,
                         )
-                        for each in partitions
+                        for partition in partitions
                     ],
                 )
                 for name, partitions in topics.items()
@@ -294,14 +300,14 @@ async def fetch_of(
         answer = await cluster.ask(request, FetchResponse, node, version=_BY_ID if ids else _BY_NAME)
         check(answer.error_code, f"broker {node}")
         return {
-            (topic.topic or names.get(topic.topic_id, ""), one.partition_index): one
+            (topic.topic or names.get(topic.topic_id, ""), partition.partition_index): partition
             for topic in answer.responses
-            for one in topic.partitions
+            for partition in topic.partitions
         }
 
-    found = await _ask_leaders(leaders, ask, unless)
+    answers = await _ask_leaders(leaders, ask, unless)
     code = ErrorCode.LEADER_NOT_AVAILABLE
-    return {place: found.get(place) or PartitionData(partition_index=place[1], error_code=code) for place in leaders}
+    return {place: answers.get(place) or PartitionData(partition_index=place[1], error_code=code) for place in leaders}
 
 
 async def _ask_leaders(
@@ -321,10 +327,10 @@ async def _ask_leaders(
         except unless:
             return {}
 
-    found: dict[Place, A] = {}
+    results: dict[Place, A] = {}
     for some in await asyncio.gather(*(known(node, topics) for node, topics in by_leader.items())):
-        found.update(some)
-    return found
+        results.update(some)
+    return results
 
 
 def check(code: int, what: str) -> None:

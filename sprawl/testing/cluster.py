@@ -237,9 +237,9 @@ class Cluster:
         """
         before = self.partition(topic, partition)
         target = _next_leader(before) if to is None else self.node(to).id
-        others = [each for each in before.replicas if each != target]
+        others = [replica for replica in before.replicas if replica != target]
         if target not in before.replicas:
-            others = [each for each in others if each != before.leader]
+            others = [replica for replica in others if replica != before.leader]
         wanted = [target, *others]
         self._ask(lambda control: control.reassign(topic, partition, wanted))
         deadline = _CLOCK.monotonic() + self._timeout
@@ -258,16 +258,16 @@ class Cluster:
 
     def groups(self) -> list[GroupView]:
         """Returns all groups by name, of every kind. Leaves out those whose coordinator is just changing."""
-        found: list[GroupView] = []
+        views: list[GroupView] = []
         for node in self.nodes:
             if node.serving:
                 with suppress(NotReadyError):  # another thread stops or starts it
-                    found += node.groups(_ASK_TIMEOUT)
-        return sorted(found, key=lambda each: each.name)
+                    views += node.groups(_ASK_TIMEOUT)
+        return sorted(views, key=lambda view: view.name)
 
     def group(self, name: str) -> GroupView | None:
         """Returns type, state, members and lag of a group; None if no running node coordinates it."""
-        return next((each for each in self.groups() if each.name == name), None)
+        return next((view for view in self.groups() if view.name == name), None)
 
     def wait_until_read(self, group: str, timeout: float = 30.0) -> None:
         """Waits until a group exists, has partitions, and has no lag in them. Raises `NotReadyError`."""
@@ -290,13 +290,13 @@ class Cluster:
 
     def _ask(self, question: Callable[[Control], Coroutine[Any, Any, R]], node: ClusterNode | None = None) -> R:
         """Asks a node, or any running one. Raises `RefusedError`, `NotReadyError`."""
-        asked = [node] if node is not None else [each for each in self.nodes if each.serving]
-        if not asked:
+        candidates = [node] if node is not None else [node for node in self.nodes if node.serving]
+        if not candidates:
             raise NotReadyError("no node is running")
         problem: Exception | None = None
-        for one in asked:
+        for candidate in candidates:
             try:
-                return one.ask(question, _ASK_TIMEOUT)
+                return candidate.ask(question, _ASK_TIMEOUT)
             except (ClientError, TimeoutError, NotReadyError) as trouble:
                 problem = trouble
         raise NotReadyError(f"no answer: {problem}") from problem
@@ -365,7 +365,7 @@ def _well(view: ClusterView, expected: frozenset[int]) -> bool:
 
 def _led(view: ClusterView, topic: str) -> bool:
     partitions = view.topics.get(topic)
-    return bool(partitions) and all(each.leader >= 0 for each in (partitions or {}).values())
+    return bool(partitions) and all(partition.leader >= 0 for partition in (partitions or {}).values())
 
 
 def _partition(view: ClusterView, topic: str, partition: int) -> PartitionView:
@@ -376,7 +376,7 @@ def _partition(view: ClusterView, topic: str, partition: int) -> PartitionView:
 
 
 def _next_leader(partition: PartitionView) -> int:
-    others = [each for each in partition.in_sync if each != partition.leader]
+    others = [replica for replica in partition.in_sync if replica != partition.leader]
     if not others:
         raise ValueError("no other replica is in sync; pass the target node as `to`")
     return others[0]

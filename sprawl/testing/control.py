@@ -79,10 +79,10 @@ class Control:
             frozenset(broker.node_id for broker in answer.brokers),
             {
                 topic.name or "": {
-                    each.partition_index: PartitionView(
-                        each.leader_id, tuple(each.replica_nodes), tuple(each.isr_nodes)
+                    partition.partition_index: PartitionView(
+                        partition.leader_id, tuple(partition.replica_nodes), tuple(partition.isr_nodes)
                     )
-                    for each in topic.partitions
+                    for partition in topic.partitions
                 }
                 for topic in answer.topics
             },
@@ -97,8 +97,8 @@ class Control:
         return {
             voter.replica_id: voter.replica_directory_id
             for topic in answer.topics
-            for each in topic.partitions
-            for voter in each.current_voters
+            for partition in topic.partitions
+            for voter in partition.current_voters
         }
 
     async def create_topic(
@@ -123,22 +123,22 @@ class Control:
         )
         request = AlterPartitionReassignmentsRequest(topics=[reassigned], timeout_ms=_TIMEOUT_MS)
         answer = await self._client.request(request, expect=AlterPartitionReassignmentsResponse)
-        _check(answer, *(one for each in answer.responses for one in each.partitions))
+        _check(answer, *(partition for response in answer.responses for partition in response.partitions))
 
     async def elect_first_replica(self, topic: str, partition: int) -> None:
         """Elects the preferred replica. Has no effect if it already leads."""
-        asked = [TopicPartition(topic=topic, partitions=[partition])]
-        request = ElectLeadersRequest(election_type=_PREFERRED, topic_partitions=asked, timeout_ms=_TIMEOUT_MS)
+        partitions = [TopicPartition(topic=topic, partitions=[partition])]
+        request = ElectLeadersRequest(election_type=_PREFERRED, topic_partitions=partitions, timeout_ms=_TIMEOUT_MS)
         answer = await self._client.request(request, expect=ElectLeadersResponse)
-        results = (one for each in answer.replica_election_results for one in each.partition_result)
-        _check(answer, *(one for one in results if one.error_code != ErrorCode.ELECTION_NOT_NEEDED))
+        results = (partition for result in answer.replica_election_results for partition in result.partition_result)
+        _check(answer, *(result for result in results if result.error_code != ErrorCode.ELECTION_NOT_NEEDED))
 
 
 def _check(*parts: Any) -> None:
     """Raises the first error in these parts of an answer."""
-    for each in parts:
-        if each.error_code:
-            raise RefusedError(ErrorCode(each.error_code).name, getattr(each, "error_message", None) or "")
+    for part in parts:
+        if part.error_code:
+            raise RefusedError(ErrorCode(part.error_code).name, getattr(part, "error_message", None) or "")
 
 
 class ClusterError(Exception):

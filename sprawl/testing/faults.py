@@ -178,7 +178,7 @@ class Faults:
         """Records the topics of a Fetch session that begins, and those that are added to one."""
         if request.session_epoch < 0 or (request.session_epoch and not request.topics):
             return proceed
-        topics = {each.topic or each.topic_id for each in request.topics}
+        topics = {topic.topic or topic.topic_id for topic in request.topics}
         if request.session_epoch:
             self._fetched.setdefault((node, request.session_id), set()).update(topics)
             return proceed
@@ -200,7 +200,7 @@ class Faults:
 
     def _remove(self, fault: Fault) -> None:
         with self._changed:
-            self._ordered = tuple(each for each in self._ordered if each is not fault)
+            self._ordered = tuple(other for other in self._ordered if other is not fault)
 
     def _match(self, node: int, context: RequestContext, request: Request) -> Fault | None:
         """Returns the first fault that applies to this request, and counts the hit."""
@@ -218,17 +218,17 @@ class Faults:
         """Returns the names of the topics in a request, or in the Fetch session that it belongs to."""
         if _needs_whole_fetch(request):
             fetched = self._fetched.get((node, request.session_id), set())
-            return {each if isinstance(each, str) else self._names.get(each) for each in fetched}
-        parts = [request, *(each for name in _LIST_FIELDS for each in getattr(request, name, None) or ())]
-        topics = [each for part in parts for name in _TOPIC_FIELDS for each in getattr(part, name, None) or ()]
-        return {_name(each) or self._names.get(getattr(each, "topic_id", _NO_ID)) for each in topics}
+            return {topic if isinstance(topic, str) else self._names.get(topic) for topic in fetched}
+        parts = [request, *(item for name in _LIST_FIELDS for item in getattr(request, name, None) or ())]
+        topics = [topic for part in parts for name in _TOPIC_FIELDS for topic in getattr(part, name, None) or ()]
+        return {_name(topic) or self._names.get(getattr(topic, "topic_id", _NO_ID)) for topic in topics}
 
     def _count(self, fault: Fault) -> None:
         fault.hits += 1
         if fault.times is not None:
             fault.times -= 1
             if fault.times == 0:
-                self._ordered = tuple(each for each in self._ordered if each is not fault)
+                self._ordered = tuple(other for other in self._ordered if other is not fault)
         self._changed.notify_all()
 
 

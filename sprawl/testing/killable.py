@@ -75,9 +75,9 @@ class KillableRuntime(RealRuntime):
         self.close()
         for file in list(self._files.opened):
             file.close()
-        for one in self._kept:
+        for resource in self._kept:
             with contextlib.suppress(OSError):
-                one.close()
+                resource.close()
         for unlock in self._files.locks:
             unlock()
 
@@ -119,7 +119,7 @@ class KillableNetwork(RealNetwork):
     ) -> tuple[asyncio.Transport, P]:
         self._life.check()
         transport, protocol = await super().connect(factory, host, port, tls=tls)
-        self._outgoing = [*(one for one in self._outgoing if not one.is_closing()), transport]
+        self._outgoing = [*(other for other in self._outgoing if not other.is_closing()), transport]
         return transport, protocol
 
     async def datagram(self, host: str, port: int) -> Datagram:
@@ -130,7 +130,7 @@ class KillableNetwork(RealNetwork):
 
     def clients(self) -> list[Connection]:
         """Returns the incoming connections, without those of other nodes."""
-        return [one for one in self._incoming if one.principal.kind != "Node"]
+        return [connection for connection in self._incoming if connection.principal.kind != "Node"]
 
     def cut_all(self) -> None:
         for listener in self._listeners:

@@ -364,17 +364,17 @@ async def coordinated_groups(services: Services) -> list[GroupView]:
     """Returns the groups that a node coordinates."""
     measured = await services.groups.consumer_lag.measure()
     lags: Counter[str] = Counter()
-    for each in measured.reads:
-        lags[each.group] += each.lag(measured.ends[each.key])
+    for read in measured.reads:
+        lags[read.group] += read.lag(measured.ends[read.key])
     return [
         GroupView(
-            each.group_id,
-            each.group_type,
-            each.state,
-            each.members,
-            None if each.group_id in measured.unknown else lags.get(each.group_id),
+            group.group_id,
+            group.group_type,
+            group.state,
+            group.members,
+            None if group.group_id in measured.unknown else lags.get(group.group_id),
         )
-        for each in services.groups.service.coordinator.list_groups()[0]
+        for group in services.groups.service.coordinator.list_groups()[0]
     ]
 
 

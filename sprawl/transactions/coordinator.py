@@ -124,12 +124,12 @@ class TransactionCoordinator:
     def describe(self, transactional_id: str) -> TransactionMetadata:
         """Raises `ApiError`."""
         _check_id(transactional_id)
-        found = self._led.shard_of(transactional_id).describe(transactional_id)
-        if found is None:
+        description = self._led.shard_of(transactional_id).describe(transactional_id)
+        if description is None:
             raise ApiError(
                 ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, f"transactional id {transactional_id!r} is unknown or has expired"
             )
-        return found
+        return description
 
     async def list_transactions(self, wanted: TransactionFilter) -> list[tuple[str, TransactionMetadata]]:
         """Lists the transactional ids that this node coordinates. Raises `ApiError` while it loads one of its
@@ -140,7 +140,9 @@ class TransactionCoordinator:
         now_ms, shards = self._now_ms(), [shard for _, shard in self._led.loaded()]
         return [
             (transactional_id, metadata)
-            async for transactional_id, metadata in in_turns(each for shard in shards for each in shard.all_metadata())
+            async for transactional_id, metadata in in_turns(
+                entry for shard in shards for entry in shard.all_metadata()
+            )
             if _passes(wanted, transactional_id, metadata, now_ms)
         ]
 
@@ -159,7 +161,7 @@ class TransactionCoordinator:
 
 def unknown_states(names: Collection[str]) -> list[str]:
     """Returns the names that are no states of a transaction."""
-    known = {each.label for each in TransactionStatus}
+    known = {status.label for status in TransactionStatus}
     return [name for name in names if name not in known]
 
 

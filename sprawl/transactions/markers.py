@@ -94,12 +94,12 @@ def answers_of(
 ) -> Iterator[tuple[PendingMarkers, dict[TransactionPartition, ErrorCode]]]:
     """Yields the answer for each partition. A partition that the response leaves out has UNKNOWN_SERVER_ERROR."""
     for (markers, partitions), result in zip_longest(batch, response.markers[: len(batch)]):
-        told = {
-            TransactionPartition(topic.name, each.partition_index): ErrorCode(each.error_code)
+        codes = {
+            TransactionPartition(topic.name, partition.partition_index): ErrorCode(partition.error_code)
             for topic in (() if result is None else result.topics)
-            for each in topic.partitions
+            for partition in topic.partitions
         }
-        yield markers, {each: told.get(each, ErrorCode.UNKNOWN_SERVER_ERROR) for each in partitions}
+        yield markers, {partition: codes.get(partition, ErrorCode.UNKNOWN_SERVER_ERROR) for partition in partitions}
 
 
 def needs_no_marker(answer: ErrorCode) -> bool:
@@ -178,7 +178,7 @@ class MarkerSender:
         asyncio.get_running_loop().call_later(pause / 1000, self._route, markers, partitions)
 
     async def _send_batch(self, node_id: int, lane: str, items: list[LeaderMarkers]) -> None:
-        batch = [each for each in items if not each[0].settled]
+        batch = [item for item in items if not item[0].settled]
         if not batch:
             return
         try:
@@ -188,7 +188,7 @@ class MarkerSender:
                 self._route_later(markers, partitions, f"node {node_id}: {problem}")
             return
         for markers, answers in answers_of(batch, response):
-            refused = {each: answer for each, answer in answers.items() if not needs_no_marker(answer)}
+            refused = {partition: answer for partition, answer in answers.items() if not needs_no_marker(answer)}
             if refused:
                 self._route_later(markers, tuple(refused), next(iter(refused.values())).name)
             markers.written(answers.keys() - refused.keys())

@@ -37,7 +37,7 @@ class NodeBatches(Generic[ItemT]):
             queue.append(item)
             return
         self._queues[node_id] = [item]
-        lane = next((each for each in range(_LANES) if (node_id, each) not in self._workers), None)
+        lane = next((candidate for candidate in range(_LANES) if (node_id, candidate) not in self._workers), None)
         if lane is not None:  # otherwise the first free lane continues with the queue
             name = f"{self._name} for node {node_id} ({lane})"
             self._workers[node_id, lane] = asyncio.create_task(self._serve(node_id, lane), name=name)

@@ -113,9 +113,9 @@ def _metadata_of(value: TransactionLogValue) -> TransactionMetadata:
         updated_ms=value.transaction_last_update_timestamp_ms,
         started_ms=value.transaction_start_timestamp_ms,
         partitions=frozenset(
-            TransactionPartition(each.topic, index)
-            for each in value.transaction_partitions or ()
-            for index in each.partition_ids
+            TransactionPartition(partition.topic, index)
+            for partition in value.transaction_partitions or ()
+            for index in partition.partition_ids
         ),
         protocol=protocol,
         previous_producer_id=value.previous_producer_id,

@@ -80,20 +80,20 @@ class TransactionShard:
         if record.is_control:
             return False
         try:
-            found = decode(record.key, record.value)
+            decoded = decode(record.key, record.value)
         except ProtocolError as error:
             log.error("%s: skipped a damaged record (key %r): %s", self._journal.name, record.key, error)
             return False
-        if found is None:
+        if decoded is None:
             return False
-        if found.metadata is None:
-            self._machines.pop(found.transactional_id, None)
+        if decoded.metadata is None:
+            self._machines.pop(decoded.transactional_id, None)
         else:
-            self._machines[found.transactional_id] = TransactionStateMachine(found.metadata)
-        if found.metadata is None or found.metadata.is_finished:
-            self._open.discard(found.transactional_id)
+            self._machines[decoded.transactional_id] = TransactionStateMachine(decoded.metadata)
+        if decoded.metadata is None or decoded.metadata.is_finished:
+            self._open.discard(decoded.transactional_id)
         else:
-            self._open.add(found.transactional_id)
+            self._open.add(decoded.transactional_id)
         return True
 
     async def loaded(self) -> None:
@@ -204,8 +204,10 @@ class TransactionShard:
 
     def unfinished(self) -> Mapping[str, TransactionMetadata]:
         """Returns the open and the decided transactions."""
-        found = {each: self.describe(each) for each in (*self._open, *self._markers)}
-        return {name: metadata for name, metadata in found.items() if metadata is not None}
+        descriptions = {
+            transactional_id: self.describe(transactional_id) for transactional_id in (*self._open, *self._markers)
+        }
+        return {name: metadata for name, metadata in descriptions.items() if metadata is not None}
 
     # Periodic work
 

@@ -75,7 +75,7 @@ class CoordinatorClient:
         return await answer
 
     async def _send_batch(self, node_id: int, lane: str, questions: list[Question]) -> None:
-        waiting = [each for each in questions if not each[1].done()]
+        waiting = [question for question in questions if not question[1].done()]
         try:
             request = AddPartitionsToTxnRequest(transactions=[transaction for transaction, _ in waiting])
             response = await self._ask(node_id, request, lane)

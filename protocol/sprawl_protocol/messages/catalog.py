@@ -28,6 +28,7 @@ from sprawl_protocol.messages.topics import *
 from sprawl_protocol.messages.transactions import *
 
 REQUESTS: dict[ApiKey, type[Request]] = {
-    each.API_KEY: each for each in sorted(Request.__subclasses__(), key=lambda request: request.API_KEY)
+    request_type.API_KEY: request_type
+    for request_type in sorted(Request.__subclasses__(), key=lambda request: request.API_KEY)
 }
 RESPONSES: dict[ApiKey, type[Response]] = {key: request.RESPONSE for key, request in REQUESTS.items()}
