@@ -563,8 +563,8 @@ class _BuilderEmitter(_Emitter):
         if not layout.tags.known:
             self.line(f"{self.out}.append(0)")
             return
-        tag_count = self.var("tags")
-        self.line(f"{tag_count} = []")
+        tagged = self.var("tags")
+        self.line(f"{tagged} = []")
         outer, outer_in_tag = self.out, self.in_tag
         for number, (field, content) in layout.tags.known.items():
             variable = self.var("v")
@@ -576,15 +576,15 @@ class _BuilderEmitter(_Emitter):
             self.line(f"{self.out} = bytearray()")
             self.value(content, variable, field.name)
             self.flush()
-            self.line(f"{tag_count}.append(({number}, {self.out}))")
+            self.line(f"{tagged}.append(({number}, {self.out}))")
             self.depth -= 1
             self.out, self.in_tag = outer, outer_in_tag
         tag, data = self.var("tag"), self.var("d")
-        self.line(f"if not {tag_count}: {self.out}.append(0)")
+        self.line(f"if not {tagged}: {self.out}.append(0)")
         self.line("else:")
         assert max(layout.tags.known) < 128, "each tag takes one byte"
-        self.line(f"    {self.out}.append(len({tag_count}))")
-        self.line(f"    for {tag}, {data} in {tag_count}:")
+        self.line(f"    {self.out}.append(len({tagged}))")
+        self.line(f"    for {tag}, {data} in {tagged}:")
         self.line(f"        {self.out}.append({tag})")
         self.line(f"        if len({data}) < 128: {self.out}.append(len({data}))")
         self.line(f"        else: put_varint({self.out}, len({data}))")

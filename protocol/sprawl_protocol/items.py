@@ -70,10 +70,10 @@ class Items:
         if isinstance(item, str | int):
             setattr(made, next(name for name in names if name not in ("error_code", "error_message")), item)
             return made
-        for field in item.FIELDS:
-            name = self.renamed.get(field.name, field.name)
-            if name in names and (field.name in _IDENTITY or field.name in self.renamed):
-                setattr(made, name, getattr(item, field.name))
+        for declared in item.FIELDS:
+            name = self.renamed.get(declared.name, declared.name)
+            if name in names and (declared.name in _IDENTITY or declared.name in self.renamed):
+                setattr(made, name, getattr(item, declared.name))
         return made
 
     def refusal(self, response: type[Struct], item: Any, version: int, code: int, message: str | None) -> Any:

@@ -336,8 +336,8 @@ class ClassicGroup:
         except ApiError as refusal:
             self._outbox.answer(ticket, LeaveAnswer(refusal.code, refusal.message))
             return self._outbox.take()
-        left = tuple(self._leave_one(each) for each in leaving)
-        gone = [each.member_id or str(each.instance_id) for each in left if each.error is ErrorCode.NONE]
+        left = tuple(self._leave_one(member) for member in leaving)
+        gone = [result.member_id or str(result.instance_id) for result in left if result.error is ErrorCode.NONE]
         if gone and self.state in (GroupState.STABLE, GroupState.COMPLETING_REBALANCE):
             self._rebalance.begin(f"{named(gone)} left", now)
         elif gone:
@@ -355,11 +355,11 @@ class ClassicGroup:
         member_id = leaving.member_id
         try:
             if member_id == NO_MEMBER:
-                found = self._roster.static_id(leaving.instance_id) if leaving.instance_id is not None else None
-                if found is None:
+                static_id = self._roster.static_id(leaving.instance_id) if leaving.instance_id is not None else None
+                if static_id is None:
                     message = f"group {self.group_id} has no static member {leaving.instance_id}"
                     raise ApiError(ErrorCode.UNKNOWN_MEMBER_ID, message)
-                member_id = found
+                member_id = static_id
             elif member_id not in self._roster.pending:
                 self._roster.require(member_id, leaving.instance_id, self.group_id)
         except ApiError as refusal:

@@ -137,9 +137,9 @@ class ConsumerLag:
                 offsets = await self._coordinator.offsets(group.group_id, stable=False)
                 async for topic in in_turns(offsets.topics(), _TOPICS_PER_TURN):
                     for partition in offsets.partitions(topic):
-                        found = offsets.get(topic, partition)
-                        assert found is not None, "no other task has run since the partitions were listed"
-                        reads.append(NextRead(group.group_id, topic, partition, found.offset))
+                        commit = offsets.get(topic, partition)
+                        assert commit is not None, "no other task has run since the partitions were listed"
+                        reads.append(NextRead(group.group_id, topic, partition, commit.offset))
                 new += [(group.group_id, key, EARLIEST) async for key in in_turns(self._without_commit(group, offsets))]
         progress = await asyncio.gather(*map(self._share_progress, share_groups))
         for group_id, states in zip(share_groups, progress, strict=True):
@@ -151,7 +151,7 @@ class ConsumerLag:
                 else:  # no member has read from the partition yet
                     new.append((group_id, key, self._begins_at(group_id)))
         ends, starts = await asyncio.gather(
-            self.ends(dict.fromkeys([*(each.key for each in reads), *(key for _, key, _ in new)])),
+            self.ends(dict.fromkeys([*(read.key for read in reads), *(key for _, key, _ in new)])),
             self._offsets(dict.fromkeys(key for _, key, begins in new if begins == EARLIEST), EARLIEST),
         )
         places: Mapping[int | None, Mapping[PartitionKey, int]] = {EARLIEST: starts, LATEST: ends}
@@ -177,7 +177,9 @@ class ConsumerLag:
         except ApiError:  # moved away, or deleted, meanwhile
             return []
         topics = self._cluster.image.topics_by_id
-        states = await self._shares.summaries(group_id, [each for each in initialized if each[0] in topics])
+        states = await self._shares.summaries(
+            group_id, [partition for partition in initialized if partition[0] in topics]
+        )
         return [((topics[topic_id].name, index), state) for (topic_id, index), state in sorted(states.items())]
 
     def _without_commit(self, group: GroupListing, offsets: GroupOffsets) -> Iterator[PartitionKey]:
@@ -194,7 +196,11 @@ class ConsumerLag:
         for name in topics:
             topic = self._cluster.image.topics.get(name)
             if topic is not None and len(offsets.partitions(name)) < len(topic.partitions):
-                yield from ((name, each.index) for each in topic.partitions if offsets.get(name, each.index) is None)
+                yield from (
+                    (name, partition.index)
+                    for partition in topic.partitions
+                    if offsets.get(name, partition.index) is None
+                )
 
     async def lags(self, age: float) -> dict[tuple[UUID, int], int]:
         """Returns the largest lag of any group that has begun, by topic id and partition. Reuses a measurement younger
@@ -204,11 +210,11 @@ class ConsumerLag:
             latest = await self.measure()
         topics = self._cluster.image.topics
         lags: dict[tuple[UUID, int], int] = {}
-        async for each in in_turns(latest.reads):
-            topic = topics.get(each.topic)
-            if topic is not None and each.begun:
-                key = topic.id, each.partition
-                lags[key] = max(lags.get(key, 0), each.lag(latest.ends[each.key]))
+        async for read in in_turns(latest.reads):
+            topic = topics.get(read.topic)
+            if topic is not None and read.begun:
+                key = topic.id, read.partition
+                lags[key] = max(lags.get(key, 0), read.lag(latest.ends[read.key]))
         return lags
 
     async def ends(self, keys: Iterable[PartitionKey]) -> dict[PartitionKey, int]:
@@ -217,7 +223,7 @@ class ConsumerLag:
 
     async def _offsets(self, keys: Iterable[PartitionKey], at: int) -> dict[PartitionKey, int]:
         """Returns the first or the next offsets of logs, without those of leaders that did not answer."""
-        found: dict[PartitionKey, int] = {}
+        offsets: dict[PartitionKey, int] = {}
         elsewhere: dict[PartitionKey, Leader] = {}
         topics = self._cluster.image.topics
         async for topic, index in in_turns(keys):
@@ -225,12 +231,14 @@ class ConsumerLag:
             known = topics.get(topic)
             if partition is not None and partition.leading:
                 log_start = partition.log.log_start_offset
-                found[(topic, index)] = log_start if at == EARLIEST else partition.high_watermark
+                offsets[(topic, index)] = log_start if at == EARLIEST else partition.high_watermark
             elif known is not None and 0 <= index < len(known.partitions):
                 elsewhere[topic, index] = Leader(known.partitions[index].leader)
-        told = await offsets_of(self._cluster, elsewhere, at, unless=(ApiError, ClientError))
-        found.update((place, one.offset) for place, one in told.items() if not one.error_code and one.offset >= 0)
-        return found
+        answers = await offsets_of(self._cluster, elsewhere, at, unless=(ApiError, ClientError))
+        offsets.update(
+            (place, answer.offset) for place, answer in answers.items() if not answer.error_code and answer.offset >= 0
+        )
+        return offsets
 
 
 class StoredProgress(Protocol):

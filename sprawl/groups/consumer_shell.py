@@ -100,8 +100,8 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
     async def _match(self, group_id: str, regexes: frozenset[str], may_describe: MayDescribe) -> None:
         image = self._image()
         names = [name for name in image.topics if not name.startswith(_OWN_TOPICS)]
-        found = await self._runtime.in_thread(partial(match_topics, regexes, names))
-        visible = {regex: frozenset(filter(may_describe, topics)) for regex, topics in found.items()}
+        matches = await self._runtime.in_thread(partial(match_topics, regexes, names))
+        visible = {regex: frozenset(filter(may_describe, topics)) for regex, topics in matches.items()}
         await self._submit(group_id, lambda draft: draft.regexes_resolved(visible, self._now(), image))
 
     def _decide(self, beat: ConsumerHeartbeat, draft: ConsumerGroup) -> Any:

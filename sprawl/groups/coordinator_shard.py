@@ -307,8 +307,8 @@ class GroupCoordinatorShard:
         return self._shard.pending_offsets(group_id)
 
     def committed(self, group_id: str, at: TopicNamePartition) -> int | None:
-        found = self._shard.offsets(group_id).get(at.topic, at.partition)
-        return None if found is None else found.offset
+        commit = self._shard.offsets(group_id).get(at.topic, at.partition)
+        return None if commit is None else commit.offset
 
     async def offsets(self, group_id: str, *, stable: bool, reader: OffsetReader | None = None) -> GroupOffsets:
         """With `stable`, waits for all commits that arrived earlier. Raises `ApiError`."""
@@ -423,10 +423,10 @@ class GroupCoordinatorShard:
             seen = 0
             while waiting and seen < _STEP_OFFSETS:
                 group_id = waiting.popleft()
-                found = find(group_id)
+                existing = find(group_id)
                 seen += 1 + len(self._shard.offsets(group_id))
-                yield from found
-                if len(found) >= _STEP_OFFSETS:
+                yield from existing
+                if len(existing) >= _STEP_OFFSETS:
                     waiting.appendleft(group_id)  # it may have more
                     return
 

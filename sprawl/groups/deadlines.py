@@ -62,7 +62,10 @@ class Deadlines:
 
     def set_missing(self, members: Iterable[str], revoking: Iterable[str], at: float) -> None:
         """Sets the sessions of `members` and the revocations of `revoking` that have no deadline."""
-        for alarm in (*map(session_of, members), *(Alarm(DeadlineKind.REVOCATION, each) for each in revoking)):
+        for alarm in (
+            *map(session_of, members),
+            *(Alarm(DeadlineKind.REVOCATION, member_id) for member_id in revoking),
+        ):
             if alarm not in self._at:
                 self.set(alarm, at)
 

@@ -96,8 +96,8 @@ class HeartbeatGroups(Generic[H]):
         return Instant(clock.monotonic() * 1000, clock.agreed_ms())
 
     def _find(self, group_id: str) -> H | None:
-        found: H | None = self._shard.find(self.kind, group_id)
-        return found
+        group: H | None = self._shard.find(self.kind, group_id)
+        return group
 
     def _new_group(self, group_id: str) -> tuple[H, Iterable[GroupsRecord]]:
         """Returns a group without members, and records to write before its own. Raises `ApiError` if another kind of
@@ -165,9 +165,9 @@ class HeartbeatGroups(Generic[H]):
                 request.answer.set_exception(refusal)
 
     def _take_records(self, draft: H) -> list[GroupsRecord]:
-        found: list[GroupsRecord] = list(draft.records) if draft.state.exists else []
+        taken: list[GroupsRecord] = list(draft.records) if draft.state.exists else []
         draft.records.clear()
-        return found
+        return taken
 
     def _keep(self, group_id: str, draft: H) -> None:
         """Replaces the group by the draft, whose records are written."""

@@ -74,9 +74,9 @@ class GroupMembership(Generic[S, C]):
 
     def draft(self) -> Self:
         """Returns a copy with a state of its own. It shares the objects that are not replicated, such as deadlines."""
-        found = copy(self)
-        found.state, found.records = self.state.copy(), []
-        return found
+        duplicate = copy(self)
+        duplicate.state, duplicate.records = self.state.copy(), []
+        return duplicate
 
     @property
     def settings(self) -> C:
@@ -101,8 +101,12 @@ class GroupMembership(Generic[S, C]):
         if not changed and self.has_seen(image):
             return None
         self._seen = image.topics
-        found = hash_of(self.state.subscribed_topics(), image)
-        return GroupEpoch(self.state.epoch + 1, found) if changed or found != self.state.metadata_hash else None
+        topics_hash = hash_of(self.state.subscribed_topics(), image)
+        return (
+            GroupEpoch(self.state.epoch + 1, topics_hash)
+            if changed or topics_hash != self.state.metadata_hash
+            else None
+        )
 
     def is_large(self, image: MetadataImage) -> bool:
         """Returns whether a target assignment would hold the event loop for too long."""

@@ -60,8 +60,8 @@ class ModernGroupState(Generic[D, A, T]):
         self.target: dict[str, T] = {}
 
     def current_of(self, member_id: str) -> A:
-        found: A = self.current.get(member_id, self.no_assignment)
-        return found
+        assignment: A = self.current.get(member_id, self.no_assignment)
+        return assignment
 
     def member_of_instance(self, instance_id: str | None) -> str | None:
         """Returns the static member with this instance id. Some kinds of groups have no static members."""
@@ -78,7 +78,9 @@ class ModernGroupState(Generic[D, A, T]):
         if self.epoch > self.target_epoch:
             return ModernGroupStatus.ASSIGNING
         current: Iterator[Any] = map(self.current_of, self.members)
-        if all(each.state is MemberState.STABLE and each.epoch == self.target_epoch for each in current):
+        if all(
+            assignment.state is MemberState.STABLE and assignment.epoch == self.target_epoch for assignment in current
+        ):
             return ModernGroupStatus.STABLE
         return ModernGroupStatus.RECONCILING
 
@@ -87,10 +89,10 @@ class ModernGroupState(Generic[D, A, T]):
 
     def copy(self) -> Self:
         """Returns a state that changes independently. Takes some 10 us per thousand members and partitions."""
-        found = copy(self)
+        duplicate = copy(self)
         for name in self.collections:
-            setattr(found, name, copy(getattr(self, name)))
-        return found
+            setattr(duplicate, name, copy(getattr(self, name)))
+        return duplicate
 
     def apply(self, record: Any) -> None:
         kind = type(record)

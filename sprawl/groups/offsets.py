@@ -157,9 +157,9 @@ class TransactionalOffsets:
             producers = self._by_group[group_id][at]
             older = producers[: producers.index(producer_id)] if commit else []
             producers.remove(producer_id)
-            for each in older:
-                producers.remove(each)
-                self._drop(each, group_id, at)
+            for pending_commit in older:
+                producers.remove(pending_commit)
+                self._drop(pending_commit, group_id, at)
             if not producers:
                 self._forget_partition(group_id, at)
         return ended
@@ -174,8 +174,8 @@ class TransactionalOffsets:
 
     def partitions(self, group_id: str) -> Set[TopicNamePartition]:
         """Returns the partitions with a pending offset."""
-        found = self._by_group.get(group_id)
-        return NO_PARTITIONS if found is None else found.keys()
+        topics = self._by_group.get(group_id)
+        return NO_PARTITIONS if topics is None else topics.keys()
 
     def latest(self, group_id: str, at: TopicNamePartition) -> CommittedOffset | None:
         """Returns the pending offset of a partition that was committed last."""

@@ -185,7 +185,7 @@ class GroupRebalance:
         member.sync_ticket = ticket
         if member.member_id == self.roster.leader and not self._assignment_is_being_written():
             of_leader = dict(given)
-            assignments = {each.member_id: of_leader.get(each.member_id, b"") for each in self.roster}
+            assignments = {member.member_id: of_leader.get(member.member_id, b"") for member in self.roster}
             self.outbox.write(
                 Assigned(self.generation, member.member_id, assignments),
                 stored_group(self.current, self.roster, assignments),

@@ -103,8 +103,10 @@ class RebalanceHistory:
 
     def _count(self, members: Iterable[GroupMember | StoredMember]) -> dict[str, RebalanceMember]:
         self._members = {
-            each.instance_id or each.member_id: RebalanceMember(each.member_id, each.client_id, each.client_host)
-            for each in members
+            member.instance_id or member.member_id: RebalanceMember(
+                member.member_id, member.client_id, member.client_host
+            )
+            for member in members
         }
         return self._members
 

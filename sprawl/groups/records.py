@@ -150,15 +150,15 @@ def _encode_offset(committed: CommittedOffset) -> bytes:
 
 
 def _decode_offset(value: bytes) -> CommittedOffset:
-    found = OffsetCommitValue.restore(value)
+    stored = OffsetCommitValue.restore(value)
     return CommittedOffset(
-        offset=found.offset,
-        leader_epoch=found.leader_epoch,
-        metadata=found.metadata,
-        committed_ms=found.commit_timestamp,
-        expires_ms=None if found.expire_timestamp < 0 else found.expire_timestamp,
-        topic_id=found.topic_id,
-        origin=OffsetOrigin.LINK if found.copied else OffsetOrigin.CLIENT,
+        offset=stored.offset,
+        leader_epoch=stored.leader_epoch,
+        metadata=stored.metadata,
+        committed_ms=stored.commit_timestamp,
+        expires_ms=None if stored.expire_timestamp < 0 else stored.expire_timestamp,
+        topic_id=stored.topic_id,
+        origin=OffsetOrigin.LINK if stored.copied else OffsetOrigin.CLIENT,
     )
 
 
@@ -186,13 +186,13 @@ def _metadata_of(stored: StoredGroup) -> GroupMetadataValue:
 
 
 def _decode_group(value: bytes) -> StoredGroup:
-    found = GroupMetadataValue.restore(value)
+    stored = GroupMetadataValue.restore(value)
     return StoredGroup(
-        protocol_type=found.protocol_type,
-        generation=found.generation,
-        protocol_name=found.protocol,
-        leader=found.leader,
-        since_ms=found.current_state_timestamp,
+        protocol_type=stored.protocol_type,
+        generation=stored.generation,
+        protocol_name=stored.protocol,
+        leader=stored.leader,
+        since_ms=stored.current_state_timestamp,
         members=tuple(
             StoredMember(
                 member_id=member.member_id,
@@ -206,6 +206,6 @@ def _decode_group(value: bytes) -> StoredGroup:
                 subscription=bytes(member.subscription),
                 assignment=bytes(member.assignment),
             )
-            for member in found.members
+            for member in stored.members
         ),
     )

@@ -46,8 +46,8 @@ class GroupService:
     def records(self) -> Iterator[tuple[int, int, list[tuple[bytes, bytes]]]]:
         """Yields partition, leader epoch and live records of each `__consumer_offsets` partition led by this node."""
         for led, shard in self.topic.led.loaded():
-            found = (record for chunk in shard.snapshot() for record in chunk)
-            yield led.partition, led.epoch, [(key, value) for key, value in found if value is not None]
+            snapshot_records = (record for chunk in shard.snapshot() for record in chunk)
+            yield led.partition, led.epoch, [(key, value) for key, value in snapshot_records if value is not None]
 
 
 def expiry_of_offsets(settings: GroupSettings) -> Sweep[GroupCoordinatorShard]:

@@ -332,8 +332,8 @@ class Shard:
             for at in self.pending_offsets(group_id)
             if at.topic in topics and offsets.get(at.topic, at.partition) is None
         )
-        found = (at for at in chain(committed, pending) if self._is_of(group_id, at, topics[at.topic]))
-        return [OffsetRecord(group_id, at.topic, at.partition, None) for at in islice(found, most)]
+        partitions = (at for at in chain(committed, pending) if self._is_of(group_id, at, topics[at.topic]))
+        return [OffsetRecord(group_id, at.topic, at.partition, None) for at in islice(partitions, most)]
 
     def _is_of(self, group_id: str, at: TopicNamePartition, topic_id: UUID) -> bool:
         """Returns whether the latest offset of a partition was committed for this topic."""

@@ -105,8 +105,8 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
     ) -> Mapping[TopicIdPartition, ApiError | None]:
         """Returns the result for each partition. Raises `ApiError`."""
         results = await self._states.initialize(group_id, epoch, offsets)
-        done = frozenset(each for each, refusal in results.items() if refusal is None)
-        failed = {each: refusal for each, refusal in results.items() if refusal is not None}
+        done = frozenset(partition for partition, refusal in results.items() if refusal is None)
+        failed = {partition: refusal for partition, refusal in results.items() if refusal is not None}
         if failed:
             reason = next(iter(failed.values())).message
             log.warning("share group %s: %d partitions not initialized: %s", group_id, len(failed), reason)

@@ -85,7 +85,7 @@ def epoch_format(key_type: int, record: type[Any], schema: type[Any]) -> RecordF
         record,
         schema,
         lambda value: schema(epoch=value.epoch, metadata_hash=value.metadata_hash),
-        lambda found: GroupEpoch(found.epoch, found.metadata_hash),
+        lambda value: GroupEpoch(value.epoch, value.metadata_hash),
     )
 
 
@@ -97,38 +97,38 @@ def target_epoch_format(key_type: int, record: type[Any]) -> RecordFormat[Target
         lambda value: TargetAssignmentMetadataValue(
             assignment_epoch=value.epoch, assignment_timestamp=value.assigned_ms
         ),
-        lambda found: TargetEpoch(found.assignment_epoch, found.assignment_timestamp),
+        lambda value: TargetEpoch(value.assignment_epoch, value.assignment_timestamp),
     )
 
 
 class RecordFormats(Generic[R]):
     def __init__(self, *formats: RecordFormat[Any, Any]) -> None:
-        named = [(each, _part_name(each.record)) for each in formats]
-        self._by_record = {each.record: (each, part_name) for each, part_name in named}
-        self._by_key_type = {each.key_type: (each, part_name) for each, part_name in named}
+        named = [(record_format, _part_name(record_format.record)) for record_format in formats]
+        self._by_record = {record_format.record: (record_format, part_name) for record_format, part_name in named}
+        self._by_key_type = {record_format.key_type: (record_format, part_name) for record_format, part_name in named}
 
     def __contains__(self, key_type: int) -> bool:
         return key_type in self._by_key_type
 
     def encode(self, record: R) -> KeyValue:
-        found, part_name = self._by_record[type(record)]
+        record_format, part_name = self._by_record[type(record)]
         fields_of: Any = record
         if part_name is None:
             key: StoredRecord = GroupKey(group_id=fields_of.group_id)
         else:
             key = GroupPartKey(group_id=fields_of.group_id, part=getattr(record, part_name))
-        value = None if fields_of.value is None else found.write(fields_of.value).stored()
-        return key.stored(kind=found.key_type), value
+        value = None if fields_of.value is None else record_format.write(fields_of.value).stored()
+        return key.stored(kind=record_format.key_type), value
 
     def decode(self, key_type: int, key: Buffer, value: Buffer | None) -> R:
         """Decodes a record whose type is one of these formats. Raises `ProtocolError`."""
-        found, part_name = self._by_key_type[key_type]
-        content = None if value is None else found.read(found.schema.restore(value, 0))
+        record_format, part_name = self._by_key_type[key_type]
+        content = None if value is None else record_format.read(record_format.schema.restore(value, 0))
         if part_name is None:
-            record = found.record(GroupKey.restore(key, 0).group_id, content)
+            record = record_format.record(GroupKey.restore(key, 0).group_id, content)
         else:
             names = GroupPartKey.restore(key, 0)
-            record = found.record(names.group_id, names.part, content)
+            record = record_format.record(names.group_id, names.part, content)
         decoded: R = record
         return decoded
 

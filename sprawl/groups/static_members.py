@@ -44,7 +44,7 @@ class StaticMembers:
         self._rebalance.expect_heartbeat(member, now)
         self.park_join(ticket, member)
         if self._rebalance.state is GroupState.STABLE and self._changes_nothing(was.strategies, member):
-            assignments = {each.member_id: each.assignment for each in self._roster}
+            assignments = {member.member_id: member.assignment for member in self._roster}
             self._outbox.write(was, stored_group(self._rebalance.current, self._roster, assignments))
         else:
             # In CompletingRebalance too: the leader may be computing an assignment for the old id.
@@ -62,7 +62,7 @@ class StaticMembers:
             return False
         if not self._rebalance.is_consumer_group:
             return True
-        before = next((each.metadata for each in former if each.name == self._rebalance.protocol_name), b"")
+        before = next((strategy.metadata for strategy in former if strategy.name == self._rebalance.protocol_name), b"")
         return topics_of(before) == topics_of(member.metadata(self._rebalance.protocol_name))
 
     def replacement_was_written(self, purpose: Replaced, error: ErrorCode | None, now: Instant) -> None:

@@ -46,18 +46,18 @@ class ClassicSubscription:
 
 def read_subscription(metadata: bytes) -> ClassicSubscription:
     """Raises `ProtocolError`."""
-    version, found = read_embedded(metadata, ConsumerProtocolSubscription)
-    owned = {each.topic: list(each.partitions) for each in found.owned_partitions}
-    return ClassicSubscription(version, frozenset(found.topics), owned, found.rack_id)
+    version, subscription = read_embedded(metadata, ConsumerProtocolSubscription)
+    owned = {partition.topic: list(partition.partitions) for partition in subscription.owned_partitions}
+    return ClassicSubscription(version, frozenset(subscription.topics), owned, subscription.rack_id)
 
 
 def topics_of(metadata: bytes) -> frozenset[str] | None:
     """Returns None if the metadata does not begin like a subscription."""
     try:
-        found = _SubscriptionStart.parse(metadata, 0, tail=len(metadata))
+        start = _SubscriptionStart.parse(metadata, 0, tail=len(metadata))
     except ProtocolError:
         return None
-    return frozenset(found.topics) if found.version >= 0 else None
+    return frozenset(start.topics) if start.version >= 0 else None
 
 
 def assigned_partitions(assignment: bytes) -> dict[str, list[int]]:
@@ -74,12 +74,12 @@ def read_assignment(assignment: bytes) -> ConsumerProtocolAssignment:
 
 
 def named_partitions(assignment: ConsumerProtocolAssignment) -> dict[str, list[int]]:
-    return {each.topic: list(each.partitions) for each in assignment.assigned_partitions}
+    return {partition.topic: list(partition.partitions) for partition in assignment.assigned_partitions}
 
 
 def topics_of_tasks(group: StreamsGroupDescribeResponseDescribedGroup) -> MetadataRequest:
     """Asks for the topics that a streams group reads, because `task_partitions` needs them."""
-    names = {name for each in _subtopologies(group) for name in _inputs(each)}
+    names = {name for subtopology in _subtopologies(group) for name in _inputs(subtopology)}
     return MetadataRequest(
         topics=[MetadataRequestTopic(name=name) for name in sorted(names)], allow_auto_topic_creation=False
     )
@@ -94,8 +94,8 @@ def task_partitions(
 
     Topics with fewer partitions than others have none for some tasks.
     """
-    counts = {each.name: len(each.partitions) for each in topics.topics}
-    inputs = {each.subtopology_id: _inputs(each) for each in _subtopologies(group)}
+    counts = {topic.name: len(topic.partitions) for topic in topics.topics}
+    inputs = {subtopology.subtopology_id: _inputs(subtopology) for subtopology in _subtopologies(group)}
     found = {
         name: [partition for partition in tasks.partitions if partition < counts.get(name, 0)]
         for tasks in member.assignment.active_tasks
@@ -109,4 +109,4 @@ def _subtopologies(group: StreamsGroupDescribeResponseDescribedGroup) -> list[St
 
 
 def _inputs(subtopology: StreamsGroupDescribeResponseSubtopology) -> list[str]:
-    return [*subtopology.source_topics, *(each.name for each in subtopology.repartition_source_topics)]
+    return [*subtopology.source_topics, *(topic.name for topic in subtopology.repartition_source_topics)]

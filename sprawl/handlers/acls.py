@@ -43,11 +43,11 @@ T = TypeVar("T", bound=IntEnum)
 
 def _made_acls(request: Any, answer: Any) -> Iterator[str]:
     done = zip(request.creations, answer.results, strict=True)
-    return (str(entry_of(asked)) for asked, outcome in done if not outcome.error_code)
+    return (str(entry_of(creation)) for creation, outcome in done if not outcome.error_code)
 
 
 def _deleted_acls(_: Any, answer: Any) -> Iterator[str]:
-    return (str(entry_of(each)) for found in answer.filter_results for each in found.matching_acls)
+    return (str(entry_of(acl)) for result in answer.filter_results for acl in result.matching_acls)
 
 
 class AclHandlers(ApiHandlers):
@@ -90,10 +90,10 @@ class AclHandlers(ApiHandlers):
     async def create_acls(self, context: RequestContext, request: CreateAclsRequest) -> CreateAclsResponse:
         results = [AclCreationResult(error_message=None) for _ in request.creations]
         wanted: list[tuple[AclEntry, AclCreationResult]] = []
-        async for asked, result in in_turns(zip(request.creations, results, strict=True)):
+        async for creation, result in in_turns(zip(request.creations, results, strict=True)):
             try:
                 self._check_enabled()
-                entry = entry_of(asked)
+                entry = entry_of(creation)
                 check_new_entry(entry)
                 wanted.append((entry, result))
             except ApiError as refusal:
@@ -115,12 +115,12 @@ class AclHandlers(ApiHandlers):
     async def delete_acls(self, context: RequestContext, request: DeleteAclsRequest) -> DeleteAclsResponse:
         try:
             self._check_enabled()
-            deleted = await self._changes.delete([_filter_of(each) for each in request.filters])
+            deleted = await self._changes.delete([_filter_of(acl_filter) for acl_filter in request.filters])
         except ApiError as refusal:
             return cast(DeleteAclsResponse, refused(context, request, refusal))
         return DeleteAclsResponse(
             filter_results=[
-                DeleteAclsFilterResult(error_message=None, matching_acls=[_deleted(each) for each in entries])
+                DeleteAclsFilterResult(error_message=None, matching_acls=[_deleted(entry) for entry in entries])
                 for entries in deleted
             ]
         )
@@ -132,16 +132,16 @@ class AclHandlers(ApiHandlers):
             )
 
 
-def _filter_of(asked: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
+def _filter_of(requested: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
     """Raises `ApiError`."""
     return AclFilter(
-        _member(ResourceType, asked.resource_type_filter),
-        asked.resource_name_filter,
-        _member(Pattern, asked.pattern_type_filter),
-        asked.principal_filter,
-        asked.host_filter,
-        _member(Operation, asked.operation),
-        _member(Permission, asked.permission_type),
+        _member(ResourceType, requested.resource_type_filter),
+        requested.resource_name_filter,
+        _member(Pattern, requested.pattern_type_filter),
+        requested.principal_filter,
+        requested.host_filter,
+        _member(Operation, requested.operation),
+        _member(Permission, requested.permission_type),
     )
 
 

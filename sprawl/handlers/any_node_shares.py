@@ -82,26 +82,26 @@ class AnyNodeShares:
         except ApiError as refusal:
             return ShareFetchResponse(error_code=int(refusal.code), error_message=refusal.message)
         deadline = clock.monotonic() + max(request.max_wait_ms, 0) / 1000
-        found = await self._round(context, request, session, 0, acknowledged_in(request))
+        responses = await self._round(context, request, session, 0, acknowledged_in(request))
         fetches = request.share_session_epoch != CLOSING and request.max_records > 0 and request.max_bytes > 0
-        while fetches and session.partitions and not any(map(_is_due, found.values())):
+        while fetches and session.partitions and not any(map(_is_due, responses.values())):
             left_ms = int((deadline - clock.monotonic()) * 1000)
             if left_ms <= 0:
                 break
             for partition, answer in (
                 await self._round(context, request, session, min(left_ms, _ROUND_MS), {})
             ).items():
-                before = found.get(partition)
+                before = responses.get(partition)
                 if before is not None:
                     answer.acknowledge_error_code = before.acknowledge_error_code
                     answer.acknowledge_error_message = before.acknowledge_error_message
-                found[partition] = answer
-        for partition, answer in found.items():
+                responses[partition] = answer
+        for partition, answer in responses.items():
             if answer.acquired_records:
                 session.served(partition)
         return ShareFetchResponse(
             acquisition_lock_timeout_ms=self._own.lock_timeout_ms(member),
-            responses=by_topic(ShareFetchableTopicResponse, found.items()),
+            responses=by_topic(ShareFetchableTopicResponse, responses.items()),
         )
 
     async def _round(
@@ -122,17 +122,20 @@ class AnyNodeShares:
             try:
                 return await self._ask(part.node, context, _part_of(request, part, wait_ms, acknowledged))
             except ApiError as refusal:
-                return [(each, _refused(each, refusal, each in acknowledged)) for each in part.partitions]
+                return [
+                    (partition, _refused(partition, refusal, partition in acknowledged))
+                    for partition in part.partitions
+                ]
 
         answers = await asyncio.gather(
             *(
                 ask(part)
                 for part in parts
-                if closing or part.max_records or any(each in acknowledged for each in part.partitions)
+                if closing or part.max_records or any(partition in acknowledged for partition in part.partitions)
             )
         )
-        found = {each: _refused(each, _NO_LEADER, each in acknowledged) for each in without}
-        return found | {partition: answer for share in answers for partition, answer in share}
+        responses = {partition: _refused(partition, _NO_LEADER, partition in acknowledged) for partition in without}
+        return responses | {partition: answer for share in answers for partition, answer in share}
 
     def _parts(
         self, request: ShareFetchRequest, leaders: Mapping[int, Sequence[TopicIdPartition]]
@@ -158,7 +161,9 @@ class AnyNodeShares:
         except ApiError as refusal:
             return ShareAcknowledgeResponse(error_code=int(refusal.code), error_message=refusal.message)
         batches = {
-            (topic.topic_id, each.partition_index): each for topic in request.topics for each in topic.partitions
+            (topic.topic_id, partition.partition_index): partition
+            for topic in request.topics
+            for partition in topic.partitions
         }
         closing = request.share_session_epoch == CLOSING
         leaders = self._by_leader([*batches, *(session.partitions if closing else ())], closing=closing)
@@ -166,34 +171,34 @@ class AnyNodeShares:
         async def ask(
             node: int, partitions: Sequence[TopicIdPartition]
         ) -> Iterable[tuple[TopicIdPartition, ShareAcknowledgeResponsePartitionData]]:
-            asked = [each for each in partitions if each in batches]
+            acknowledged = [partition for partition in partitions if partition in batches]
             part = ShareAcknowledgeRequest(
                 group_id=request.group_id,
                 member_id=request.member_id,
                 share_session_epoch=CLOSING if closing else _IN_SESSION,
                 is_renew_ack=request.is_renew_ack,
-                topics=by_topic(AcknowledgeTopic, ((each, batches[each]) for each in asked)),
+                topics=by_topic(AcknowledgeTopic, ((partition, batches[partition]) for partition in acknowledged)),
             )
             try:
                 return await self._ask(node, context, part)
             except ApiError as refusal:
-                return [(each, acknowledged_as(each, refusal)) for each in asked]
+                return [(partition, acknowledged_as(partition, refusal)) for partition in acknowledged]
 
         answers = await asyncio.gather(*(ask(node, partitions) for node, partitions in leaders.items()))
-        found = dict(each for share in answers for each in share)
+        responses = dict(pair for share in answers for pair in share)
         return ShareAcknowledgeResponse(
             acquisition_lock_timeout_ms=self._own.lock_timeout_ms(member),
-            responses=by_topic(ShareAcknowledgeTopicResponse, found.items()),
+            responses=by_topic(ShareAcknowledgeTopicResponse, responses.items()),
         )
 
     # Leaders
 
     def _by_leader(self, partitions: Iterable[TopicIdPartition], *, closing: bool) -> dict[int, list[TopicIdPartition]]:
         """Groups partitions by leader. A request that ends the session also comes to this node, which keeps it."""
-        found: dict[int, list[TopicIdPartition]] = {self._forwarder.node_id: []} if closing else {}
+        by_leader: dict[int, list[TopicIdPartition]] = {self._forwarder.node_id: []} if closing else {}
         for topic_id, index in dict.fromkeys(partitions):
-            found.setdefault(self._forwarder.leader_of("", topic_id, index), []).append((topic_id, index))
-        return found
+            by_leader.setdefault(self._forwarder.leader_of("", topic_id, index), []).append((topic_id, index))
+        return by_leader
 
     async def _ask(
         self, node: int, context: RequestContext, request: ShareFetchRequest | ShareAcknowledgeRequest
@@ -210,7 +215,9 @@ class AnyNodeShares:
         if answer.error_code:
             raise ApiError(ErrorCode(answer.error_code), answer.error_message or f"node {node} refused the request")
         return [
-            ((topic.topic_id, each.partition_index), each) for topic in answer.responses for each in topic.partitions
+            ((topic.topic_id, partition.partition_index), partition)
+            for topic in answer.responses
+            for partition in topic.partitions
         ]
 
 
@@ -221,12 +228,12 @@ def _part_of(
     renews = request.is_renew_ack
     partitions = (
         (
-            each,
+            partition,
             ShareFetchRequestFetchPartition(
-                partition_index=each[1], acknowledgement_batches=acknowledged.get(each, [])
+                partition_index=partition[1], acknowledgement_batches=acknowledged.get(partition, [])
             ),
         )
-        for each in part.partitions
+        for partition in part.partitions
     )
     return ShareFetchRequest(
         group_id=request.group_id,
@@ -249,12 +256,15 @@ def _is_due(answer: ShareFetchResponsePartitionData) -> bool:
 
 
 def _refused(partition: TopicIdPartition, refusal: ApiError, acknowledged: bool) -> ShareFetchResponsePartitionData:
-    found = ShareFetchResponsePartitionData(
+    response = ShareFetchResponsePartitionData(
         partition_index=partition[1],
         records=b"",
         error_code=int(refusal.code),
         error_message=refusal.message,
     )
     if acknowledged:
-        found.acknowledge_error_code, found.acknowledge_error_message = found.error_code, found.error_message
-    return found
+        response.acknowledge_error_code, response.acknowledge_error_message = (
+            response.error_code,
+            response.error_message,
+        )
+    return response

@@ -75,7 +75,7 @@ class AdministrativeAct:
 
 def succeeded(items: str, name: str = "name") -> Callable[[Any, Any], Iterator[str]]:
     """Returns `AdministrativeAct.names` for a response whose list `items` has a name and an error code for each."""
-    return lambda _, answer: (getattr(each, name) for each in getattr(answer, items) if not each.error_code)
+    return lambda _, answer: (getattr(item, name) for item in getattr(answer, items) if not item.error_code)
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +134,7 @@ class ApiHandlers:
 
     def routes(self) -> dict[ApiKey, Handler]:
         """The handlers for this node alone."""
-        return {each.key: self._checked(each, getattr(self, name)) for name, each in self.apis()}
+        return {declared.key: self._checked(declared, getattr(self, name)) for name, declared in self.apis()}
 
     def _checked(self, declared: Api, handler: Handler) -> Handler:
         if isinstance(declared.access, Operation):
@@ -146,7 +146,10 @@ class ApiHandlers:
 
         `wrapped` surrounds a handler on the node that answers, not on a node that forwards."""
         own = self.routes()
-        return {each.key: each.served_by.route(wrapped(each, own[each.key]), forwarder) for _, each in self.apis()}
+        return {
+            declared.key: declared.served_by.route(wrapped(declared, own[declared.key]), forwarder)
+            for _, declared in self.apis()
+        }
 
 
 def for_callers(declared: Api, handler: Handler) -> Handler:

@@ -120,10 +120,10 @@ class ApiVersionsHandlers(ApiHandlers):
         return request.cluster_id != image.cluster_id or not (self._any_node or request.node_id == self._node_id)
 
     def _range_of(self, key: ApiKey) -> ApiVersion:
-        found = self._ranges.get(key)
-        if found is None:
-            found = self._ranges[key] = self._declared_range(key)
-        return found
+        versions = self._ranges.get(key)
+        if versions is None:
+            versions = self._ranges[key] = self._declared_range(key)
+        return versions
 
     def _declared_range(self, key: ApiKey) -> ApiVersion:
         request, declared = REQUESTS[key], APIS.get(key)

@@ -52,12 +52,14 @@ class BrokerHandlers(ApiHandlers):
                 cluster_id=request.cluster_id,
                 incarnation=request.incarnation_id,
                 listeners=tuple(
-                    ListenerImage(each.name, each.host, each.port, each.security_protocol) for each in request.listeners
+                    ListenerImage(listener.name, listener.host, listener.port, listener.security_protocol)
+                    for listener in request.listeners
                 ),
                 directories=tuple(request.log_dirs),
                 rack=request.rack,
                 features={
-                    each.name: (each.min_supported_version, each.max_supported_version) for each in request.features
+                    feature.name: (feature.min_supported_version, feature.max_supported_version)
+                    for feature in request.features
                 },
             )
         )
@@ -101,7 +103,7 @@ class BrokerHandlers(ApiHandlers):
 
     @api(ApiKey.ALTER_PARTITION, callers=Callers.NODES)
     async def alter_partition(self, context: RequestContext, request: AlterPartitionRequest) -> AlterPartitionResponse:
-        asked = [(topic, each) for topic in request.topics for each in topic.partitions]
+        requested = [(topic, each) for topic in request.topics for each in topic.partitions]
         changes = [
             IsrChange(
                 topic.topic_id,
@@ -110,17 +112,17 @@ class BrokerHandlers(ApiHandlers):
                 each.partition_epoch,
                 _members(context.api_version, each),
             )
-            for topic, each in asked
+            for topic, each in requested
         ]
         outcomes = await self._controller.alter_partitions(request.broker_id, request.broker_epoch, changes)
         answers: dict[int, AlterPartitionResponseTopicData] = {}
         response = AlterPartitionResponse()
-        for (topic, each), outcome in zip(asked, outcomes, strict=True):
+        for (topic, partition), outcome in zip(requested, outcomes, strict=True):
             answer = answers.get(id(topic))
             if answer is None:
                 answer = answers[id(topic)] = AlterPartitionResponseTopicData(topic_id=topic.topic_id)
                 response.topics.append(answer)
-            data = AlterPartitionResponsePartitionData(partition_index=each.partition_index)
+            data = AlterPartitionResponsePartitionData(partition_index=partition.partition_index)
             answer.partitions.append(data)
             if isinstance(outcome, ApiError):
                 data.error_code = int(outcome.code)
@@ -137,10 +139,10 @@ class BrokerHandlers(ApiHandlers):
         self, context: RequestContext, request: AssignReplicasToDirsRequest
     ) -> AssignReplicasToDirsResponse:
         changes = [
-            (directory.id, topic.topic_id, each.partition_index)
+            (directory.id, topic.topic_id, partition.partition_index)
             for directory in request.directories
             for topic in directory.topics
-            for each in topic.partitions
+            for partition in topic.partitions
         ]
         outcomes = iter(await self._controller.assign_directories(request.broker_id, request.broker_epoch, changes))
         return AssignReplicasToDirsResponse(
@@ -150,7 +152,9 @@ class BrokerHandlers(ApiHandlers):
                     topics=[
                         ResponseTopic(
                             topic_id=topic.topic_id,
-                            partitions=[_assigned(each.partition_index, next(outcomes)) for each in topic.partitions],
+                            partitions=[
+                                _assigned(partition.partition_index, next(outcomes)) for partition in topic.partitions
+                            ],
                         )
                         for topic in directory.topics
                     ],
@@ -171,10 +175,10 @@ def _assigned(index: int, outcome: ApiError | None) -> ResponsePartition:
     return ResponsePartition(partition_index=index, error_code=0 if outcome is None else int(outcome.code))
 
 
-def _members(version: int, asked: AlterPartitionRequestPartitionData) -> tuple[tuple[int, int], ...]:
+def _members(version: int, partition: AlterPartitionRequestPartitionData) -> tuple[tuple[int, int], ...]:
     if version < _MEMBER_EPOCHS_SINCE:
-        return tuple((each, ANY_EPOCH) for each in asked.new_isr)
-    return tuple((each.broker_id, each.broker_epoch) for each in asked.new_isr_with_epochs)
+        return tuple((broker_id, ANY_EPOCH) for broker_id in partition.new_isr)
+    return tuple((broker.broker_id, broker.broker_epoch) for broker in partition.new_isr_with_epochs)
 
 
 def _heartbeat_response(outcome: HeartbeatOutcome) -> BrokerHeartbeatResponse:

@@ -143,11 +143,12 @@ class ClusterHandlers(ApiHandlers):
     @api(ApiKey.DESCRIBE_QUORUM, served_by=ActiveController(), access=Operation.DESCRIBE)
     def describe_quorum(self, context: RequestContext, request: DescribeQuorumRequest) -> DescribeQuorumResponse:
         response = DescribeQuorumResponse(error_message=None)
-        for asked in request.topics:
-            answer = DescribeQuorumResponseTopicData(topic_name=asked.topic_name)
+        for topic in request.topics:
+            answer = DescribeQuorumResponseTopicData(topic_name=topic.topic_name)
             response.topics.append(answer)
             answer.partitions = [
-                self._quorum_partition(context, asked.topic_name, each.partition_index) for each in asked.partitions
+                self._quorum_partition(context, topic.topic_name, partition.partition_index)
+                for partition in topic.partitions
             ]
         if context.api_version >= _QUORUM_NODES_SINCE:
             response.nodes = self._quorum_nodes(self._quorum.image)
@@ -166,13 +167,13 @@ class ClusterHandlers(ApiHandlers):
         def states(replicas: Iterable[ReplicaProgress]) -> list[DescribeQuorumResponseReplicaState]:
             return [
                 DescribeQuorumResponseReplicaState(
-                    replica_id=each.node_id,
-                    replica_directory_id=each.directory_id if has_directories else NO_ID,
-                    log_end_offset=each.log_end_offset,
-                    last_fetch_timestamp=each.last_fetch_ms,
-                    last_caught_up_timestamp=each.last_caught_up_ms,
+                    replica_id=replica.node_id,
+                    replica_directory_id=replica.directory_id if has_directories else NO_ID,
+                    log_end_offset=replica.log_end_offset,
+                    last_fetch_timestamp=replica.last_fetch_ms,
+                    last_caught_up_timestamp=replica.last_caught_up_ms,
                 )
-                for each in replicas
+                for replica in replicas
             ]
 
         return DescribeQuorumResponsePartitionData(
@@ -189,17 +190,19 @@ class ClusterHandlers(ApiHandlers):
         """Returns the addresses of quorum nodes: as registered, or from the voters' record if a voter is no broker."""
         known = self._quorum.describe()
         nodes: list[Node] = []
-        for each in (*known.voters, *known.observers):
-            broker, address = image.brokers.get(each.node_id), self._quorum.voters.address_of(each.node_id)
+        for replica in (*known.voters, *known.observers):
+            broker, address = image.brokers.get(replica.node_id), self._quorum.voters.address_of(replica.node_id)
             if broker is not None:
                 listeners = [
-                    Listener(name=one.name, host=one.host, port=one.port) for one in broker.listeners if one.port
+                    Listener(name=listener.name, host=listener.host, port=listener.port)
+                    for listener in broker.listeners
+                    if listener.port
                 ]
             elif address is not None:
                 listeners = [Listener(name=LISTENER, host=address.host, port=address.port)]
             else:
                 continue
-            nodes.append(Node(node_id=each.node_id, listeners=listeners))
+            nodes.append(Node(node_id=replica.node_id, listeners=listeners))
         return nodes
 
     # UpdateFeatures
@@ -207,13 +210,15 @@ class ClusterHandlers(ApiHandlers):
     @api(ApiKey.UPDATE_FEATURES, served_by=ActiveController(), access=Operation.ALTER)
     async def update_features(self, context: RequestContext, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse:
         try:
-            changes = [_change(context.api_version, each) for each in request.feature_updates]
+            changes = [_change(context.api_version, update) for update in request.feature_updates]
             await self._controller.update_features(changes, validate_only=request.validate_only)
         except ApiError as refusal:
             return UpdateFeaturesResponse(error_code=int(refusal.code), error_message=refusal.message)
         if context.api_version >= _ONE_RESULT_SINCE:
             return UpdateFeaturesResponse(error_message=None)
-        results = [UpdatableFeatureResult(feature=each.feature, error_message=None) for each in request.feature_updates]
+        results = [
+            UpdatableFeatureResult(feature=update.feature, error_message=None) for update in request.feature_updates
+        ]
         return UpdateFeaturesResponse(error_message=None, results=results)
 
     # Members of the cluster and voters of its quorum
@@ -232,11 +237,13 @@ class ClusterHandlers(ApiHandlers):
     ) -> UnregisterControllerResponse:
         """Controllers are registered as voters only, so that RemoveRaftVoter leaves nothing to unregister."""
         if request.controller_id in self._quorum.voters.ids:
-            told = f"Controller {request.controller_id} is a voter: remove it from the voters first."
-            return UnregisterControllerResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=told)
+            message = f"Controller {request.controller_id} is a voter: remove it from the voters first."
+            return UnregisterControllerResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=message)
         if request.controller_id not in self._quorum.image.brokers:
-            told = f"Controller {request.controller_id} is not registered."
-            return UnregisterControllerResponse(error_code=ErrorCode.CONTROLLER_ID_NOT_REGISTERED, error_message=told)
+            message = f"Controller {request.controller_id} is not registered."
+            return UnregisterControllerResponse(
+                error_code=ErrorCode.CONTROLLER_ID_NOT_REGISTERED, error_message=message
+            )
         return UnregisterControllerResponse(error_message=None)
 
     @api(ApiKey.ADD_RAFT_VOTER, served_by=ActiveController(), access=Operation.ALTER)
@@ -301,8 +308,8 @@ def _change(version: int, update: FeatureUpdateKey) -> FeatureChange:
 
 def _address_in(listeners: Sequence[Listener]) -> Address | None:
     """Returns the address of the listener for other nodes, or else of the first listener."""
-    found = [each for each in listeners if each.name == LISTENER] or list(listeners[:1])
-    return Address(found[0].host, found[0].port) if found and found[0].host and found[0].port else None
+    matching = [listener for listener in listeners if listener.name == LISTENER] or list(listeners[:1])
+    return Address(matching[0].host, matching[0].port) if matching and matching[0].host and matching[0].port else None
 
 
 def _key(voter_id: int, directory_id: UUID) -> ReplicaKey:

@@ -63,7 +63,7 @@ _LISTED_KINDS_SINCE: Final = 1
 _DESCRIBED_AT_ONCE: Final = 10
 """Resources that are described and encoded in one turn of the event loop: a few milliseconds."""
 
-_KINDS: Final[list[ConfigKind]] = [each for each in ConfigKind if each is not ConfigKind.LINK]
+_KINDS: Final[list[ConfigKind]] = [kind for kind in ConfigKind if kind is not ConfigKind.LINK]
 """Resources whose settings clients see and change."""
 
 W = TypeVar("W")
@@ -72,11 +72,11 @@ _THROTTLE_BYTES: Final = 4
 
 def _changed_settings(request: Any, answer: Any) -> Iterator[str]:
     """Yields resources with the keys that were changed."""
-    for asked, outcome in zip(request.resources, answer.responses, strict=True):
+    for resource, outcome in zip(request.resources, answer.responses, strict=True):
         if not outcome.error_code:
-            kind = ConfigKind(asked.resource_type).name.lower().replace("_", "-")
-            keys = ", ".join(each.name for each in asked.configs)
-            yield f"{kind} {asked.resource_name or '(all)'}: {keys}"
+            kind = ConfigKind(resource.resource_type).name.lower().replace("_", "-")
+            keys = ", ".join(config.name for config in resource.configs)
+            yield f"{kind} {resource.resource_name or '(all)'}: {keys}"
 
 
 class ConfigHandlers(ApiHandlers):
@@ -106,23 +106,23 @@ class ConfigHandlers(ApiHandlers):
         answer = EncodedConfigs(version=context.api_version)
         async for start in in_turns(range(0, len(request.resources), _DESCRIBED_AT_ONCE), 1):
             some = request.resources[start : start + _DESCRIBED_AT_ONCE]
-            results = [self._describe(context, request, each) for each in some]
+            results = [self._describe(context, request, resource) for resource in some]
             answer.results += results
             answer.encoded.append(encode_results(results, context.api_version))
         return answer
 
     def _describe(
-        self, context: RequestContext, request: DescribeConfigsRequest, asked: DescribeConfigsResource
+        self, context: RequestContext, request: DescribeConfigsRequest, resource: DescribeConfigsResource
     ) -> DescribeConfigsResult:
-        answer = DescribeConfigsResult(resource_type=asked.resource_type, resource_name=asked.resource_name)
+        answer = DescribeConfigsResult(resource_type=resource.resource_type, resource_name=resource.resource_name)
         try:
-            kind = _kind_of(asked.resource_type)
-            self._must(context, Operation.DESCRIBE_CONFIGS, kind, asked.resource_name)
-            entries = self._entries(kind, asked.resource_name)
+            kind = _kind_of(resource.resource_type)
+            self._must(context, Operation.DESCRIBE_CONFIGS, kind, resource.resource_name)
+            entries = self._entries(kind, resource.resource_name)
         except ApiError as refusal:
             answer.error_code, answer.error_message = refusal.code, refusal.message
             return answer
-        keys = asked.configuration_keys
+        keys = resource.configuration_keys
         answer.configs = [_result_of(entry, request) for entry in entries if not keys or entry.name in keys]
         return answer
 
@@ -170,13 +170,13 @@ class ConfigHandlers(ApiHandlers):
     )
     async def alter_configs(self, context: RequestContext, request: AlterConfigsRequest) -> AlterConfigsResponse:
         def alteration_of(asked: Any) -> tuple[ConfigTarget, dict[str, str]]:
-            missing = sorted(each.name for each in asked.configs if each.value is None)
+            missing = sorted(config.name for config in asked.configs if config.value is None)
             if missing:
                 raise ApiError(ErrorCode.INVALID_REQUEST, f"Null value not supported for: {', '.join(missing)}.")
             kind = _kind_of(asked.resource_type)
             if kind is ConfigKind.BROKER_LOGGER:
                 raise ApiError(ErrorCode.INVALID_REQUEST, "Use IncrementalAlterConfigs to change loggers.")
-            wanted = {each.name: each.value for each in asked.configs if each.value is not None}
+            wanted = {config.name: config.value for config in asked.configs if config.value is not None}
             return ConfigTarget(kind, asked.resource_name), wanted
 
         refusals, alterations = self._judge(context, request, alteration_of)
@@ -196,7 +196,7 @@ class ConfigHandlers(ApiHandlers):
         self, context: RequestContext, request: IncrementalAlterConfigsRequest
     ) -> IncrementalAlterConfigsResponse:
         def alteration_of(asked: Any) -> tuple[ConfigTarget, list[ConfigChange]]:
-            changes = [_change_of(each.name, each.config_operation, each.value) for each in asked.configs]
+            changes = [_change_of(config.name, config.config_operation, config.value) for config in asked.configs]
             return ConfigTarget(_kind_of(asked.resource_type), asked.resource_name), changes
 
         refusals, alterations = self._judge(context, request, alteration_of)
@@ -214,7 +214,7 @@ class ConfigHandlers(ApiHandlers):
         if not request.validate_only:
             done = (alteration for place, alteration in alterations.items() if place not in refusals)
             _warn_without_effect(
-                (target, [each.name for each in changes if each.value is not None]) for target, changes in done
+                (target, [change.name for change in changes if change.value is not None]) for target, changes in done
             )
         return IncrementalAlterConfigsResponse(responses=_outcomes(request.resources, refusals))
 
@@ -230,14 +230,14 @@ class ConfigHandlers(ApiHandlers):
         times = Counter((each.resource_type, each.resource_name) for each in resources)
         refusals: dict[int, ApiError] = {}
         alterations: dict[int, W] = {}
-        for place, asked in enumerate(resources):
+        for place, resource in enumerate(resources):
             try:
-                if times[asked.resource_type, asked.resource_name] > 1:
+                if times[resource.resource_type, resource.resource_name] > 1:
                     raise ApiError(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once.")
-                _check_once(each.name for each in asked.configs)
-                alteration = alteration_of(asked)
-                self._must(context, Operation.ALTER_CONFIGS, _kind_of(asked.resource_type), asked.resource_name)
-                if target := target_of({each.name: each.value or "" for each in asked.configs}):
+                _check_once(config.name for config in resource.configs)
+                alteration = alteration_of(resource)
+                self._must(context, Operation.ALTER_CONFIGS, _kind_of(resource.resource_type), resource.resource_name)
+                if target := target_of({config.name: config.value or "" for config in resource.configs}):
                     check_access(self._authorizer, context, Operation.WRITE, topic(target))
             except ApiError as refusal:
                 refusals[place] = refusal
@@ -260,7 +260,7 @@ class ConfigHandlers(ApiHandlers):
             if unknown:
                 return ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
             kinds = [ConfigKind(number) for number in dict.fromkeys(request.resource_types)] or _KINDS
-        found: list[ConfigResource] = []
+        resources: list[ConfigResource] = []
         for kind in kinds:
             match kind:
                 case ConfigKind.TOPIC:
@@ -269,8 +269,8 @@ class ConfigHandlers(ApiHandlers):
                     names = [str(broker) for broker in sorted(image.brokers)]
                 case ConfigKind.GROUP | ConfigKind.CLIENT_METRICS:
                     names = sorted(image.configured(kind))
-            found += [ConfigResource(resource_name=name, resource_type=kind) for name in names]
-        return ListConfigResourcesResponse(config_resources=found)
+            resources += [ConfigResource(resource_name=name, resource_type=kind) for name in names]
+        return ListConfigResourcesResponse(config_resources=resources)
 
     # Access
 
@@ -311,10 +311,10 @@ def _outcomes(resources: Iterable[Any], refusals: Mapping[int, ApiError]) -> lis
         AlterConfigsResourceResponse(
             error_code=refusals[place].code if place in refusals else ErrorCode.NONE,
             error_message=refusals[place].message if place in refusals else None,
-            resource_type=asked.resource_type,
-            resource_name=asked.resource_name,
+            resource_type=resource.resource_type,
+            resource_name=resource.resource_name,
         )
-        for place, asked in enumerate(resources)
+        for place, resource in enumerate(resources)
     ]
 
 
@@ -340,7 +340,8 @@ def _result_of(entry: ConfigEntry, request: DescribeConfigsRequest) -> DescribeC
         config_source=entry.source,
         is_sensitive=entry.sensitive,
         synonyms=[
-            DescribeConfigsSynonym(name=each.name, value=each.value, source=each.source) for each in entry.origins
+            DescribeConfigsSynonym(name=origin.name, value=origin.value, source=origin.source)
+            for origin in entry.origins
         ]
         if request.include_synonyms
         else [],

@@ -115,13 +115,13 @@ class ConsumerGroupHandlers(ApiHandlers):
     def _describe(self, context: RequestContext, answer: ConsumerGroupDescribeResponseDescribedGroup) -> None:
         check_consumer_groups(self._image().features)
         check_access(self._authorizer, context, Operation.DESCRIBE, group(answer.group_id))
-        found = self._coordinator.consumer_group(answer.group_id)
-        seen = found.state
+        described = self._coordinator.consumer_group(answer.group_id)
+        seen = described.state
         members = [self._member(seen, member_id) for member_id in seen.members]
         self._must_see_topics(context, members)
         answer.group_state, answer.members = seen.status, members
         answer.group_epoch, answer.assignment_epoch = seen.epoch, seen.target_epoch
-        answer.assignor_name = found.membership.assignor()
+        answer.assignor_name = described.membership.assignor()
 
     def _member(self, state: ConsumerGroupState, member_id: str) -> Member:
         details, current = state.members[member_id], state.current_of(member_id)
@@ -142,10 +142,10 @@ class ConsumerGroupHandlers(ApiHandlers):
     def _must_see_topics(self, context: RequestContext, members: Iterable[Member]) -> None:
         """Raises `ApiError` if a member has a topic that the client may not see."""
         names = {
-            each.topic_name
+            partition.topic_name
             for member in members
             for assignment in (member.assignment, member.target_assignment)
-            for each in assignment.topic_partitions
+            for partition in assignment.topic_partitions
         }
         names.update(name for member in members for name in member.subscribed_topic_names)
         check_topics_visible(self._authorizer, context, sorted(names))
@@ -155,7 +155,9 @@ def assignment_of(assigned: Iterable[TopicIdPartition] | None) -> Assignment | N
     if assigned is None:
         return None
     topics = by_topic(assigned).items()
-    return Assignment(topic_partitions=[TopicPartitions(topic_id=each, partitions=found) for each, found in topics])
+    return Assignment(
+        topic_partitions=[TopicPartitions(topic_id=topic_id, partitions=indexes) for topic_id, indexes in topics]
+    )
 
 
 def described_assignment(image: MetadataImage, partitions: Iterable[TopicIdPartition]) -> DescribedAssignment:
@@ -163,8 +165,8 @@ def described_assignment(image: MetadataImage, partitions: Iterable[TopicIdParti
     topics = image.topics_by_id
     return DescribedAssignment(
         topic_partitions=[
-            DescribedTopicPartitions(topic_id=topic_id, topic_name=topics[topic_id].name, partitions=found)
-            for topic_id, found in by_topic(partitions).items()
+            DescribedTopicPartitions(topic_id=topic_id, topic_name=topics[topic_id].name, partitions=indexes)
+            for topic_id, indexes in by_topic(partitions).items()
             if topic_id in topics
         ]
     )
@@ -185,5 +187,5 @@ def _heartbeat_of(context: RequestContext, request: ConsumerGroupHeartbeatReques
         assignor=request.server_assignor,
         owned=None
         if owned is None
-        else frozenset((each.topic_id, index) for each in owned for index in each.partitions),
+        else frozenset((topic.topic_id, index) for topic in owned for index in topic.partitions),
     )

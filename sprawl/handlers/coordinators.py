@@ -34,15 +34,15 @@ class CoordinatorHandlers(ApiHandlers):
         self, context: RequestContext, request: FindCoordinatorRequest
     ) -> FindCoordinatorResponse:
         if context.api_version >= _BATCHES_SINCE:
-            found = [await self._find(context, request.key_type, key) for key in request.coordinator_keys]
-            return FindCoordinatorResponse(coordinators=found)
-        one = await self._find(context, request.key_type, request.key)
+            coordinators = [await self._find(context, request.key_type, key) for key in request.coordinator_keys]
+            return FindCoordinatorResponse(coordinators=coordinators)
+        coordinator = await self._find(context, request.key_type, request.key)
         return FindCoordinatorResponse(
-            error_code=one.error_code,
-            error_message=one.error_message,
-            node_id=one.node_id,
-            host=one.host,
-            port=one.port,
+            error_code=coordinator.error_code,
+            error_message=coordinator.error_message,
+            node_id=coordinator.node_id,
+            host=coordinator.host,
+            port=coordinator.port,
         )
 
     async def _find(self, context: RequestContext, key_type: int, key: str) -> Coordinator:
@@ -76,8 +76,8 @@ class CoordinatorHandlers(ApiHandlers):
         if leader is None:
             await locator.ensure_topic()
             leader = locator.leader_of(key)
-        found = None if leader is None else self._find_node(context, leader)
-        if found is None:
+        node = None if leader is None else self._find_node(context, leader)
+        if node is None:
             message = f"the partition of {key!r} has no leader that this client can reach at present: retry"
             raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, message)
-        return found
+        return node

@@ -99,7 +99,7 @@ class TokenHandlers(ApiHandlers):
                 raise ApiError(
                     ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED, f"{requester} may not create tokens for {owner}."
                 )
-            if any(each.principal_type != _USER for each in request.renewers) or owner.kind != _USER:
+            if any(renewer.principal_type != _USER for renewer in request.renewers) or owner.kind != _USER:
                 raise ApiError(ErrorCode.INVALID_PRINCIPAL_TYPE, "Owner and renewers must be users.")
             self._check_enabled()
             if owner == requester:
@@ -108,7 +108,7 @@ class TokenHandlers(ApiHandlers):
                 self._new_id(),
                 str(owner),
                 str(requester),
-                tuple(f"{_USER}:{each.principal_name}" for each in request.renewers),
+                tuple(f"{_USER}:{renewer.principal_name}" for renewer in request.renewers),
                 request.max_lifetime_ms,
                 self._clock.wall_ms(),
                 self._lifetimes,
@@ -166,13 +166,13 @@ class TokenHandlers(ApiHandlers):
             return DescribeDelegationTokenResponse(error_code=refusal.code)
         owners = None
         if request.owners is not None:
-            owners = {f"{each.principal_type}:{each.principal_name}" for each in request.owners}
-        found = [
+            owners = {f"{owner.principal_type}:{owner.principal_name}" for owner in request.owners}
+        tokens = [
             _described(token, self._passwords.hmac_of(token.id), context.api_version)
             async for token in in_turns(self._image().security.tokens.values())
             if (owners is None or owners & _parties(token)) and self._may_describe(context, token)
         ]
-        return DescribeDelegationTokenResponse(tokens=found)
+        return DescribeDelegationTokenResponse(tokens=tokens)
 
     def _check_groups_unrestricted(self, owner: Principal) -> None:
         """A token has no groups, so it would escape an ACL that denies something to a group. Raises `ApiError`."""
@@ -192,10 +192,10 @@ class TokenHandlers(ApiHandlers):
         """Returns the token that a request names by its HMAC. Raises `ApiError`."""
         _check_login(context)
         self._check_enabled()
-        found = self._passwords.find(self._image().security.tokens, hmac)
-        if found is None:
+        token = self._passwords.find(self._image().security.tokens, hmac)
+        if token is None:
             raise ApiError(ErrorCode.DELEGATION_TOKEN_NOT_FOUND, "The token does not exist.")
-        return found
+        return token
 
     def _may_describe(self, context: RequestContext, token: DelegationToken) -> bool:
         if str(context.principal) in _parties(token):
@@ -259,11 +259,11 @@ class ScramUserHandlers(ApiHandlers):
         infos: dict[str, list[CredentialInfo]] = {}
         async for (user, mechanism), credential in in_turns(self._image().security.scram.items()):
             infos.setdefault(user, []).append(CredentialInfo(mechanism=mechanism, iterations=credential.iterations))
-        asked = Counter(each.name for each in request.users or ()) or Counter(infos.keys())
+        mentions = Counter(user.name for user in request.users or ()) or Counter(infos.keys())
         return DescribeUserScramCredentialsResponse(
             error_message=None,
             results=[
-                _described_user(user, times, infos.get(user, [])) async for user, times in in_turns(asked.items())
+                _described_user(user, times, infos.get(user, [])) async for user, times in in_turns(mentions.items())
             ],
         )
 
@@ -276,21 +276,21 @@ class ScramUserHandlers(ApiHandlers):
     async def alter(
         self, context: RequestContext, request: AlterUserScramCredentialsRequest
     ) -> AlterUserScramCredentialsResponse:
-        changes = [ScramChange(each.name, each.mechanism, None) for each in request.deletions]
+        changes = [ScramChange(deletion.name, deletion.mechanism, None) for deletion in request.deletions]
         changes += [
             ScramChange(
-                each.name,
-                each.mechanism,
-                SaltedPassword(bytes(each.salt), bytes(each.salted_password), each.iterations),
+                upsertion.name,
+                upsertion.mechanism,
+                SaltedPassword(bytes(upsertion.salt), bytes(upsertion.salted_password), upsertion.iterations),
             )
-            for each in request.upsertions
+            for upsertion in request.upsertions
         ]
-        times = Counter(each.user for each in changes)
+        times = Counter(change.user for change in changes)
         twice = ApiError(ErrorCode.DUPLICATE_RESOURCE, "A request may change each user only once.")
         outcomes: dict[str, ApiError | None] = {user: twice for user, count in times.items() if count > 1}
-        single = [each for each in changes if each.user not in outcomes]
+        single = [change for change in changes if change.user not in outcomes]
         results = await self._controller.alter_scram_credentials(single)
-        outcomes.update(zip((each.user for each in single), results, strict=True))
+        outcomes.update(zip((change.user for change in single), results, strict=True))
         return AlterUserScramCredentialsResponse(results=[_altered(user, outcomes[user]) for user in times])
 
 

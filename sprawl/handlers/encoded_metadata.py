@@ -139,7 +139,7 @@ class EncodedTopics:
             if start:
                 await sleep(0)
             some = topic.partitions[start : start + _ENCODED_AT_ONCE]
-            parts.append(self.layout.partitions([shown.partition(each) for each in some]))
+            parts.append(self.layout.partitions([shown.partition(partition) for partition in some]))
         encoded = self.layout.with_partitions(self.layout.topic(bare), parts, len(topic.partitions))
         self._known[topic.name, operations] = topic, encoded
         return encoded
@@ -171,7 +171,7 @@ class EncodedTopics:
                 fresh = 0
                 await sleep(0)
         if len(self._known) > 2 * len(image.topics) + _LOOKED_AT:
-            self._known = {key: each for key, each in self._known.items() if image.topics.get(key[0]) is each[0]}
+            self._known = {key: known for key, known in self._known.items() if image.topics.get(key[0]) is known[0]}
         return _TopicList(image, b"".join(encoded), len(encoded))
 
 

@@ -94,7 +94,7 @@ class Forwarder:
         return self.node_id if leader is None else leader
 
     def alive(self) -> list[int]:
-        return [each.id for each in self._metadata.image.brokers.values() if not each.fenced]
+        return [broker.id for broker in self._metadata.image.brokers.values() if not broker.fenced]
 
     async def ask(self, node: int, handler: Handler, context: RequestContext, request: Request, timeout: float) -> Any:
         """Returns the response of `node`; None if none is expected. Raises `ClientError`, `ApiError`."""
@@ -298,8 +298,8 @@ class InternalRpc:
         if name not in self._any_node and not self._leading():
             return EnvelopeResponse(error_code=int(ErrorCode.NOT_CONTROLLER))
         try:
-            given = json.loads(bytes(frame[header.body :]))
-            result = {"answer": await method(context, given)}
+            arguments = json.loads(bytes(frame[header.body :]))
+            result = {"answer": await method(context, arguments)}
         except ClientError as problem:
             result = {"error": int(ErrorCode.REQUEST_TIMED_OUT), "message": f"another node does not answer: {problem}"}
         except ApiError as refusal:

@@ -143,7 +143,9 @@ class GroupHandlers(ApiHandlers):
                 generation=request.generation_id,
                 protocol_type=request.protocol_type,
                 protocol_name=request.protocol_name,
-                assignments=tuple((each.member_id, bytes(each.assignment)) for each in request.assignments),
+                assignments=tuple(
+                    (assignment.member_id, bytes(assignment.assignment)) for assignment in request.assignments
+                ),
             ),
         )
         return SyncGroupResponse(
@@ -180,7 +182,7 @@ class GroupHandlers(ApiHandlers):
         answer = await self._coordinator.leave(request.group_id, leaving)
         if not batch:
             errors = (answer.error, *(left.error for left in answer.members))
-            return LeaveGroupResponse(error_code=int(next((each for each in errors if each), ErrorCode.NONE)))
+            return LeaveGroupResponse(error_code=int(next((error for error in errors if error), ErrorCode.NONE)))
         return LeaveGroupResponse(
             error_code=int(answer.error),
             members=[
@@ -256,7 +258,9 @@ class GroupHandlers(ApiHandlers):
         act=AdministrativeAct(GROUPS_DELETED, succeeded("results", "group_id")),
     )
     async def delete_groups(self, context: RequestContext, request: DeleteGroupsRequest) -> DeleteGroupsResponse:
-        results = await asyncio.gather(*(self._delete(context, each) for each in dict.fromkeys(request.groups_names)))
+        results = await asyncio.gather(
+            *(self._delete(context, group_id) for group_id in dict.fromkeys(request.groups_names))
+        )
         return DeleteGroupsResponse(results=results)
 
     async def _delete(self, context: RequestContext, group_id: str) -> DeletableGroupResult:

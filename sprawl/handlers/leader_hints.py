@@ -38,16 +38,16 @@ class LeaderHints:
 
     def add_to_produce(self, context: RequestContext, response: ProduceResponse) -> None:
         if context.api_version >= _PRODUCE_SINCE:
-            topics = ((each.name, each.topic_id, each.partition_responses) for each in response.responses)
+            topics = ((topic.name, topic.topic_id, topic.partition_responses) for topic in response.responses)
             response.node_endpoints = self._add(context, topics, "index")
 
     def add_to_fetch(self, context: RequestContext, response: FetchResponse) -> None:
         if context.api_version >= _FETCH_SINCE:
-            topics = ((each.topic, each.topic_id, each.partitions) for each in response.responses)
+            topics = ((topic.topic, topic.topic_id, topic.partitions) for topic in response.responses)
             response.node_endpoints = self._add(context, topics, "partition_index")
 
     def add_to_share(self, context: RequestContext, response: ShareFetchResponse | ShareAcknowledgeResponse) -> None:
-        topics = (("", each.topic_id, each.partitions) for each in response.responses)
+        topics = (("", topic.topic_id, topic.partitions) for topic in response.responses)
         response.node_endpoints = self._add(context, topics, "partition_index")
 
     def _add(self, context: RequestContext, topics: Iterable[AnsweredTopic], index: str) -> list[NodeEndpoint]:
@@ -55,7 +55,7 @@ class LeaderHints:
 
         `index` names the field of an answer with the number of its partition.
         """
-        found: dict[int, NodeEndpoint] = {}
+        endpoints: dict[int, NodeEndpoint] = {}
         for name, topic_id, answers in topics:
             for answer in answers:
                 if answer.error_code not in _WRONG_LEADER:
@@ -64,8 +64,8 @@ class LeaderHints:
                 answer.current_leader = LeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch)
                 if leader in routes.shown:
                     at, rack = routes.shown[leader], routes.rack_of(leader, self._image())
-                    found[leader] = NodeEndpoint(node_id=leader, host=at.host, port=at.port, rack=rack)
-        return list(found.values())
+                    endpoints[leader] = NodeEndpoint(node_id=leader, host=at.host, port=at.port, rack=rack)
+        return list(endpoints.values())
 
     def _leader(self, context: RequestContext, name: str, topic_id: UUID, index: int) -> tuple[int, int, Routes]:
         """Returns -1 for leader and epoch if the partition has no leader that the client can reach."""

@@ -82,7 +82,7 @@ class LocalQueries:
         """Raises `ApiError`."""
         name = str(given["group"])
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(name))
-        return [_rebalance(each) for each in self._coordinator.classic_group(name).rebalance_history.past]
+        return [_rebalance(rebalance) for rebalance in self._coordinator.classic_group(name).rebalance_history.past]
 
     async def segments(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
         """Raises `ApiError`."""
@@ -91,7 +91,7 @@ class LocalQueries:
         led = self._router.leader(name, index)
         from sprawl.tiers.segment_locations import locate_segments  # few nodes are asked
 
-        return [_segment(each) for each in locate_segments(led.log.segments, self._tiered(led.topic_id, index))]
+        return [_segment(segment) for segment in locate_segments(led.log.segments, self._tiered(led.topic_id, index))]
 
     async def deliveries(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
         """Returns the share partitions of a group that this node serves. Raises `ApiError`."""
@@ -108,42 +108,42 @@ class LocalQueries:
 
         Raises `ApiError`.
         """
-        name, found = str(given["group"]), []
+        name, records = str(given["group"]), []
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(name))
         for share in self._shares.of_group(name):
             topic_name = share.partition.topic
             check_access(self._authorizer, requester, Operation.READ, topic(topic_name))
             place = {"topic": topic_name, "partition": share.partition.index}
-            found += [{**place, **_waiting(each)} for each in await share.waiting(int(given["most"]))]
-        return found
+            records += [{**place, **_waiting(record)} for record in await share.waiting(int(given["most"]))]
+        return records
 
 
-def _waiting(each: WaitingRecord) -> dict[str, Any]:
+def _waiting(record: WaitingRecord) -> dict[str, Any]:
     return {
-        "offset": each.offset,
-        "key": None if each.key is None else each.key.decode(errors="backslashreplace"),
-        "written": each.written_ms,
-        "reason": str(each.reason),
-        "deliveries": each.deliveries,
-        "pause_seconds": each.pause_seconds,
-        "behind": each.behind,
-        "member": each.member_id,
-        "held_seconds": each.held_seconds,
+        "offset": record.offset,
+        "key": None if record.key is None else record.key.decode(errors="backslashreplace"),
+        "written": record.written_ms,
+        "reason": str(record.reason),
+        "deliveries": record.deliveries,
+        "pause_seconds": record.pause_seconds,
+        "behind": record.behind,
+        "member": record.member_id,
+        "held_seconds": record.held_seconds,
     }
 
 
-def _rebalance(each: Rebalance) -> dict[str, Any]:
+def _rebalance(rebalance: Rebalance) -> dict[str, Any]:
     return {
-        "id": each.generation,
-        "began": each.began_ms,
-        "took_ms": each.took_ms,
-        "outcome": str(each.outcome),
-        "reason": each.reason,
-        "members": each.members,
-        "joined": each.joined,
-        "left": each.left,
-        "who_joined": [_party(who) for who in each.who_joined],
-        "who_left": [_party(who) for who in each.who_left],
+        "id": rebalance.generation,
+        "began": rebalance.began_ms,
+        "took_ms": rebalance.took_ms,
+        "outcome": str(rebalance.outcome),
+        "reason": rebalance.reason,
+        "members": rebalance.members,
+        "joined": rebalance.joined,
+        "left": rebalance.left,
+        "who_joined": [_party(who) for who in rebalance.who_joined],
+        "who_left": [_party(who) for who in rebalance.who_left],
     }
 
 
@@ -162,14 +162,14 @@ def _delivered(topic_name: str, index: int, summary: DeliverySummary) -> dict[st
     }
 
 
-def _segment(each: SegmentLocations) -> dict[str, Any]:
+def _segment(segment: SegmentLocations) -> dict[str, Any]:
     return {
-        "id": each.base_offset,
-        "end_offset": each.end_offset,
-        "bytes": each.size,
-        "newest": None if each.newest_ms < 0 else each.newest_ms,
-        "tier": str(each.tier),
-        "active": each.active,
+        "id": segment.base_offset,
+        "end_offset": segment.end_offset,
+        "bytes": segment.size,
+        "newest": None if segment.newest_ms < 0 else segment.newest_ms,
+        "tier": str(segment.tier),
+        "active": segment.active,
     }
 
 
@@ -208,8 +208,8 @@ class HistoryQueries:
 
     async def lag_seconds(self, requester: Requester, given: Mapping[str, Any]) -> list[Any]:
         """Returns topic, partition and seconds of a group. Raises `ApiError`."""
-        found = self._history.lag_seconds.get(self._described_group(requester, given), {})
-        return [(topic, partition, seconds) for (topic, partition), seconds in found.items()]
+        lags = self._history.lag_seconds.get(self._described_group(requester, given), {})
+        return [(topic, partition, seconds) for (topic, partition), seconds in lags.items()]
 
     async def alerts(self, requester: Requester, _: Mapping[str, Any]) -> list[Any]:
         """Returns the alerts that fire on this node. Raises `ApiError`."""
@@ -217,14 +217,14 @@ class HistoryQueries:
         return [
             {
                 "node": self._node_id,
-                "name": each.name,
-                "severity": str(each.severity),
-                "subject": each.subject,
-                "for_seconds": round(self._now() - each.since, 3),
-                "value": each.value,
-                "text": each.text,
+                "name": alert.name,
+                "severity": str(alert.severity),
+                "subject": alert.subject,
+                "for_seconds": round(self._now() - alert.since, 3),
+                "value": alert.value,
+                "text": alert.text,
             }
-            for each in self._history.alerts
+            for alert in self._history.alerts
         ]
 
     async def load(self, requester: Requester, _: Mapping[str, Any]) -> dict[str, Any] | None:
@@ -233,9 +233,9 @@ class HistoryQueries:
         load = self._history.load
         return None if load is None else asdict(load)
 
-    def _described_group(self, requester: Requester, given: Mapping[str, Any]) -> str:
+    def _described_group(self, requester: Requester, arguments: Mapping[str, Any]) -> str:
         """Returns the name of the given group. Raises `ApiError` if the requester may not describe it."""
-        name = str(given["group"])
+        name = str(arguments["group"])
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(name))
         return name
 
@@ -266,23 +266,23 @@ class TopicActivityQueries:
         partitions = self._partitions() if names is None else self._of(names)
         scope = self._authorizer.scope(requester, Operation.DESCRIBE, ResourceType.TOPIC)
         sums: dict[str, list[int]] = {}
-        async for each in in_turns(partitions):
-            if not each.leading:
+        async for partition in in_turns(partitions):
+            if not partition.leading:
                 continue
-            if each.topic not in sums:
-                visible = each.topic in scope if scope is not None else self._may_see(requester, each.topic)
-                sums[each.topic] = [0, 0, -1] if visible else []
-            if found := sums[each.topic]:
-                found[0] += each.log.size_bytes
-                records = max(each.high_watermark - each.log.log_start_offset, 0)
-                found[1] += records
-                found[2] = max(found[2], each.log.segments[-1].newest_ms if records else -1)
+            if partition.topic not in sums:
+                visible = partition.topic in scope if scope is not None else self._may_see(requester, partition.topic)
+                sums[partition.topic] = [0, 0, -1] if visible else []
+            if totals := sums[partition.topic]:
+                totals[0] += partition.log.size_bytes
+                records = max(partition.high_watermark - partition.log.log_start_offset, 0)
+                totals[1] += records
+                totals[2] = max(totals[2], partition.log.segments[-1].newest_ms if records else -1)
         now = self._clock.wall_ms()
         rows = []
-        async for name, found in in_turns(sums.items()):
-            if found:
+        async for name, totals in in_turns(sums.items()):
+            if totals:
                 [rates] = self._history.rates(name, (now - _RATE_MS, now))
-                rows.append((name, *found, *((0, 0) if rates is None else (rates[0] * 1000, rates[2] * 1000))))
+                rows.append((name, *totals, *((0, 0) if rates is None else (rates[0] * 1000, rates[2] * 1000))))
         return {"topics": rows, "groups": self._groups(requester)}
 
     async def writers(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -290,22 +290,24 @@ class TopicActivityQueries:
         name = str(given["topic"])
         check_access(self._authorizer, requester, Operation.DESCRIBE, topic(name))
         return [
-            {"client_id": each.client_id, "principal": each.principal, "host": each.host, "latest": at}
-            for each, at in self._history.writers.of(name)
+            {"client_id": writer.client_id, "principal": writer.principal, "host": writer.host, "latest": at}
+            for writer, at in self._history.writers.of(name)
         ]
 
     def _of(self, names: Iterable[str]) -> Iterator[Partition]:
         """Yields the partitions of these topics that this node has."""
         here, topics = self._partitions(), self._image().topics
-        for found in (topics[name] for name in names if name in topics):
-            yield from filter(None, (here.find(found.name, each.index) for each in found.partitions))
+        for topic_image in (topics[name] for name in names if name in topics):
+            yield from filter(
+                None, (here.find(topic_image.name, partition.index) for partition in topic_image.partitions)
+            )
 
     def _groups(self, requester: Requester) -> dict[str, list[str]]:
-        found: defaultdict[str, list[str]] = defaultdict(list)
+        groups: defaultdict[str, list[str]] = defaultdict(list)
         for name, partitions in self._history.lag_seconds.items():
             if self._authorizer.authorize(requester, Operation.DESCRIBE, group(name), quiet=True):
-                found[name] = sorted({read for read, _ in partitions})
-        return found
+                groups[name] = sorted({read for read, _ in partitions})
+        return groups
 
     def _may_see(self, requester: Requester, name: str) -> bool:
         return self._authorizer.authorize(requester, Operation.DESCRIBE, topic(name), quiet=True)
@@ -323,17 +325,17 @@ class QuotaQueries:
     async def uses(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
         """Returns the fullest quotas, throttled clients first. Raises `ApiError`."""
         check_access(self._authorizer, requester, Operation.DESCRIBE_CONFIGS, CLUSTER)
-        uses = [each async for each in in_turns(self._quotas.uses(self._clock.monotonic()))]
+        uses = [use async for use in in_turns(self._quotas.uses(self._clock.monotonic()))]
         return [
             {
                 "node": self._node_id,
-                "quota": str(each.key),
-                "user": each.user,
-                "client_id": each.client_id,
-                "limit": each.limit,
-                "used": round(each.used, 3),
-                "throttle_seconds": round(each.throttle_seconds, 3),
-                "throttled_for": round(each.throttled_for, 3),
+                "quota": str(use.key),
+                "user": use.user,
+                "client_id": use.client_id,
+                "limit": use.limit,
+                "used": round(use.used, 3),
+                "throttle_seconds": round(use.throttle_seconds, 3),
+                "throttled_for": round(use.throttled_for, 3),
             }
-            for each in nlargest(_QUOTAS_MOST, uses, key=lambda each: (each.throttled_for > 0, each.used / each.limit))
+            for use in nlargest(_QUOTAS_MOST, uses, key=lambda each: (each.throttled_for > 0, each.used / each.limit))
         ]

@@ -55,17 +55,17 @@ class AllLogDirs:
                 away = DescribeLogDirsResult(error_code=int(ErrorCode.BROKER_NOT_AVAILABLE))
                 answer = DescribeLogDirsResponse(results=[away])
             assert isinstance(answer, DescribeLogDirsResponse), "a request is answered by its response"
-            for each in answer.results:
-                each.log_dir = f"{_prefix(node)}{each.log_dir}"
+            for result in answer.results:
+                result.log_dir = f"{_prefix(node)}{result.log_dir}"
             return answer
 
         async def gather(context: RequestContext, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse:
             nodes = [forwarder.node_id, *sorted(set(forwarder.alive()) - {forwarder.node_id})]
-            answers = await asyncio.gather(*(of_node(each, context, request) for each in nodes))
-            refused = next((each.error_code for each in answers if each.error_code), 0)
+            answers = await asyncio.gather(*(of_node(node, context, request) for node in nodes))
+            refused = next((answer.error_code for answer in answers if answer.error_code), 0)
             if refused:
                 return DescribeLogDirsResponse(error_code=refused)
-            return DescribeLogDirsResponse(results=[each for answer in answers for each in answer.results])
+            return DescribeLogDirsResponse(results=[result for answer in answers for result in answer.results])
 
         return for_all_nodes(handler, gather, forwarder)
 
@@ -86,16 +86,18 @@ class LogDirOwners:
 
         async def spread(context: RequestContext, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse:
             shares: dict[int, AlterReplicaLogDirsRequest] = {}
-            for each in request.dirs:
-                node = next((one for one in forwarder.alive() if each.path.startswith(_prefix(one))), None)
+            for directory in request.dirs:
+                node = next(
+                    (node_id for node_id in forwarder.alive() if directory.path.startswith(_prefix(node_id))), None
+                )
                 if node is None:
-                    node, path = forwarder.node_id, each.path
+                    node, path = forwarder.node_id, directory.path
                 else:
-                    path = each.path.removeprefix(_prefix(node))
+                    path = directory.path.removeprefix(_prefix(node))
                 share = shares.setdefault(node, AlterReplicaLogDirsRequest())
-                share.dirs.append(AlterReplicaLogDir(path=path, topics=each.topics))
+                share.dirs.append(AlterReplicaLogDir(path=path, topics=directory.topics))
             answers = await asyncio.gather(*(of_node(node, context, share) for node, share in shares.items()))
-            return AlterReplicaLogDirsResponse(results=[each for answer in answers for each in answer])
+            return AlterReplicaLogDirsResponse(results=[result for answer in answers for result in answer])
 
         return for_all_nodes(handler, spread, forwarder)
 
@@ -119,19 +121,19 @@ class LogDirHandlers(ApiHandlers):
     async def describe_log_dirs(
         self, context: RequestContext, request: DescribeLogDirsRequest
     ) -> DescribeLogDirsResponse:
-        logs = [each for each in self._logs.logs if each.topic != METADATA_TOPIC]
+        logs = [log for log in self._logs.logs if log.topic != METADATA_TOPIC]
         result = DescribeLogDirsResult(log_dir=self._files.absolute(self._logs.directory))
         if self._logs.failed.done():
             result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
             return DescribeLogDirsResponse(results=[result])
         if request.topics is not None:
-            asked = {(each.topic, index) for each in request.topics for index in each.partitions}
-            logs = [each for each in logs if (each.topic, each.partition) in asked]
+            requested = {(topic.topic, index) for topic in request.topics for index in topic.partitions}
+            logs = [log for log in logs if (log.topic, log.partition) in requested]
         by_topic: dict[str, DescribeLogDirsTopic] = {}
-        async for each in in_turns(sorted(logs, key=lambda log: (log.topic, log.partition))):
-            answer = by_topic.setdefault(each.topic, DescribeLogDirsTopic(name=each.topic))
+        async for stored in in_turns(sorted(logs, key=lambda log: (log.topic, log.partition))):
+            answer = by_topic.setdefault(stored.topic, DescribeLogDirsTopic(name=stored.topic))
             answer.partitions.append(
-                DescribeLogDirsPartition(partition_index=each.partition, partition_size=each.size_bytes)
+                DescribeLogDirsPartition(partition_index=stored.partition, partition_size=stored.size_bytes)
             )
         result.topics = list(by_topic.values())
         # Logs on a full disk refuse records until `sprawl.disk.reserve.bytes` are free: less is of no use to them.
@@ -146,7 +148,7 @@ class LogDirHandlers(ApiHandlers):
         self, context: RequestContext, request: AlterReplicaLogDirsRequest
     ) -> AlterReplicaLogDirsResponse:
         """A replica that is named for several directories belongs into the last, as in Kafka."""
-        here = {(each.topic, each.partition) for each in self._logs.logs if each.topic != METADATA_TOPIC}
+        here = {(log.topic, log.partition) for log in self._logs.logs if log.topic != METADATA_TOPIC}
         verdicts: dict[str, dict[int, ErrorCode]] = {}
         for wanted in request.dirs:
             for topic in wanted.topics:

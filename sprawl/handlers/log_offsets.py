@@ -45,11 +45,11 @@ _OFFSET_NOT_AVAILABLE_SINCE: Final = 5
 
 def _trimmed(_: Any, answer: Any) -> Iterator[str]:
     """Leaves out the topics that Kafka Streams empties every 30 s, because they hold records on their way only."""
-    for found in answer.topics:
-        if not found.name.endswith(_REPARTITION):
-            for each in found.partitions:
-                if not each.error_code:
-                    yield f"{found.name}-{each.partition_index} before offset {each.low_watermark}"
+    for topic_entry in answer.topics:
+        if not topic_entry.name.endswith(_REPARTITION):
+            for partition in topic_entry.partitions:
+                if not partition.error_code:
+                    yield f"{topic_entry.name}-{partition.partition_index} before offset {partition.low_watermark}"
 
 
 class LogOffsetHandlers(ApiHandlers):
@@ -97,13 +97,15 @@ class LogOffsetHandlers(ApiHandlers):
     async def delete_records(self, context: RequestContext, request: DeleteRecordsRequest) -> DeleteRecordsResponse:
         """Answered once the deletion outlives the leader."""
         response, deletions = DeleteRecordsResponse(), list[Awaitable[None]]()
-        for asked in request.topics:
-            results = DeleteRecordsTopicResult(name=asked.name)
+        for topic_entry in request.topics:
+            results = DeleteRecordsTopicResult(name=topic_entry.name)
             response.topics.append(results)
-            for wanted in asked.partitions:
+            for wanted in topic_entry.partitions:
                 result = DeleteRecordsPartitionResult(partition_index=wanted.partition_index, low_watermark=-1)
                 results.partitions.append(result)
-                deletions.append(self._delete_records(context, asked.name, wanted.offset, result, request.timeout_ms))
+                deletions.append(
+                    self._delete_records(context, topic_entry.name, wanted.offset, result, request.timeout_ms)
+                )
         await asyncio.gather(*deletions)
         return response
 
@@ -131,10 +133,12 @@ class LogOffsetHandlers(ApiHandlers):
         self, context: RequestContext, request: OffsetForLeaderEpochRequest
     ) -> OffsetForLeaderEpochResponse:
         response = OffsetForLeaderEpochResponse()
-        for asked in request.topics:
-            results = OffsetForLeaderTopicResult(topic=asked.topic)
+        for topic_entry in request.topics:
+            results = OffsetForLeaderTopicResult(topic=topic_entry.topic)
             response.topics.append(results)
-            results.partitions.extend(self._epoch_end(context, asked.topic, wanted) for wanted in asked.partitions)
+            results.partitions.extend(
+                self._epoch_end(context, topic_entry.topic, wanted) for wanted in topic_entry.partitions
+            )
         return response
 
     def _epoch_end(self, context: RequestContext, name: str, wanted: OffsetForLeaderPartition) -> EpochEnd:

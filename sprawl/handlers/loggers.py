@@ -40,13 +40,13 @@ def level_name(level: int) -> str:
 
 def change(changes: Sequence[ConfigChange], *, validate_only: bool) -> None:
     """All or none. Raises `ApiError`."""
-    for each in changes:
-        _check(each)
+    for change in changes:
+        _check(change)
     if validate_only:
         return
-    for each in changes:
-        level = logging.NOTSET if each.value is None else _LEVELS[each.value]
-        _logger(each.name).setLevel(level)
+    for change in changes:
+        level = logging.NOTSET if change.value is None else _LEVELS[change.value]
+        _logger(change.name).setLevel(level)
 
 
 def _check(wanted: ConfigChange) -> None:

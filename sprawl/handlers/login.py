@@ -61,7 +61,7 @@ log = logging.getLogger(__name__)
 _HEADERS_SINCE: Final = 1
 """First version of SaslHandshake that is followed by SaslAuthenticate requests, not by raw tokens."""
 _CREDENTIALS_KEPT: Final = 1000
-_SCRAM: Final = {each.sasl_name: each for each in ScramMechanism}
+_SCRAM: Final = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
 _KEY_BYTES: Final = 32
 
 
@@ -99,7 +99,7 @@ class LoginHandlers(ApiHandlers):
         if connection is None:
             return SaslHandshakeResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE)
         login = connection.login or ConnectionLogin()
-        mechanisms = [each for family in self._families for each in family.enabled_on(context.listener)]
+        mechanisms = [mechanism for family in self._families for mechanism in family.enabled_on(context.listener)]
         for family in self._families:
             try:
                 exchange = await family.begin(request.mechanism, connection)
@@ -159,7 +159,7 @@ class LoginHandlers(ApiHandlers):
     def _lifetime_ms(self, mechanism: str, listener: str, client: AuthenticatedClient) -> int | None:
         """Returns None for a session without end. An expired credential gives a session of 1 ms, because clients take
         0 for no end (KAFKA-13848)."""
-        limits = [each for family in self._families if (each := family.longest_session_ms(mechanism, listener))]
+        limits = [limit for family in self._families if (limit := family.longest_session_ms(mechanism, listener))]
         if client.expires_ms is not None:
             limits.append(client.expires_ms - self._clock.wall_ms())
         return max(min(limits), 1) if limits else None
@@ -209,14 +209,14 @@ class ScramCredentials:
 
     async def _of_token(self, token_id: str, mechanism: ScramMechanism) -> ScramCredential:
         key = token_id, mechanism
-        found = self._of_tokens.get(key)
-        if found is None:
-            found = await self._runtime.in_thread(lambda: self._tokens.credential(mechanism, token_id))
-            self._of_tokens[key] = found
+        credential = self._of_tokens.get(key)
+        if credential is None:
+            credential = await self._runtime.in_thread(lambda: self._tokens.credential(mechanism, token_id))
+            self._of_tokens[key] = credential
         self._of_tokens.move_to_end(key)
         if len(self._of_tokens) > _CREDENTIALS_KEPT:
             self._of_tokens.popitem(last=False)
-        return found
+        return credential
 
 
 class ClientLogins:
@@ -237,8 +237,8 @@ class ClientLogins:
         self._credentials.set_result(credentials)
 
     def enabled_on(self, listener: str) -> list[str]:
-        found = self._listeners.get(listener)
-        return [] if found is None else found.mechanisms
+        logins = self._listeners.get(listener)
+        return [] if logins is None else logins.mechanisms
 
     async def begin(self, mechanism: str, connection: RequestContext) -> SaslExchange | None:
         listener = connection.listener
@@ -264,8 +264,8 @@ class ClientLogins:
         return BearerExchange(self._bearer[listener])
 
     def longest_session_ms(self, mechanism: str, listener: str) -> int:
-        found = self._listeners.get(listener)
-        return 0 if found is None else found.max_reauth_ms.get(mechanism, 0)
+        logins = self._listeners.get(listener)
+        return 0 if logins is None else logins.max_reauth_ms.get(mechanism, 0)
 
 
 class ScramExchange:

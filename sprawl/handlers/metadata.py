@@ -104,25 +104,25 @@ class MetadataHandlers(ApiHandlers):
 
     @api(ApiKey.METADATA, access=Access.PER_ITEM)
     async def metadata(self, context: RequestContext, request: MetadataRequest) -> EncodedMetadata:
-        asked = request.topics
+        requested = request.topics
         refused: Mapping[str, ErrorCode] = {}
         charges = self._mutations.for_request(context, strict=False)
-        if asked:
-            refused = await self._make_missing(context, request, asked, charges)
+        if requested:
+            refused = await self._make_missing(context, request, requested, charges)
         view = self._view(context)
         encodings = self._encodings_for(view)
         tells = request.include_topic_authorized_operations and context.api_version >= _OPERATIONS_SINCE
         topics: Sequence[bytes]
-        if asked is None or (not asked and context.api_version == 0):
+        if requested is None or (not requested and context.api_version == 0):
             topics, count = await self._all(context, view, encodings, tells=tells)
         else:
-            unique = {(each.name, each.topic_id): each for each in asked}
-            found = (self._one(context, view, each, refused) for each in unique.values())
+            unique = {(topic.name, topic.topic_id): topic for topic in requested}
+            described = (self._one(context, view, topic, refused) for topic in unique.values())
             topics = [
-                encodings.layout.topic(each)
-                if isinstance(each, MetadataResponseTopic)
-                else await encodings.topic(view, each, self._operations(context, each.name, tells=tells))
-                for each in found
+                encodings.layout.topic(topic)
+                if isinstance(topic, MetadataResponseTopic)
+                else await encodings.topic(view, topic, self._operations(context, topic.name, tells=tells))
+                for topic in described
             ]
             count = len(topics)
         image = view.image
@@ -149,10 +149,10 @@ class MetadataHandlers(ApiHandlers):
             return [whole], count
         topics = []
         at_once = _TOPICS_WITH_RIGHTS_AT_ONCE if tells else _TOPICS_AT_ONCE
-        for number, each in enumerate(view.image.topics.values(), 1):
-            if self._may(context, Operation.DESCRIBE, each.name, quiet=True):
-                allowed = self._operations(context, each.name, tells=tells)
-                topics.append(await encodings.topic(view, each, allowed))
+        for number, topic_entry in enumerate(view.image.topics.values(), 1):
+            if self._may(context, Operation.DESCRIBE, topic_entry.name, quiet=True):
+                allowed = self._operations(context, topic_entry.name, tells=tells)
+                topics.append(await encodings.topic(view, topic_entry, allowed))
             if number % at_once == 0:
                 await sleep(0)
         return [b"".join(topics)], len(topics)
@@ -162,10 +162,10 @@ class MetadataHandlers(ApiHandlers):
         if not tells:
             return NO_OPERATIONS_ASKED
         kind = ResourceType.TOPIC
-        scopes = {each: self._authorizer.scope(context, each, kind) for each in OPERATIONS_ON[kind]}
+        scopes = {operation: self._authorizer.scope(context, operation, kind) for operation in OPERATIONS_ON[kind]}
         if any(scope not in (EVERYWHERE, NOWHERE) for scope in scopes.values()):
             return None
-        return bits(each for each, scope in scopes.items() if scope == EVERYWHERE)
+        return bits(operation for operation, scope in scopes.items() if scope == EVERYWHERE)
 
     def _operations(self, context: RequestContext, name: str, *, tells: bool) -> int:
         return authorized_operations(self._authorizer, context, topic(name)) if tells else NO_OPERATIONS_ASKED
@@ -183,28 +183,30 @@ class MetadataHandlers(ApiHandlers):
         return _View(self._quorum.image, self._endpoints.routes(context), context.api_version)
 
     def _one(
-        self, context: RequestContext, view: _View, asked: MetadataRequestTopic, refused: Mapping[str, ErrorCode]
+        self, context: RequestContext, view: _View, requested: MetadataRequestTopic, refused: Mapping[str, ErrorCode]
     ) -> TopicImage | MetadataResponseTopic:
         """A requested topic, or the error of the request."""
-        if asked.topic_id != NO_ID:
+        if requested.topic_id != NO_ID:
             if view.version < _REQUESTS_BY_ID_SINCE:
-                return _no_topic(ErrorCode.INVALID_REQUEST, asked)
-            found = view.image.topics_by_id.get(asked.topic_id)
-            if found is None:
-                return MetadataResponseTopic(error_code=ErrorCode.UNKNOWN_TOPIC_ID, name=None, topic_id=asked.topic_id)
-            if not self._may(context, Operation.DESCRIBE, found.name):
+                return _no_topic(ErrorCode.INVALID_REQUEST, requested)
+            topic = view.image.topics_by_id.get(requested.topic_id)
+            if topic is None:
                 return MetadataResponseTopic(
-                    error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED, name=None, topic_id=asked.topic_id
+                    error_code=ErrorCode.UNKNOWN_TOPIC_ID, name=None, topic_id=requested.topic_id
                 )
-            return found
-        if asked.name is None:
-            return _no_topic(ErrorCode.INVALID_REQUEST, asked)
-        if not self._may(context, Operation.DESCRIBE, asked.name):
-            return _no_topic(ErrorCode.TOPIC_AUTHORIZATION_FAILED, asked)
-        found = view.image.topics.get(asked.name)
-        if found is not None:
-            return found
-        return _no_topic(refused.get(asked.name) or _missing(asked.name), asked)
+            if not self._may(context, Operation.DESCRIBE, topic.name):
+                return MetadataResponseTopic(
+                    error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED, name=None, topic_id=requested.topic_id
+                )
+            return topic
+        if requested.name is None:
+            return _no_topic(ErrorCode.INVALID_REQUEST, requested)
+        if not self._may(context, Operation.DESCRIBE, requested.name):
+            return _no_topic(ErrorCode.TOPIC_AUTHORIZATION_FAILED, requested)
+        topic = view.image.topics.get(requested.name)
+        if topic is not None:
+            return topic
+        return _no_topic(refused.get(requested.name) or _missing(requested.name), requested)
 
     def _cluster_operations(self, context: RequestContext, request: MetadataRequest) -> int:
         if not request.include_cluster_authorized_operations or context.api_version not in _CLUSTER_OPERATIONS:
@@ -217,7 +219,7 @@ class MetadataHandlers(ApiHandlers):
         self,
         context: RequestContext,
         request: MetadataRequest,
-        asked: Sequence[MetadataRequestTopic],
+        requested: Sequence[MetadataRequestTopic],
         charges: MutationCharges,
     ) -> dict[str, ErrorCode]:
         """Creates missing topics if the client allows it. Returns the error of each topic that was not created."""
@@ -226,7 +228,9 @@ class MetadataHandlers(ApiHandlers):
         present = self._quorum.image.topics
         absent = [
             name
-            for name in dict.fromkeys(each.name for each in asked if each.name is not None and each.topic_id == NO_ID)
+            for name in dict.fromkeys(
+                topic.name for topic in requested if topic.name is not None and topic.topic_id == NO_ID
+            )
             if name not in present and is_topic_name(name) and name not in _NOT_FOR_CLIENTS
             if self._may(context, Operation.DESCRIBE, name, quiet=True)  # `_one` asks again, for the audit
         ]
@@ -321,15 +325,15 @@ class MetadataHandlers(ApiHandlers):
             if left == 0:
                 response.next_cursor = Cursor(topic_name=name, partition_index=0)
                 break
-            found = image.topics.get(name)
-            if found is None:
+            topic = image.topics.get(name)
+            if topic is None:
                 response.topics.append(DescribeTopicPartitionsResponseTopic(error_code=_missing(name), name=name))
                 continue
-            shown = found.partitions[start : start + left]
-            response.topics.append(self._described(context, view, found, shown))
+            shown = topic.partitions[start : start + left]
+            response.topics.append(self._described(context, view, topic, shown))
             end, start = start + len(shown), 0
             left -= len(shown)
-            if end < len(found.partitions):
+            if end < len(topic.partitions):
                 response.next_cursor = Cursor(topic_name=name, partition_index=end)
                 break
         return response
@@ -343,16 +347,16 @@ class MetadataHandlers(ApiHandlers):
             is_internal=found.internal,
             partitions=[
                 DescribeTopicPartitionsResponsePartition(
-                    partition_index=each.index,
-                    leader_id=each.leader if each.leader in view.routes.reachable else _NO_LEADER,
-                    leader_epoch=each.leader_epoch,
-                    replica_nodes=list(each.replicas),
-                    isr_nodes=list(each.isr),
-                    eligible_leader_replicas=list(each.eligible_leader_replicas),
-                    last_known_elr=list(each.last_known_elr),
-                    offline_replicas=view.offline(each),
+                    partition_index=partition.index,
+                    leader_id=partition.leader if partition.leader in view.routes.reachable else _NO_LEADER,
+                    leader_epoch=partition.leader_epoch,
+                    replica_nodes=list(partition.replicas),
+                    isr_nodes=list(partition.isr),
+                    eligible_leader_replicas=list(partition.eligible_leader_replicas),
+                    last_known_elr=list(partition.last_known_elr),
+                    offline_replicas=view.offline(partition),
                 )
-                for each in partitions
+                for partition in partitions
             ],
             topic_authorized_operations=authorized_operations(self._authorizer, context, topic(found.name)),
         )
@@ -369,7 +373,7 @@ class _View:
     @property
     def kind(self) -> Hashable:
         """Returns everything beside the topic that its part of the response depends on."""
-        fenced = frozenset(each.id for each in self.image.brokers.values() if each.fenced)
+        fenced = frozenset(broker.id for broker in self.image.brokers.values() if broker.fenced)
         return (
             self.version,
             frozenset(self.routes.reachable),
@@ -379,7 +383,7 @@ class _View:
         )
 
     def offline(self, partition: PartitionImage) -> list[int]:
-        return [each for each in partition.replicas if each not in self.routes.reachable]
+        return [replica for replica in partition.replicas if replica not in self.routes.reachable]
 
     def topic(self, found: TopicImage) -> MetadataResponseTopic:
         """Returns the topic without its partitions."""
@@ -397,8 +401,8 @@ class _View:
         replicas, isr, offline = list(partition.replicas), list(partition.isr), self.offline(partition)
         if self.version == 0 and offline:
             # Version 0 has no list of offline replicas: they are left out, and said to be missing.
-            replicas = [each for each in replicas if each not in offline]
-            isr = [each for each in isr if each not in offline]
+            replicas = [replica for replica in replicas if replica not in offline]
+            isr = [replica for replica in isr if replica not in offline]
             error = error or ErrorCode.REPLICA_NOT_AVAILABLE
         return MetadataResponsePartition(
             error_code=error,
@@ -414,9 +418,9 @@ class _View:
 def controller_for_clients(quorum: MetadataQuorum, reachable: Mapping[int, AdvertisedAddress]) -> int:
     """Returns the quorum's leader, or this node if there is none or clients cannot reach it. Any broker accepts
     requests for the controller."""
-    for each in (quorum.leader_id, quorum.node_id):
-        if each in reachable:
-            return each
+    for node_id in (quorum.leader_id, quorum.node_id):
+        if node_id in reachable:
+            return node_id
     return min(reachable, default=-1)
 
 
@@ -429,5 +433,5 @@ def _missing(name: str) -> ErrorCode:
     return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if is_topic_name(name) else ErrorCode.INVALID_TOPIC_EXCEPTION
 
 
-def _no_topic(code: ErrorCode, asked: MetadataRequestTopic) -> MetadataResponseTopic:
-    return MetadataResponseTopic(error_code=code, name=asked.name or "", topic_id=asked.topic_id)
+def _no_topic(code: ErrorCode, requested: MetadataRequestTopic) -> MetadataResponseTopic:
+    return MetadataResponseTopic(error_code=code, name=requested.name or "", topic_id=requested.topic_id)

@@ -74,14 +74,14 @@ class CommittedOffsets:
     """
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
-        found = CoordinatorsOfGroups(always=True).route(handler, forwarder)
+        routed = CoordinatorsOfGroups(always=True).route(handler, forwarder)
 
         async def fetch(context: RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse:
-            response = cast(OffsetFetchResponse, await answer_of(found(context, request)))
+            response = cast(OffsetFetchResponse, await answer_of(routed(context, request)))
             if not context.passed_on:
                 response.error_code = _or_ask_again(response.error_code)
-                for each in response.groups:
-                    each.error_code = _or_ask_again(each.error_code)
+                for group_entry in response.groups:
+                    group_entry.error_code = _or_ask_again(group_entry.error_code)
             return response
 
         return fetch
@@ -102,7 +102,7 @@ class _Commit:
 
 def _commit_of(
     request: OffsetCommitRequest,
-    found: TopicImage,
+    topic_image: TopicImage,
     wanted: OffsetCommitRequestPartition,
     answer: PartitionErrorCode,
     now_ms: int,
@@ -113,9 +113,9 @@ def _commit_of(
         metadata=wanted.committed_metadata or "",
         committed_ms=now_ms,
         expires_ms=min(now_ms + request.retention_time_ms, _LAST_MS) if request.retention_time_ms >= 0 else None,
-        topic_id=found.id,
+        topic_id=topic_image.id,
     )
-    return _Commit(answer, TopicNamePartition(found.name, wanted.partition_index), committed)
+    return _Commit(answer, TopicNamePartition(topic_image.name, wanted.partition_index), committed)
 
 
 def _refuse(commits: Iterable[_Commit], refusal: ApiError) -> None:
@@ -171,10 +171,10 @@ class _FetchableOffsets:
 
 
 def _deleted_offsets(request: Any, answer: Any) -> Iterator[str]:
-    for found in answer.topics:
-        for each in found.partitions:
-            if not each.error_code:
-                yield f"{request.group_id}: {found.name}-{each.partition_index}"
+    for topic_entry in answer.topics:
+        for partition in topic_entry.partitions:
+            if not partition.error_code:
+                yield f"{request.group_id}: {topic_entry.name}-{partition.partition_index}"
 
 
 class OffsetHandlers(ApiHandlers):
@@ -207,21 +207,21 @@ class OffsetHandlers(ApiHandlers):
         allowed = self._authorizer.authorize(context, Operation.READ, group(request.group_id))
         commits: list[_Commit] = []
         now_ms = self._clock.agreed_ms()
-        for asked in request.topics:
-            answers = OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id)
+        for topic_entry in request.topics:
+            answers = OffsetCommitResponseTopic(name=topic_entry.name, topic_id=topic_entry.topic_id)
             response.topics.append(answers)
-            error, found = ErrorCode.GROUP_AUTHORIZATION_FAILED, None
+            error, topic_image = ErrorCode.GROUP_AUTHORIZATION_FAILED, None
             if allowed:
-                error, found = self._topic(context, Operation.READ, asked.name, asked.topic_id)
-            for wanted in asked.partitions:
+                error, topic_image = self._topic(context, Operation.READ, topic_entry.name, topic_entry.topic_id)
+            for wanted in topic_entry.partitions:
                 answer = PartitionErrorCode(partition_index=wanted.partition_index)
                 answers.partitions.append(answer)
-                if found is None:
+                if topic_image is None:
                     answer.error_code = int(error)
-                elif not 0 <= wanted.partition_index < len(found.partitions):
+                elif not 0 <= wanted.partition_index < len(topic_image.partitions):
                     answer.error_code = int(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
                 else:
-                    commits.append(_commit_of(request, found, wanted, answer, now_ms))
+                    commits.append(_commit_of(request, topic_image, wanted, answer, now_ms))
         return self._commit(context, request, commits, response) if commits else response
 
     def _commit(
@@ -254,7 +254,7 @@ class OffsetHandlers(ApiHandlers):
             _refuse(fitting, refusal)
             return response
         if moved:
-            self._note(context, OFFSETS_MOVED, [f"{request.group_id}: {each}" for each in moved])
+            self._note(context, OFFSETS_MOVED, [f"{request.group_id}: {partition}" for partition in moved])
         answer = _CommitAnswer(response, fitting, written)
         if answer.settled:
             return response
@@ -273,25 +273,27 @@ class OffsetHandlers(ApiHandlers):
         if context.api_version >= _GROUPS_SINCE:
             groups = [
                 self._fetch_group(
-                    context, each.group_id, each.topics, stable, OffsetReader(each.member_id, each.member_epoch)
+                    context, group.group_id, group.topics, stable, OffsetReader(group.member_id, group.member_epoch)
                 )
-                for each in request.groups
+                for group in request.groups
             ]
             return OffsetFetchResponse(groups=list(await asyncio.gather(*groups)))
-        asked: list[OffsetFetchRequestTopics] | None = None
+        requested: list[OffsetFetchRequestTopics] | None = None
         if request.topics is not None:
-            asked = [
+            requested = [
                 OffsetFetchRequestTopics(name=it.name, partition_indexes=it.partition_indexes) for it in request.topics
             ]
-        fetched = await self._fetch_group(context, request.group_id, asked, stable, OffsetReader())
+        fetched = await self._fetch_group(context, request.group_id, requested, stable, OffsetReader())
         if fetched.error_code and context.api_version < _TOP_LEVEL_ERROR_SINCE:
             refused = ErrorCode(fetched.error_code)
-            fetched.topics = [_refused(each, each.partition_indexes, refused) for each in asked or ()]
+            fetched.topics = [_refused(topic, topic.partition_indexes, refused) for topic in requested or ()]
         return OffsetFetchResponse(
             error_code=fetched.error_code,
             topics=[
-                OffsetFetchResponseTopic(name=each.name, partitions=[_old(one) for one in each.partitions])
-                for each in fetched.topics
+                OffsetFetchResponseTopic(
+                    name=topic.name, partitions=[_old(partition) for partition in topic.partitions]
+                )
+                for topic in fetched.topics
             ],
         )
 
@@ -299,11 +301,11 @@ class OffsetHandlers(ApiHandlers):
         self,
         context: RequestContext,
         group_id: str,
-        asked: list[OffsetFetchRequestTopics] | None,
+        requested: list[OffsetFetchRequestTopics] | None,
         stable: bool,
         reader: OffsetReader,
     ) -> OffsetFetchResponseGroup:
-        """All topics that the group has offsets of, if `asked` is None."""
+        """All topics that the group has offsets of, if `requested` is None."""
         answer = OffsetFetchResponseGroup(group_id=group_id)
         try:
             check_access(self._authorizer, context, Operation.DESCRIBE, group(group_id))
@@ -311,12 +313,12 @@ class OffsetHandlers(ApiHandlers):
             committed = await self._coordinator.offsets(group_id, stable=stable, reader=reader)
             pending = self._coordinator.pending_offsets(group_id) if stable else NO_PARTITIONS
             offsets = _FetchableOffsets(committed, pending)
-            found = (
+            fetched = (
                 self._all_topics(context, offsets)
-                if asked is None
-                else (self._fetch_topic(context, each, offsets) for each in asked)
+                if requested is None
+                else (self._fetch_topic(context, topic, offsets) for topic in requested)
             )
-            topics = [each async for each in in_turns(found, _TOPICS_AT_ONCE)]
+            topics = [topic async for topic in in_turns(fetched, _TOPICS_AT_ONCE)]
             if not self._certain():
                 raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "this node cannot reach the controller: retry")
             answer.topics = topics
@@ -325,31 +327,31 @@ class OffsetHandlers(ApiHandlers):
         return answer
 
     def _fetch_topic(
-        self, context: RequestContext, asked: OffsetFetchRequestTopics, offsets: _FetchableOffsets
+        self, context: RequestContext, requested: OffsetFetchRequestTopics, offsets: _FetchableOffsets
     ) -> OffsetFetchResponseTopics:
-        error, found = self._topic(context, Operation.DESCRIBE, asked.name, asked.topic_id)
+        error, topic = self._topic(context, Operation.DESCRIBE, requested.name, requested.topic_id)
         by_id = context.api_version >= _IDS_SINCE
-        if error is ErrorCode.TOPIC_AUTHORIZATION_FAILED or (found is None and by_id):
-            return _refused(asked, asked.partition_indexes, error)
+        if error is ErrorCode.TOPIC_AUTHORIZATION_FAILED or (topic is None and by_id):
+            return _refused(requested, requested.partition_indexes, error)
         # By name, a topic that does not exist has no offsets, and that is no error: as in Kafka.
-        name = asked.name if found is None else found.name
-        topic_id = UNKNOWN_TOPIC_ID if found is None else found.id
+        name = requested.name if topic is None else topic.name
+        topic_id = UNKNOWN_TOPIC_ID if topic is None else topic.id
         return OffsetFetchResponseTopics(
             name=name,
-            topic_id=asked.topic_id if by_id else topic_id,
-            partitions=[offsets.answer(name, index, topic_id) for index in asked.partition_indexes],
+            topic_id=requested.topic_id if by_id else topic_id,
+            partitions=[offsets.answer(name, index, topic_id) for index in requested.partition_indexes],
         )
 
     def _all_topics(self, context: RequestContext, offsets: _FetchableOffsets) -> Iterable[OffsetFetchResponseTopics]:
         for name in offsets.committed.topics():
-            error, found = self._topic(context, Operation.DESCRIBE, name, UNKNOWN_TOPIC_ID, quiet=True)
+            error, topic = self._topic(context, Operation.DESCRIBE, name, UNKNOWN_TOPIC_ID, quiet=True)
             if error is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 continue
-            if found is None and context.api_version >= _IDS_SINCE:
+            if topic is None and context.api_version >= _IDS_SINCE:
                 continue  # it has no id to be named by
-            topic_id = UNKNOWN_TOPIC_ID if found is None else found.id
+            topic_id = UNKNOWN_TOPIC_ID if topic is None else topic.id
             committed = offsets.committed
-            live = [each for each in committed.partitions(name) if committed.get(name, each, topic_id) is not None]
+            live = [index for index in committed.partitions(name) if committed.get(name, index, topic_id) is not None]
             if live:
                 answers = [offsets.answer(name, index, topic_id) for index in live]
                 yield OffsetFetchResponseTopics(name=name, topic_id=topic_id, partitions=answers)
@@ -367,19 +369,19 @@ class OffsetHandlers(ApiHandlers):
             return OffsetDeleteResponse(error_code=int(ErrorCode.GROUP_AUTHORIZATION_FAILED))
         response = OffsetDeleteResponse()
         wanted: dict[TopicNamePartition, PartitionErrorCode] = {}
-        for asked in request.topics:
-            answers = TopicErrorCodes(name=asked.name)
+        for topic_entry in request.topics:
+            answers = TopicErrorCodes(name=topic_entry.name)
             response.topics.append(answers)
-            error, found = self._topic(context, Operation.READ, asked.name, UNKNOWN_TOPIC_ID)
-            for each in asked.partitions:
-                answer = PartitionErrorCode(partition_index=each.partition_index)
+            error, topic_image = self._topic(context, Operation.READ, topic_entry.name, UNKNOWN_TOPIC_ID)
+            for partition in topic_entry.partitions:
+                answer = PartitionErrorCode(partition_index=partition.partition_index)
                 answers.partitions.append(answer)
-                if found is None:
+                if topic_image is None:
                     answer.error_code = int(error)
-                elif not 0 <= each.partition_index < len(found.partitions):
+                elif not 0 <= partition.partition_index < len(topic_image.partitions):
                     answer.error_code = int(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
                 else:
-                    wanted[TopicNamePartition(asked.name, each.partition_index)] = answer
+                    wanted[TopicNamePartition(topic_entry.name, partition.partition_index)] = answer
         try:
             results = await self._coordinator.delete_offsets(request.group_id, wanted)
         except ApiError as refusal:
@@ -395,9 +397,11 @@ class OffsetHandlers(ApiHandlers):
         return find_topic(self._image(), self._authorizer, context, operation, key, quiet=quiet)
 
 
-def _refused(asked: OffsetFetchRequestTopics, partitions: Iterable[int], error: ErrorCode) -> OffsetFetchResponseTopics:
+def _refused(
+    requested: OffsetFetchRequestTopics, partitions: Iterable[int], error: ErrorCode
+) -> OffsetFetchResponseTopics:
     return OffsetFetchResponseTopics(
-        name=asked.name, topic_id=asked.topic_id, partitions=[_no_offset(index, error) for index in partitions]
+        name=requested.name, topic_id=requested.topic_id, partitions=[_no_offset(index, error) for index in partitions]
     )
 
 

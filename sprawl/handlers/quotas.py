@@ -41,10 +41,10 @@ class MatchType(IntEnum):
 
 
 def _changed_quotas(request: Any, answer: Any) -> Iterator[str]:
-    for asked, outcome in zip(request.entries, answer.entries, strict=True):
+    for entry, outcome in zip(request.entries, answer.entries, strict=True):
         if not outcome.error_code:
-            entity = ", ".join(f"{each.entity_type} {each.entity_name or '(default)'}" for each in asked.entity)
-            yield f"{entity}: {', '.join(each.key for each in asked.ops)}"
+            entity = ", ".join(f"{part.entity_type} {part.entity_name or '(default)'}" for part in entry.entity)
+            yield f"{entity}: {', '.join(operation.key for operation in entry.ops)}"
 
 
 class QuotaHandlers(ApiHandlers):
@@ -77,8 +77,8 @@ class QuotaHandlers(ApiHandlers):
     async def alter(self, context: RequestContext, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse:
         changes = [
             QuotaChange(
-                [(each.entity_type, each.entity_name) for each in entry.entity],
-                [(each.key, None if each.remove else each.value) for each in entry.ops],
+                [(part.entity_type, part.entity_name) for part in entry.entity],
+                [(operation.key, None if operation.remove else operation.value) for operation in entry.ops],
             )
             for entry in request.entries
         ]
@@ -98,20 +98,22 @@ def _answer(change: QuotaChange, result: ApiError | None) -> AlterClientQuotasRe
 
 def _check_filter(components: Sequence[ComponentData]) -> None:
     kinds = [each.entity_type for each in components]
-    for each in components:
-        if kinds.count(each.entity_type) > 1:
-            raise _invalid(f"Entity type {each.entity_type!r} is named twice; name it once.")
-        if each.entity_type not in (USER, CLIENT_ID, IP):
-            if not each.entity_type:
+    for component in components:
+        if kinds.count(component.entity_type) > 1:
+            raise _invalid(f"Entity type {component.entity_type!r} is named twice; name it once.")
+        if component.entity_type not in (USER, CLIENT_ID, IP):
+            if not component.entity_type:
                 raise _invalid("An entity type is empty; use user, client-id or ip.")
             raise ApiError(
                 ErrorCode.UNSUPPORTED_VERSION,
-                f"Entity type {each.entity_type!r} is unknown; use user, client-id or ip.",
+                f"Entity type {component.entity_type!r} is unknown; use user, client-id or ip.",
             )
-        if each.match_type not in MatchType.__members__.values():
-            raise _invalid(f"Match type {each.match_type} is unknown.")
-        if (each.match is None) is (each.match_type == MatchType.EXACT):
-            raise _invalid(f"The filter for {each.entity_type} needs a name for an exact match, and for nothing else.")
+        if component.match_type not in MatchType.__members__.values():
+            raise _invalid(f"Match type {component.match_type} is unknown.")
+        if (component.match is None) is (component.match_type == MatchType.EXACT):
+            raise _invalid(
+                f"The filter for {component.entity_type} needs a name for an exact match, and for nothing else."
+            )
     if IP in kinds and len(kinds) > 1:
         raise _invalid("An ip cannot be combined with a user or a client-id.")
 

@@ -65,11 +65,11 @@ class ReassignmentHandlers(ApiHandlers):
         for topic in request.topics:
             answer = ReassignableTopicResponse(name=topic.name)
             response.responses.append(answer)
-            for each in topic.partitions:
+            for partition in topic.partitions:
                 code, message = _said(next(outcomes))
                 answer.partitions.append(
                     ReassignablePartitionResponse(
-                        partition_index=each.partition_index, error_code=code, error_message=message
+                        partition_index=partition.partition_index, error_code=code, error_message=message
                     )
                 )
         return response
@@ -79,19 +79,19 @@ class ReassignmentHandlers(ApiHandlers):
         self, context: RequestContext, request: ListPartitionReassignmentsRequest
     ) -> ListPartitionReassignmentsResponse:
         response = ListPartitionReassignmentsResponse(error_message=None)
-        asked = None
+        requested = None
         if request.topics is not None:
-            asked = {(topic.name, index) for topic in request.topics for index in topic.partition_indexes}
-        for name, moving in groupby(under_way(self._image()), key=lambda found: found[0].name):
+            requested = {(topic.name, index) for topic in request.topics for index in topic.partition_indexes}
+        for name, moving in groupby(under_way(self._image()), key=lambda moved: moved[0].name):
             partitions = [
                 OngoingPartitionReassignment(
-                    partition_index=each.index,
-                    replicas=[*each.replicas],
-                    adding_replicas=[*each.adding_replicas],
-                    removing_replicas=[*each.removing_replicas],
+                    partition_index=partition.index,
+                    replicas=[*partition.replicas],
+                    adding_replicas=[*partition.adding_replicas],
+                    removing_replicas=[*partition.removing_replicas],
                 )
-                for _, each in moving
-                if asked is None or (name, each.index) in asked
+                for _, partition in moving
+                if requested is None or (name, partition.index) in requested
             ]
             if partitions:
                 response.topics.append(OngoingTopicReassignment(name=name, partitions=partitions))
@@ -143,8 +143,8 @@ class LeaderHandover:
         if broker == self._me:
             await self._here(partitions)
             return
-        given = {"partitions": [(str(topic_id), index) for topic_id, index in partitions]}
-        request = envelope_of(Principal("Node", str(self._me)), "", HANDOVER, given)
+        arguments = {"partitions": [(str(topic_id), index) for topic_id, index in partitions]}
+        request = envelope_of(Principal("Node", str(self._me)), "", HANDOVER, arguments)
         result_of(
             await self._peers.request(broker, request, expect=EnvelopeResponse, timeout=HANDOVER_SECONDS, lane=HANDOVER)
         )

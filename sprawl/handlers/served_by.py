@@ -124,8 +124,12 @@ class _PartitionSpread:
             answer = await self._forwarder.ask(node, self._handler, context, share, timeout + _TIMEOUT)
             if answer is None:
                 return [refusal(item, ErrorCode.NONE) for item in items]
-            found = [each for topic in getattr(answer, topics.answered) for each in getattr(topic, partitions.answered)]
-            return _as_many(found, items)
+            results = [
+                partition
+                for topic in getattr(answer, topics.answered)
+                for partition in getattr(topic, partitions.answered)
+            ]
+            return _as_many(results, items)
 
         spread: SplitRequest[tuple[Any, Any], Any] = SplitRequest(
             node_of=self._node_of,
@@ -273,7 +277,7 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
             return list(getattr(answer, groups.answered))
 
         response_type = type(request).RESPONSE
-        asked: SplitRequest[Any, Any] = SplitRequest(
+        split: SplitRequest[Any, Any] = SplitRequest(
             node_of=coordinator_of,
             send=send,
             error_of=lambda answer: int(answer.error_code),
@@ -283,7 +287,7 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
             clock=forwarder.clock,
         )
         response: Any = response_type()
-        setattr(response, groups.answered, await asked.ask(list(groups.of(request)), _TIMEOUT))
+        setattr(response, groups.answered, await split.ask(list(groups.of(request)), _TIMEOUT))
         return response
 
     single = _to_coordinator(handler, forwarder, kind, field, _TIMEOUT)
@@ -292,11 +296,11 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
         if context.passed_on:
             return handler(context, request)
         groups = type(request).ITEMS[-1]
-        found = list(groups.of(request))
+        requested = list(groups.of(request))
         only_key: str = getattr(request, field, "")
-        if not found and only_key:  # as older versions ask
+        if not requested and only_key:  # as older versions ask
             return single(context, request)
-        if all(coordinator_of(item) in (forwarder.node_id, NOBODY) for item in found):
+        if all(coordinator_of(item) in (forwarder.node_id, NOBODY) for item in requested):
             return handler(context, request)
         return spread(context, request, groups)
 
@@ -331,7 +335,7 @@ class NamedBrokers:
                 answer = await answer_of((handler if here else to_controller)(context, share))
                 return list(getattr(answer, type(request).ITEMS[0].answered))
 
-            here = [each.resource_type in self.kinds for each in request.resources]
+            here = [resource.resource_type in self.kinds for resource in request.resources]
             if not any(here):
                 return to_controller(context, request)
             return handler(context, request) if all(here) else _in_shares(request, here, ask)
@@ -353,11 +357,11 @@ class NamedBrokers:
             except (ClientError, ApiError) as problem:
                 code, away = int(ErrorCode.BROKER_NOT_AVAILABLE), f"Broker {node} does not answer: {problem}"
                 kind = type(share).RESPONSE
-                return [items.refusal(kind, each, context.api_version, code, away) for each in share.resources]
+                return [items.refusal(kind, resource, context.api_version, code, away) for resource in share.resources]
 
         def handle(context: RequestContext, request: Any) -> Any:
-            nodes = [node_of(each) for each in request.resources]
-            if context.passed_on or all(each == forwarder.node_id for each in nodes):
+            nodes = [node_of(resource) for resource in request.resources]
+            if context.passed_on or all(node == forwarder.node_id for node in nodes):
                 return handler(context, request)
             return _in_shares(request, nodes, lambda node, share: ask(node, context, share))
 
@@ -372,12 +376,12 @@ async def _in_shares(request: Any, keys: Sequence[K], ask: Callable[[K, Any], Aw
 
     def share_of(some: Iterable[int]) -> Any:
         share = copy.copy(request)
-        share.resources = [request.resources[each] for each in some]
+        share.resources = [request.resources[position] for position in some]
         return share
 
-    found = await asyncio.gather(*(ask(key, share_of(some)) for key, some in places.items()))
+    outcomes = await asyncio.gather(*(ask(key, share_of(some)) for key, some in places.items()))
     answers: list[Any] = [None] * len(keys)
-    for some, shares in zip(places.values(), found, strict=True):
+    for some, shares in zip(places.values(), outcomes, strict=True):
         for place, answer in zip(some, shares, strict=True):
             answers[place] = answer
     response: Any = type(request).RESPONSE()
@@ -427,9 +431,9 @@ def for_all_nodes(own: Handler, of_all: Handler, forwarder: Forwarder) -> Handle
     return lambda context, request: (own if context.passed_on else of_all)(context, request)
 
 
-def _as_many(answers: Sequence[T], asked: Sequence[Any]) -> Sequence[T]:
-    if len(answers) != len(asked):
-        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"{len(asked)} asked, {len(answers)} answered")
+def _as_many(answers: Sequence[T], questions: Sequence[Any]) -> Sequence[T]:
+    if len(answers) != len(questions):
+        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"{len(questions)} asked, {len(answers)} answered")
     return answers
 
 
@@ -454,9 +458,9 @@ def _codes(answer: Struct) -> Iterator[int]:
 
 @lru_cache(maxsize=256)
 def _lists_with_codes(kind: type[Struct]) -> tuple[str, ...]:
-    found = []
-    for each in kind.FIELDS:
-        item = None if each.type.element is None else each.type.element.struct
+    lists = []
+    for field in kind.FIELDS:
+        item = None if field.type.element is None else field.type.element.struct
         if item is not None and (any(one.name == "error_code" for one in item.FIELDS) or _lists_with_codes(item)):
-            found.append(each.name)
-    return tuple(found)
+            lists.append(field.name)
+    return tuple(lists)

@@ -92,19 +92,19 @@ LogEnds = Callable[[Iterable[tuple[str, int]]], Awaitable[Mapping[tuple[str, int
 
 def _moved_offsets(request: Any, answer: Any) -> Iterator[str]:
     targets = {
-        (asked.topic_name, each.partition_index): each.start_offset
-        for asked in request.topics
-        for each in asked.partitions
+        (topic.topic_name, each.partition_index): each.start_offset
+        for topic in request.topics
+        for each in topic.partitions
     }
-    for found in answer.responses:
-        for each in found.partitions:
-            if not each.error_code:
-                place = found.topic_name, each.partition_index
+    for response in answer.responses:
+        for partition in response.partitions:
+            if not partition.error_code:
+                place = response.topic_name, partition.partition_index
                 yield f"{request.group_id}: {place[0]}-{place[1]} to offset {targets[place]}"
 
 
 def _deleted_offsets(request: Any, answer: Any) -> Iterator[str]:
-    return (f"{request.group_id}: {each.topic_name}" for each in answer.responses if not each.error_code)
+    return (f"{request.group_id}: {response.topic_name}" for response in answer.responses if not response.error_code)
 
 
 class ShareGroupHandlers(ApiHandlers):
@@ -188,39 +188,39 @@ class ShareGroupHandlers(ApiHandlers):
         self, context: RequestContext, request: DescribeShareGroupOffsetsRequest
     ) -> DescribeShareGroupOffsetsResponse:
         return DescribeShareGroupOffsetsResponse(
-            groups=[await self._describe_offsets(context, each) for each in request.groups]
+            groups=[await self._describe_offsets(context, group) for group in request.groups]
         )
 
     async def _describe_offsets(
-        self, context: RequestContext, asked: DescribeShareGroupOffsetsRequestGroup
+        self, context: RequestContext, requested: DescribeShareGroupOffsetsRequestGroup
     ) -> DescribeShareGroupOffsetsResponseGroup:
-        answer, image = DescribeShareGroupOffsetsResponseGroup(group_id=asked.group_id), self._image()
+        answer, image = DescribeShareGroupOffsetsResponseGroup(group_id=requested.group_id), self._image()
         topics = image.topics
         try:
-            self._must(context, Operation.DESCRIBE, asked.group_id)
+            self._must(context, Operation.DESCRIBE, requested.group_id)
             _check_certain(self._certain)
-            initialized = self._initialized(asked.group_id)
+            initialized = self._initialized(requested.group_id)
         except ApiError as refusal:
             answer.error_code, answer.error_message = int(refusal.code), refusal.message
             return answer
-        stored = frozenset(each for each in initialized if each[0] in image.topics_by_id)
-        if asked.topics is None:
-            wanted = [(image.topics_by_id[topic_id].name, found) for topic_id, found in by_topic(stored).items()]
-            wanted = [each for each in wanted if self._may(context, Operation.DESCRIBE, each[0])]
+        stored = frozenset(partition for partition in initialized if partition[0] in image.topics_by_id)
+        if requested.topics is None:
+            wanted = [(image.topics_by_id[topic_id].name, indexes) for topic_id, indexes in by_topic(stored).items()]
+            wanted = [topic for topic in wanted if self._may(context, Operation.DESCRIBE, topic[0])]
         else:
-            wanted = [(each.topic_name, each.partitions) for each in asked.topics]
+            wanted = [(topic.topic_name, topic.partitions) for topic in requested.topics]
         readable = {name for name, _ in wanted if name in topics and self._may(context, Operation.DESCRIBE, name)}
         keys = [(topics[name].id, index) for name, indexes in wanted if name in readable for index in indexes]
-        states = await self._states.summaries(asked.group_id, [each for each in keys if each in stored])
+        states = await self._states.summaries(requested.group_id, [key for key in keys if key in stored])
         ends = await self._log_ends((name, index) for name, indexes in wanted if name in readable for index in indexes)
         for name, indexes in wanted:
             if name in readable:
                 topic_id = topics[name].id
-                found = [_offset(index, states.get((topic_id, index)), ends.get((name, index))) for index in indexes]
+                offsets = [_offset(index, states.get((topic_id, index)), ends.get((name, index))) for index in indexes]
             else:
-                topic_id, found = UUID(int=0), [self._hidden(context, name, index) for index in indexes]
+                topic_id, offsets = UUID(int=0), [self._hidden(context, name, index) for index in indexes]
             answer.topics.append(
-                DescribeShareGroupOffsetsResponseTopic(topic_name=name, topic_id=topic_id, partitions=found)
+                DescribeShareGroupOffsetsResponseTopic(topic_name=name, topic_id=topic_id, partitions=offsets)
             )
         return answer
 
@@ -256,10 +256,10 @@ class ShareGroupHandlers(ApiHandlers):
         refusals = {
             each.topic_name: self._topic_refusal(context, Operation.READ, each.topic_name) for each in request.topics
         }
-        for each in request.topics:
-            if refusals[each.topic_name] is None:
-                known = topics[each.topic_name]
-                for partition in each.partitions:
+        for topic_entry in request.topics:
+            if refusals[topic_entry.topic_name] is None:
+                known = topics[topic_entry.topic_name]
+                for partition in topic_entry.partitions:
                     if 0 <= partition.partition_index < len(known.partitions):
                         offsets[known.id, partition.partition_index] = partition.start_offset
         try:
@@ -269,12 +269,12 @@ class ShareGroupHandlers(ApiHandlers):
             return AlterShareGroupOffsetsResponse(error_code=int(refusal.code), error_message=refusal.message)
         missing = ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist")
         response = AlterShareGroupOffsetsResponse()
-        for each in request.topics:
-            topic_id = topics[each.topic_name].id if refusals[each.topic_name] is None else UUID(int=0)
-            answer = AlterShareGroupOffsetsResponseTopic(topic_name=each.topic_name, topic_id=topic_id)
-            for partition in each.partitions:
+        for topic_entry in request.topics:
+            topic_id = topics[topic_entry.topic_name].id if refusals[topic_entry.topic_name] is None else UUID(int=0)
+            answer = AlterShareGroupOffsetsResponseTopic(topic_name=topic_entry.topic_name, topic_id=topic_id)
+            for partition in topic_entry.partitions:
                 index = partition.partition_index
-                refusal_of_one = refusals[each.topic_name] or results.get((topic_id, index), missing)
+                refusal_of_one = refusals[topic_entry.topic_name] or results.get((topic_id, index), missing)
                 result = AlterShareGroupOffsetsResponsePartition(partition_index=index)
                 if refusal_of_one is not None:
                     result.error_code, result.error_message = int(refusal_of_one.code), refusal_of_one.message
@@ -291,7 +291,7 @@ class ShareGroupHandlers(ApiHandlers):
     async def delete_share_group_offsets(
         self, context: RequestContext, request: DeleteShareGroupOffsetsRequest
     ) -> DeleteShareGroupOffsetsResponse:
-        topics, names = self._image().topics, [each.topic_name for each in request.topics]
+        topics, names = self._image().topics, [topic.topic_name for topic in request.topics]
         refusals = {name: self._topic_refusal(context, Operation.READ, name) for name in names}
         wanted = frozenset(topics[name].id for name, refusal in refusals.items() if refusal is None)
         try:
@@ -451,23 +451,23 @@ async def _results(
 
     async def result(topic_id: UUID, asked: Any) -> Any:
         try:
-            found = await ask(SharePartitionKey(request.group_id, topic_id, asked.partition), asked) or {}
+            fields = await ask(SharePartitionKey(request.group_id, topic_id, asked.partition), asked) or {}
         except ApiError as refusal:
-            found = {"error_code": int(refusal.code), "error_message": refusal.message}
-        return partition_kind(partition=asked.partition, **found)
+            fields = {"error_code": int(refusal.code), "error_message": refusal.message}
+        return partition_kind(partition=asked.partition, **fields)
 
     return [
         topic_kind(
             topic_id=topic.topic_id,
-            partitions=list(await all_of([result(topic.topic_id, each) for each in topic.partitions])),
+            partitions=list(await all_of([result(topic.topic_id, partition) for partition in topic.partitions])),
         )
         for topic in request.topics
     ]
 
 
-def _asked_batches(asked: Any) -> tuple[Batch, ...]:
+def _asked_batches(partition: Any) -> tuple[Batch, ...]:
     """Raises `ApiError`."""
     try:
-        return batches_of(asked.state_batches)
+        return batches_of(partition.state_batches)
     except ValueError as problem:
         raise ApiError(ErrorCode.INVALID_REQUEST, f"unknown delivery state: {problem}") from None

@@ -133,14 +133,14 @@ class StreamsGroupHandlers(ApiHandlers):
         if lock is None:
             lock = self._creating[group_id] = asyncio.Lock()
         async with lock:
-            wanted = [each for each in missing if each.name not in self._image().topics]
+            wanted = [topic for topic in missing if topic.name not in self._image().topics]
             anywhere = self._authorizer.authorize(context, Operation.CREATE, CLUSTER, quiet=True)
-            allowed = [each for each in wanted if anywhere or self._may(context, Operation.CREATE, each.name)]
-            results = await self._controller.create_topics([_new_topic(each) for each in allowed]) if allowed else []
-        denied = ", ".join(each.name for each in wanted if each not in allowed)
+            allowed = [topic for topic in wanted if anywhere or self._may(context, Operation.CREATE, topic.name)]
+            results = await self._controller.create_topics([_new_topic(topic) for topic in allowed]) if allowed else []
+        denied = ", ".join(topic.name for topic in wanted if topic not in allowed)
         failed = [
-            f"{each.name} ({result.message})"
-            for each, result in zip(allowed, results, strict=True)
+            f"{topic.name} ({result.message})"
+            for topic, result in zip(allowed, results, strict=True)
             if isinstance(result, ApiError) and result.code is not ErrorCode.TOPIC_ALREADY_EXISTS
         ]
         reasons = f"; Unauthorized to CREATE on topics {denied}." if denied else ""
@@ -160,15 +160,15 @@ class StreamsGroupHandlers(ApiHandlers):
 
     def _describe(self, context: RequestContext, answer: StreamsGroupDescribeResponseDescribedGroup) -> None:
         self._must(context, Operation.DESCRIBE, answer.group_id)
-        found = self._coordinator.streams_group(answer.group_id)
-        seen = found.state
+        described = self._coordinator.streams_group(answer.group_id)
+        seen = described.state
         if not all(self._may(context, Operation.DESCRIBE, name) for name in sorted(seen.topology.all_topics)):
-            told = f"the group uses topics that {context.principal} may not DESCRIBE"
-            raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, told)
+            message = f"the group uses topics that {context.principal} may not DESCRIBE"
+            raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, message)
         answer.group_state, answer.assignor_name = seen.status, ASSIGNOR
         answer.group_epoch, answer.assignment_epoch = seen.epoch, seen.target_epoch
         answer.topology = described_topology(seen.topology, self._image())
-        answer.members = [described_member(found, member_id) for member_id in seen.members]
+        answer.members = [described_member(described, member_id) for member_id in seen.members]
 
     # StreamsGroupTopologyDescriptionUpdate
 
@@ -219,8 +219,11 @@ def check_heartbeat(request: StreamsGroupHeartbeatRequest) -> None:
         (joins and any(kinds), "a joining member must own no tasks"),
         (joins and request.topology is None, "a joining member needs a topology"),
         (not joins and request.topology is not None, "only a joining member sends a topology"),
-        (len({each is None for each in kinds}) > 1, "it must name all three kinds of tasks, or none"),
-        (any(each.source_topic_regex for each in subtopologies), "regular expressions of topics are not supported"),
+        (len({kind is None for kind in kinds}) > 1, "it must name all three kinds of tasks, or none"),
+        (
+            any(subtopology.source_topic_regex for subtopology in subtopologies),
+            "regular expressions of topics are not supported",
+        ),
         (epoch == LEAVING_FOR_A_WHILE and request.instance_id is None, "only a static member can return"),
         (epoch < LEAVING_FOR_A_WHILE, f"{epoch} is no member epoch"),
     ):
@@ -245,7 +248,7 @@ def heartbeat_of(
         owned=None if active is None or standby is None else AssignedTasks(tasks_of(active), tasks_of(standby)),
         process_id=request.process_id,
         endpoint=None if endpoint is None else (endpoint.host, endpoint.port),
-        client_tags=None if tags is None else tuple(sorted((each.key, each.value) for each in tags)),
+        client_tags=None if tags is None else tuple(sorted((tag.key, tag.value) for tag in tags)),
         offsets=_offsets_of(request.task_offsets),
         end_offsets=_offsets_of(request.task_end_offsets),
         endpoints_epoch=request.endpoint_information_epoch,
@@ -254,7 +257,7 @@ def heartbeat_of(
 
 
 def _offsets_of(sent: Iterable[TaskOffset] | None) -> dict[TaskId, int] | None:
-    return None if sent is None else {(each.subtopology_id, each.partition): each.offset for each in sent}
+    return None if sent is None else {(task.subtopology_id, task.partition): task.offset for task in sent}
 
 
 def response_of(
@@ -269,11 +272,12 @@ def response_of(
         acceptable_recovery_lag=answer.settings.acceptable_recovery_lag,
         status=[
             Status(
-                status_code=int(each.status),
-                status_detail=each.detail + (failures if each.status is StreamsStatus.MISSING_INTERNAL_TOPICS else ""),
+                status_code=int(status.status),
+                status_detail=status.detail
+                + (failures if status.status is StreamsStatus.MISSING_INTERNAL_TOPICS else ""),
             )
-            for each in answer.statuses
-            if each.status is not StreamsStatus.MISSING_CLIENT_TAGS or context.api_version >= _CLIENT_TAGS_SINCE
+            for status in answer.statuses
+            if status.status is not StreamsStatus.MISSING_CLIENT_TAGS or context.api_version >= _CLIENT_TAGS_SINCE
         ],
         endpoint_information_epoch=answer.endpoints_epoch,
     )
@@ -282,21 +286,21 @@ def response_of(
         response.standby_tasks = task_messages(answer.tasks.standby)
         response.warmup_tasks = []
     if answer.endpoints is not None:
-        response.partitions_by_user_endpoint = [_endpoint_message(each) for each in answer.endpoints]
+        response.partitions_by_user_endpoint = [_endpoint_message(endpoint) for endpoint in answer.endpoints]
     return response
 
 
-def _endpoint_message(found: EndpointPartitions) -> EndpointToPartitions:
-    host, port = found.endpoint
+def _endpoint_message(endpoint: EndpointPartitions) -> EndpointToPartitions:
+    host, port = endpoint.endpoint
     return EndpointToPartitions(
         user_endpoint=Endpoint(host=host, port=port),
-        active_partitions=_partition_messages(found.active),
-        standby_partitions=_partition_messages(found.standby),
+        active_partitions=_partition_messages(endpoint.active),
+        standby_partitions=_partition_messages(endpoint.standby),
     )
 
 
 def _partition_messages(partitions: Mapping[str, Sequence[int]]) -> list[TopicPartition]:
-    return [TopicPartition(topic=name, partitions=list(found)) for name, found in partitions.items()]
+    return [TopicPartition(topic=name, partitions=list(indexes)) for name, indexes in partitions.items()]
 
 
 # Descriptions
@@ -307,21 +311,21 @@ def described_topology(topology: StreamsTopology, image: MetadataImage) -> Strea
 
     def told(topics: Iterable[InternalTopic]) -> list[TopicInfo]:
         return [
-            topic_message(replace(each, partitions=counts.get(each.name, each.partitions)))
-            for each in sorted(topics, key=lambda each: each.name)
+            topic_message(replace(topic, partitions=counts.get(topic.name, topic.partitions)))
+            for topic in sorted(topics, key=lambda each: each.name)
         ]
 
     return StreamsGroupDescribeResponseTopology(
         epoch=topology.epoch,
         subtopologies=[
             StreamsGroupDescribeResponseSubtopology(
-                subtopology_id=each.name,
-                source_topics=sorted(each.source_topics),
-                repartition_sink_topics=sorted(each.repartition_sinks),
-                state_changelog_topics=told(each.changelogs),
-                repartition_source_topics=told(each.repartition_sources),
+                subtopology_id=subtopology.name,
+                source_topics=sorted(subtopology.source_topics),
+                repartition_sink_topics=sorted(subtopology.repartition_sinks),
+                state_changelog_topics=told(subtopology.changelogs),
+                repartition_source_topics=told(subtopology.repartition_sources),
             )
-            for each in sorted(topology.subtopologies, key=lambda each: each.name)
+            for subtopology in sorted(topology.subtopologies, key=lambda each: each.name)
         ],
     )
 

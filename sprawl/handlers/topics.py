@@ -59,7 +59,7 @@ Settled = Callable[[int], Awaitable[None]]
 
 
 def _deleted_topics(_: Any, answer: Any) -> Iterator[str]:
-    return (each.name or str(each.topic_id) for each in answer.responses if not each.error_code)
+    return (response.name or str(response.topic_id) for response in answer.responses if not response.error_code)
 
 
 GrowthCheck = Callable[[str, int], Awaitable[None]]
@@ -98,40 +98,48 @@ class TopicHandlers(ApiHandlers):
         answers: dict[str, CreatableTopicResult] = {}
         wanted: list[CreatableTopic] = []
         may_create_any = self._authorizer.authorize(context, Operation.CREATE, CLUSTER, quiet=True)
-        asked = Counter(each.name for each in request.topics)
-        for each in request.topics:
-            if asked[each.name] > 1:
-                answers[each.name] = _not_created(each.name, ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
-            elif not (may_create_any or self._may(context, Operation.CREATE, each.name)):
-                answers[each.name] = _not_created(
-                    each.name, ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not CREATE this topic."
+        mentions = Counter(each.name for each in request.topics)
+        for topic_entry in request.topics:
+            if mentions[topic_entry.name] > 1:
+                answers[topic_entry.name] = _not_created(
+                    topic_entry.name, ErrorCode.INVALID_REQUEST, "Duplicate topic name."
                 )
-            elif (target := target_of({one.name: one.value or "" for one in each.configs})) and not self._may(
-                context, Operation.WRITE, target
-            ):
-                answers[each.name] = _not_created(
-                    each.name, ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not WRITE to {target}."
+            elif not (may_create_any or self._may(context, Operation.CREATE, topic_entry.name)):
+                answers[topic_entry.name] = _not_created(
+                    topic_entry.name,
+                    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+                    f"{context.principal} may not CREATE this topic.",
+                )
+            elif (
+                target := target_of({config.name: config.value or "" for config in topic_entry.configs})
+            ) and not self._may(context, Operation.WRITE, target):
+                answers[topic_entry.name] = _not_created(
+                    topic_entry.name,
+                    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+                    f"{context.principal} may not WRITE to {target}.",
                 )
             else:
-                answers[each.name] = CreatableTopicResult(name=each.name)
-                wanted.append(each)
+                answers[topic_entry.name] = CreatableTopicResult(name=topic_entry.name)
+                wanted.append(topic_entry)
         charges = self._mutations.for_request(context, strict=context.api_version >= _CREATE_REFUSED_SINCE)
         results = await self._controller.create_topics(
             [_new_topic(each) for each in wanted],
             validate_only=request.validate_only,
             charge=charges.charge,
         )
-        async for each, result in in_turns(zip(wanted, results, strict=True), _ANSWERED_AT_ONCE):
+        async for topic_entry, result in in_turns(zip(wanted, results, strict=True), _ANSWERED_AT_ONCE):
             if isinstance(result, ApiError):
-                answers[each.name] = _not_created(each.name, result.code, result.message)
+                answers[topic_entry.name] = _not_created(topic_entry.name, result.code, result.message)
             else:
-                answers[each.name] = self._created(context, each, result, validate_only=request.validate_only)
+                answers[topic_entry.name] = self._created(
+                    context, topic_entry, result, validate_only=request.validate_only
+                )
         if not request.validate_only:
             await self._settle(request.timeout_ms)
         return CreateTopicsResponse(topics=list(answers.values()), throttle_time_ms=charges.throttle_ms)
 
     def _created(
-        self, context: RequestContext, asked: CreatableTopic, made: TopicImage, *, validate_only: bool
+        self, context: RequestContext, requested: CreatableTopic, made: TopicImage, *, validate_only: bool
     ) -> CreatableTopicResult:
         answer = CreatableTopicResult(name=made.name, topic_id=NO_ID if validate_only else made.id, error_message=None)
         if context.api_version < _CONFIGS_SINCE:
@@ -141,7 +149,7 @@ class TopicHandlers(ApiHandlers):
             answer.configs = None
             return answer
         image = self._image()
-        own = {each.name: each.value for each in asked.configs if each.value is not None}
+        own = {config.name: config.value for config in requested.configs if config.value is not None}
         config = TopicConfig.accepted(own, self._settings.broker(image))
         answer.num_partitions = len(made.partitions)
         answer.replication_factor = len(made.partitions[0].replicas)
@@ -166,8 +174,8 @@ class TopicHandlers(ApiHandlers):
         act=AdministrativeAct("topics-deleted", _deleted_topics),
     )
     async def delete_topics(self, context: RequestContext, request: DeleteTopicsRequest) -> DeleteTopicsResponse:
-        asked = (
-            [(each.name, each.topic_id) for each in request.topics]
+        requested = (
+            [(topic.name, topic.topic_id) for topic in request.topics]
             if context.api_version >= _IDS_SINCE
             else [(name, NO_ID) for name in request.topic_names]
         )
@@ -178,9 +186,9 @@ class TopicHandlers(ApiHandlers):
                 else ErrorCode.INVALID_REQUEST
             )
             refusal = ApiError(code, "Topic deletion is disabled (delete.topic.enable=false).")
-            return DeleteTopicsResponse(responses=[_not_deleted(name, id_, refusal) for name, id_ in asked])
+            return DeleteTopicsResponse(responses=[_not_deleted(name, id_, refusal) for name, id_ in requested])
         charges = self._mutations.for_request(context, strict=context.api_version >= _DELETE_REFUSED_SINCE)
-        answers, doomed = self._find_doomed(context, asked, charges)
+        answers, doomed = self._find_doomed(context, requested, charges)
         results = await self._controller.delete_topics(list(doomed))
         for (topic_id, name), result in zip(doomed.items(), results, strict=True):
             done = DeletableTopicResult(name=name, topic_id=topic_id)
@@ -189,38 +197,38 @@ class TopicHandlers(ApiHandlers):
         return DeleteTopicsResponse(responses=answers, throttle_time_ms=charges.throttle_ms)
 
     def _find_doomed(
-        self, context: RequestContext, asked: Sequence[tuple[str | None, UUID]], charges: MutationCharges
+        self, context: RequestContext, requested: Sequence[tuple[str | None, UUID]], charges: MutationCharges
     ) -> tuple[list[DeletableTopicResult], dict[UUID, str]]:
         """The refusals, and what may be deleted. A client without DESCRIBE does not learn that a topic exists."""
         image = self._image()
         may_delete_any = self._authorizer.authorize(context, Operation.DELETE, CLUSTER, quiet=True)
-        times = Counter(asked)
+        times = Counter(requested)
         refusals: list[DeletableTopicResult] = []
         doomed: dict[UUID, str] = {}
         for name, topic_id in times:
             try:
                 if times[name, topic_id] > 1:
                     raise ApiError(ErrorCode.INVALID_REQUEST, "Duplicate topic name or id.")
-                found = _asked_for(image, name, topic_id)
+                topic = _asked_for(image, name, topic_id)
                 if not may_delete_any:
-                    self._check_may_delete(context, name, found)
-                if found is None:
+                    self._check_may_delete(context, name, topic)
+                if topic is None:
                     raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic '{name}'.")
-                if found.id in doomed:
-                    del doomed[found.id]
+                if topic.id in doomed:
+                    del doomed[topic.id]
                     raise ApiError(ErrorCode.INVALID_REQUEST, "The request names the topic twice: by name and by id.")
-                charges.charge(len(found.partitions))
+                charges.charge(len(topic.partitions))
             except ApiError as refusal:
                 refusals.append(_not_deleted(name, topic_id, refusal))
             else:
-                doomed[found.id] = found.name
+                doomed[topic.id] = topic.name
         return refusals, doomed
 
-    def _check_may_delete(self, context: RequestContext, name: str | None, found: TopicImage | None) -> None:
-        known_as = found.name if found is not None else name
+    def _check_may_delete(self, context: RequestContext, name: str | None, topic: TopicImage | None) -> None:
+        known_as = topic.name if topic is not None else name
         assert known_as is not None, "_asked_for found it by id, or it has a name"
         if not self._may(context, Operation.DESCRIBE, known_as) or (
-            found is not None and not self._may(context, Operation.DELETE, known_as)
+            topic is not None and not self._may(context, Operation.DELETE, known_as)
         ):
             raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not DELETE this topic.")
 
@@ -237,19 +245,19 @@ class TopicHandlers(ApiHandlers):
     ) -> CreatePartitionsResponse:
         answers: dict[str, CreatePartitionsTopicResult] = {}
         wanted: list[CreatePartitionsTopic] = []
-        asked = Counter(each.name for each in request.topics)
-        for each in request.topics:
-            answers[each.name] = answer = CreatePartitionsTopicResult(name=each.name)
-            if asked[each.name] > 1:
+        mentions = Counter(each.name for each in request.topics)
+        for topic_entry in request.topics:
+            answers[topic_entry.name] = answer = CreatePartitionsTopicResult(name=topic_entry.name)
+            if mentions[topic_entry.name] > 1:
                 answer.error_code, answer.error_message = ErrorCode.INVALID_REQUEST, "Duplicate topic name."
-            elif not self._may(context, Operation.ALTER, each.name):
+            elif not self._may(context, Operation.ALTER, topic_entry.name):
                 answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
                 answer.error_message = f"{context.principal} may not ALTER this topic."
             else:
                 try:
                     if self._check_may_grow is not None:
-                        await self._check_may_grow(each.name, each.count)
-                    wanted.append(each)
+                        await self._check_may_grow(topic_entry.name, topic_entry.count)
+                    wanted.append(topic_entry)
                 except ApiError as refusal:
                     answer.error_code, answer.error_message = refusal.code, refusal.message
         charges = self._mutations.for_request(context, strict=context.api_version >= _ADD_REFUSED_SINCE)
@@ -258,17 +266,19 @@ class TopicHandlers(ApiHandlers):
                 NewPartitions(
                     each.name,
                     each.count,
-                    None if each.assignments is None else [tuple(one.broker_ids) for one in each.assignments],
+                    None
+                    if each.assignments is None
+                    else [tuple(assignment.broker_ids) for assignment in each.assignments],
                 )
                 for each in wanted
             ],
             validate_only=request.validate_only,
             charge=charges.charge,
         )
-        for each, result in zip(wanted, results, strict=True):
+        for topic_entry, result in zip(wanted, results, strict=True):
             if isinstance(result, ApiError):
-                answers[each.name].error_code = result.code
-                answers[each.name].error_message = result.message
+                answers[topic_entry.name].error_code = result.code
+                answers[topic_entry.name].error_message = result.message
         if not request.validate_only:
             await self._settle(request.timeout_ms)
         return CreatePartitionsResponse(results=list(answers.values()), throttle_time_ms=charges.throttle_ms)
@@ -284,13 +294,13 @@ class TopicHandlers(ApiHandlers):
                 await self._settled(self._image().offset)
 
 
-def _new_topic(asked: CreatableTopic) -> WantedTopic:
+def _new_topic(requested: CreatableTopic) -> WantedTopic:
     return WantedTopic(
-        asked.name,
-        asked.num_partitions,
-        asked.replication_factor,
-        [(each.partition_index, tuple(each.broker_ids)) for each in asked.assignments],
-        {each.name: each.value for each in asked.configs},
+        requested.name,
+        requested.num_partitions,
+        requested.replication_factor,
+        [(assignment.partition_index, tuple(assignment.broker_ids)) for assignment in requested.assignments],
+        {config.name: config.value for config in requested.configs},
     )
 
 
@@ -302,10 +312,10 @@ def _asked_for(image: MetadataImage, name: str | None, topic_id: UUID) -> TopicI
         raise ApiError(ErrorCode.INVALID_REQUEST, "Both topic name and id were specified: use one of them.")
     if name is not None:
         return image.topics.get(name)
-    found = image.topics_by_id.get(topic_id)
-    if found is None:
+    topic = image.topics_by_id.get(topic_id)
+    if topic is None:
         raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"There is no topic with the id {topic_id}.")
-    return found
+    return topic
 
 
 def _not_created(name: str, code: ErrorCode, message: str) -> CreatableTopicResult:

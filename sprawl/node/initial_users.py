@@ -29,7 +29,7 @@ async def initial_users(path: str, runtime: Runtime) -> list[MetadataRecord]:
         salted = salted_password(mechanism, users[name], salts[name, mechanism], LEAST_ITERATIONS)
         return scram_record(name, mechanism, credential_of(mechanism, salted, salts[name, mechanism], LEAST_ITERATIONS))
 
-    return await runtime.in_thread(lambda: [record(*each) for each in salts])
+    return await runtime.in_thread(lambda: [record(*salted) for salted in salts])
 
 
 def read_users(path: str, runtime: Runtime) -> Mapping[str, str]:
@@ -42,13 +42,13 @@ def read_users(path: str, runtime: Runtime) -> Mapping[str, str]:
 
 def parse_users(text: str, path: str) -> Mapping[str, str]:
     """Returns passwords by user name. Raises `ConfigError`, which shows no password."""
-    found: dict[str, str] = {}
+    users: dict[str, str] = {}
     for number, line in enumerate(text.splitlines(), 1):
         if not line.strip() or line.startswith("#"):
             continue
         name, password = (part.strip() for part in (*line.split(":", 1), "")[:2])
-        if not name or not password or name in found:
+        if not name or not password or name in users:
             problem = f"line {number} must be NAME:PASSWORD, with each name once."
             raise ConfigError(_KEY, path, problem)
-        found[name] = password
-    return found
+        users[name] = password
+    return users

@@ -212,8 +212,8 @@ class Membership:
             self._doubts.set()
 
     def _addresses(self, image: MetadataImage) -> list[Address]:
-        found = [peer_address(each) for each in image.brokers.values() if each.id != self._me.node_id]
-        return self._seeds + [(at.host, at.port) for at in found if at is not None]
+        addresses = [peer_address(broker) for broker in image.brokers.values() if broker.id != self._me.node_id]
+        return self._seeds + [(at.host, at.port) for at in addresses if at is not None]
 
     async def _tell_load(self, gossip: Gossip) -> None:
         while True:
@@ -242,7 +242,7 @@ class Membership:
             if self._gossip is not None:
                 known.update(self._gossip.clocks())
             # Stopped nodes count, too: alone, a node with a wrong clock would trust it, and delete all records.
-            offsets = {each: known[each] for each in known.keys() & self._quorum.image.brokers.keys()}
+            offsets = {node_id: known[node_id] for node_id in known.keys() & self._quorum.image.brokers.keys()}
             if not offsets:
                 began = now if self._others_are_down() else began
                 if now - began < _NEWS_SECONDS + self._controller.brokers.session:
@@ -273,8 +273,8 @@ class Membership:
 
     def _others_are_down(self) -> bool:
         """Returns False for nodes that run but do not tell their time: of an earlier version, or not reached by UDP."""
-        others = [each for each in self._quorum.image.brokers.values() if each.id != self._me.node_id]
-        return bool(others) and (self._quorum.leader_id < 0 or all(each.fenced for each in others))
+        others = [broker for broker in self._quorum.image.brokers.values() if broker.id != self._me.node_id]
+        return bool(others) and (self._quorum.leader_id < 0 or all(broker.fenced for broker in others))
 
     # -- hints for the controller -----------------------------------------------------------------------------------
 
@@ -289,7 +289,7 @@ class Membership:
             await self._doubts.wait()
             self._doubts.clear()
             while self._quorum.leading and (doubted := self._doubted(gossip)):
-                self._found_dead = {each: dead for each, dead in self._found_dead.items() if each in doubted}
+                self._found_dead = {node_id: dead for node_id, dead in self._found_dead.items() if node_id in doubted}
                 for node_id in doubted:
                     if node_id not in self._asking:
                         self._asking.add(node_id)

@@ -108,7 +108,7 @@ def _advertised(config: BrokerConfig) -> dict[str, AdvertisedAddress]:
     if not config.advertised_listeners:
         return {}
     return {
-        each.name: AdvertisedAddress(each.advertised_host, each.advertised_port)
-        for each in config.all_endpoints
-        if each.advertised_port
+        endpoint.name: AdvertisedAddress(endpoint.advertised_host, endpoint.advertised_port)
+        for endpoint in config.all_endpoints
+        if endpoint.advertised_port
     }

@@ -39,7 +39,7 @@ def know_peers(addresses: AddressBook, quorum: MetadataQuorum, state: SmallState
 
     def save(before: MetadataImage, after: MetadataImage) -> None:
         if before.brokers is not after.brokers:
-            addresses_now = {each.id: peer_address(each) for each in after.brokers.values()}
+            addresses_now = {broker.id: peer_address(broker) for broker in after.brokers.values()}
             known = {str(id_): [at.host, at.port] for id_, at in addresses_now.items() if at is not None}
             if known != state.get(_PEERS):
                 state[_PEERS] = known

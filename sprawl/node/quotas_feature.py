@@ -57,5 +57,5 @@ class QuotasFeature(NodeFeature):
 
 
 def _tell(use: QuotaUse) -> None:
-    told = "quotas: %s is used up, responses ask to wait; raise it with `sprawl-admin quota alter`, or use less"
-    log.info(told, use)
+    message = "quotas: %s is used up, responses ask to wait; raise it with `sprawl-admin quota alter`, or use less"
+    log.info(message, use)

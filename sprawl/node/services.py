@@ -36,7 +36,7 @@ from sprawl_protocol.api import ApiKey
 if TYPE_CHECKING:
     from sprawl.quorum.bootstrap import Bootstrap
 
-UNAUTHENTICATED: Final = frozenset(key for key, each in APIS.items() if each.callers is Callers.UNAUTHENTICATED)
+UNAUTHENTICATED: Final = frozenset(key for key, declared in APIS.items() if declared.callers is Callers.UNAUTHENTICATED)
 
 
 @dataclass(eq=False)
@@ -48,7 +48,9 @@ class Services(NodeParts):
     """
 
     def __post_init__(self) -> None:
-        metadata = self.metadata = MetadataFeature(self, lambda asked: self.records.partitions.hand_over(asked))
+        metadata = self.metadata = MetadataFeature(
+            self, lambda partitions: self.records.partitions.hand_over(partitions)
+        )
         unwritten = UnwrittenRecords()
         tiers = self.tiers = TiersFeature(
             self,
@@ -110,7 +112,7 @@ class Services(NodeParts):
             routes.update(
                 family.routes_through(forwarder, lambda declared, own: audited(declared, own, self.metadata.audit))
             )
-        missing = APIS.keys() - routes.keys() - {each.key for _, each in LoginHandlers.apis()}
+        missing = APIS.keys() - routes.keys() - {declared.key for _, declared in LoginHandlers.apis()}
         assert not missing, f"no feature has handlers for {missing}"
         if any_node:
             for feature in self.features:

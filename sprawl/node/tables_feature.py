@@ -92,10 +92,10 @@ class TablesFeature(NodeFeature):
         """Asks the node that writes a table for a commit. Raises `ApiError`, `ClientError`."""
         await self._node.ask_node(node, _CATCH_UP, {"topic": topic}, _SECONDS, _CATCH_UP)
 
-    async def _catch_up(self, requester: Requester, asked: Mapping[str, Any]) -> None:
+    async def _catch_up(self, requester: Requester, arguments: Mapping[str, Any]) -> None:
         """Raises `ApiError`, `ClientError`."""
         tables = await self.begun()
         if tables is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_SECONDS):
-                    await tables.catch_up_here(asked["topic"])
+                    await tables.catch_up_here(arguments["topic"])

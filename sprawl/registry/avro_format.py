@@ -68,7 +68,7 @@ class _AvroResolution:
             text = f"The name of the schema has changed (path '{_text((*path, 'name'))}')"
             yield _problem("NAME_MISMATCH", text, f"expected: {writer.name}")
         if reader.kind == "record":
-            written = {each.name: each for each in writer.fields}
+            written = {field.name: field for field in writer.fields}
             for number, field in enumerate(reader.fields):
                 yield from self._compare_field(field, written, (*path, "fields", str(number)))
         elif reader.kind == "enum":
@@ -118,7 +118,7 @@ class ParsedAvro(ParsedSchema):
         return normalized_avro(self._node, self._known)
 
     def fields(self) -> Iterable[str]:
-        return [each.name for each in self._node.fields]
+        return [field.name for field in self._node.fields]
 
     def problems_reading(self, writer: ParsedSchema, *, lenient: bool = False) -> list[str]:
         assert isinstance(writer, ParsedAvro), "only schemas of one format are compared"

@@ -72,8 +72,8 @@ def parse_avro(text: str, references: Iterable[str] = (), *, new: bool = False) 
     """
     parser = _NodeParser(new=new)
     try:
-        for each in references:
-            parser.node(read_avro(each), "")
+        for reference in references:
+            parser.node(read_avro(reference), "")
         known = frozenset(parser.named)
         return parser.node(read_avro(text), ""), known
     except (KeyError, TypeError, AttributeError) as problem:
@@ -93,9 +93,9 @@ def read_avro(text: str) -> Any:
         raise SchemaError(f"it is no JSON: {problem}") from None
 
 
-def _without_comment(found: re.Match[str]) -> str:
+def _without_comment(matched: re.Match[str]) -> str:
     """Keeps strings, and the number of lines for messages about later ones."""
-    return found[0] if found[0][0] == '"' else " " + "\n" * found[0].count("\n")
+    return matched[0] if matched[0][0] == '"' else " " + "\n" * matched[0].count("\n")
 
 
 def write_avro(node: AvroNode, known: frozenset[str]) -> str:
@@ -125,7 +125,7 @@ class _NodeParser:
         if kind == "error":
             kind = "record"
         own = _OWN | {"default"} if kind == "enum" else _OWN
-        extra = {name: each for name, each in schema.items() if name not in own}
+        extra = {name: value for name, value in schema.items() if name not in own}
         match kind:
             case "array" | "map":
                 return AvroNode(kind, extra=extra, parts=[self.node(_attribute(schema, PART[kind]), space)])
@@ -136,33 +136,33 @@ class _NodeParser:
         return self._known(kind, space)
 
     def _union(self, branches: list[Any], space: str) -> AvroNode:
-        parts = [self.node(each, space) for each in branches]
-        names = [each.name or each.kind for each in parts]
+        parts = [self.node(branch, space) for branch in branches]
+        names = [part.name or part.kind for part in parts]
         if "union" in names:
             raise SchemaError("Nested union: a union may not contain another one directly")
         if len(set(names)) < len(names):
-            raise SchemaError(f"Duplicate in union: {next(each for each in names if names.count(each) > 1)}")
+            raise SchemaError(f"Duplicate in union: {next(name for name in names if names.count(name) > 1)}")
         return AvroNode("union", parts=parts)
 
     def _known(self, name: str, space: str) -> AvroNode:
-        found = self.named.get(full_name(name, space)) or self.named.get(name)
-        if found is None:
+        node = self.named.get(full_name(name, space)) or self.named.get(name)
+        if node is None:
             raise SchemaError(f"Undefined schema: {full_name(name, space)}")
-        return found
+        return node
 
     def _define(self, node: AvroNode, schema: Mapping[str, Any], space: str) -> AvroNode:
         node.name = self._checked(
             full_name(str(_attribute(schema, "name")), schema.get("namespace", space)), dotted=True
         )
         inside = node.name.rpartition(".")[0]
-        node.aliases = [full_name(each, inside) for each in schema.get("aliases") or ()]
+        node.aliases = [full_name(alias, inside) for alias in schema.get("aliases") or ()]
         if node.name in self.named:
             raise SchemaError(f"Can't redefine: {node.name}")
         self.named[node.name] = node
         if node.kind == "fixed":
             node.size = int(_attribute(schema, "size"))
         elif node.kind == "enum":
-            node.symbols = [self._checked(each) for each in _attribute(schema, "symbols")]
+            node.symbols = [self._checked(symbol) for symbol in _attribute(schema, "symbols")]
             node.default = schema.get("default")
             if len(set(node.symbols)) < len(node.symbols):
                 raise SchemaError(f"Duplicate enum symbol in {node.name}")
@@ -170,8 +170,8 @@ class _NodeParser:
                 raise SchemaError(f"The Enum Default: {node.default} is not in the enum symbol set: {node.symbols}")
         else:
             names = set()
-            for each in _attribute(schema, "fields"):
-                made = self._field(each, inside)
+            for field_schema in _attribute(schema, "fields"):
+                made = self._field(field_schema, inside)
                 if made.name in names:
                     raise SchemaError(f"Duplicate field {made.name} in record {node.name}")
                 names.add(made.name)
@@ -185,15 +185,17 @@ class _NodeParser:
             raise SchemaError(f"Illegal character in: {name}")
         return name
 
-    def _field(self, given: Mapping[str, Any], space: str) -> AvroNodeField:
-        name = self._checked(_attribute(given, "name"))
-        node = self.node(_attribute(given, "type"), space)
-        default = [given["default"]] if "default" in given else []
+    def _field(self, field_schema: Mapping[str, Any], space: str) -> AvroNodeField:
+        name = self._checked(_attribute(field_schema, "name"))
+        node = self.node(_attribute(field_schema, "type"), space)
+        default = [field_schema["default"]] if "default" in field_schema else []
         if self._new and default and not _fits(node, default[0]):
             raise SchemaError(f"Invalid default for field {name}: {write_json(default[0])} not a {node.kind}")
-        extra = {key: each for key, each in given.items() if key not in _OWN_OF_FIELD}
-        order = str(given.get("order", "ascending")).lower()
-        return AvroNodeField(name, node, given.get("doc"), default, order, given.get("aliases") or (), extra)
+        extra = {key: value for key, value in field_schema.items() if key not in _OWN_OF_FIELD}
+        order = str(field_schema.get("order", "ascending")).lower()
+        return AvroNodeField(
+            name, node, field_schema.get("doc"), default, order, field_schema.get("aliases") or (), extra
+        )
 
 
 def _attribute(schema: Mapping[str, Any], name: str) -> Any:
@@ -215,14 +217,15 @@ def _fits(node: AvroNode, value: Any) -> bool:
         case "float" | "double":
             return value in _NOT_FINITE or (isinstance(value, int | float) and not isinstance(value, bool))
         case "array":
-            return isinstance(value, list) and all(_fits(node.parts[0], each) for each in value)
+            return isinstance(value, list) and all(_fits(node.parts[0], item) for item in value)
         case "map":
-            return isinstance(value, dict) and all(_fits(node.parts[0], each) for each in value.values())
+            return isinstance(value, dict) and all(_fits(node.parts[0], item) for item in value.values())
         case "union":
-            return any(_fits(each, value) for each in node.parts)
+            return any(_fits(part, value) for part in node.parts)
         case "record":
             return isinstance(value, dict) and all(
-                _fits(each.type, value[each.name]) if each.name in value else bool(each.default) for each in node.fields
+                _fits(field.type, value[field.name]) if field.name in value else bool(field.default)
+                for field in node.fields
             )
     return isinstance(value, str)
 
@@ -231,7 +234,7 @@ def _written(node: AvroNode, space: str, done: set[str]) -> Any:
     """`done` are the named types that stand further in front."""
     match node.kind:
         case "union":
-            return [_written(each, space, done) for each in node.parts]
+            return [_written(part, space, done) for part in node.parts]
         case "array" | "map":
             return {"type": node.kind, PART[node.kind]: _written(node.parts[0], space, done), **node.extra}
         case "record" | "enum" | "fixed":
@@ -244,79 +247,81 @@ def _written_definition(node: AvroNode, space: str, done: set[str]) -> Any:
     if node.name in done:
         return node.short_name if inside == space else node.name
     done.add(node.name)
-    found: dict[str, Any] = {"type": node.kind, "name": node.short_name}
+    written: dict[str, Any] = {"type": node.kind, "name": node.short_name}
     if inside != space:
-        found["namespace"] = inside
+        written["namespace"] = inside
     if node.doc is not None:
-        found["doc"] = node.doc
+        written["doc"] = node.doc
     if node.kind == "record":
-        found["fields"] = [_written_field(each, inside, done) for each in node.fields]
+        written["fields"] = [_written_field(field, inside, done) for field in node.fields]
     elif node.kind == "enum":
-        found["symbols"] = node.symbols
+        written["symbols"] = node.symbols
         if node.default is not None:
-            found["default"] = node.default
+            written["default"] = node.default
     else:
-        found["size"] = node.size
-    found |= node.extra
+        written["size"] = node.size
+    written |= node.extra
     if node.aliases:
-        found["aliases"] = [_relative(each, inside) for each in node.aliases]
-    return found
+        written["aliases"] = [_relative(alias, inside) for alias in node.aliases]
+    return written
 
 
 def _relative(name: str, space: str) -> str:
     return name.rpartition(".")[2] if name.rpartition(".")[0] == space else name
 
 
-def _written_field(each: AvroNodeField, space: str, done: set[str]) -> dict[str, Any]:
-    found: dict[str, Any] = {"name": each.name, "type": _written(each.type, space, done)}
-    if each.doc is not None:
-        found["doc"] = each.doc
-    if each.default:
-        found["default"] = each.default[0]
-    if each.order != "ascending":
-        found["order"] = each.order
-    if each.aliases:
-        found["aliases"] = list(each.aliases)
-    return found | dict(each.extra)
+def _written_field(avro_field: AvroNodeField, space: str, done: set[str]) -> dict[str, Any]:
+    written: dict[str, Any] = {"name": avro_field.name, "type": _written(avro_field.type, space, done)}
+    if avro_field.doc is not None:
+        written["doc"] = avro_field.doc
+    if avro_field.default:
+        written["default"] = avro_field.default[0]
+    if avro_field.order != "ascending":
+        written["order"] = avro_field.order
+    if avro_field.aliases:
+        written["aliases"] = list(avro_field.aliases)
+    return written | dict(avro_field.extra)
 
 
 def _normalized(node: AvroNode, done: set[str]) -> Any:
     extra = _sorted(node.extra)
     match node.kind:
         case "union":
-            return [_normalized(each, done) for each in node.parts]
+            return [_normalized(part, done) for part in node.parts]
         case "array" | "map":
             return {"type": node.kind, PART[node.kind]: _normalized(node.parts[0], done), **extra}
         case "record" | "enum" | "fixed" if node.name in done:
             return node.name
         case "record" | "enum" | "fixed":
             done.add(node.name)
-            found: dict[str, Any] = {"name": node.name, "type": node.kind}
+            normalized: dict[str, Any] = {"name": node.name, "type": node.kind}
             match node.kind:
                 case "record":
-                    found["fields"] = [_normalized_field(each, done) for each in node.fields]
+                    normalized["fields"] = [_normalized_field(field, done) for field in node.fields]
                 case "enum":
-                    found["symbols"] = node.symbols
+                    normalized["symbols"] = node.symbols
                 case _:
-                    found["size"] = node.size
+                    normalized["size"] = node.size
             details = {"doc": node.doc, "aliases": sorted(node.aliases), "default": node.default}
-            return found | {name: each for name, each in details.items() if each} | extra
+            return normalized | {name: value for name, value in details.items() if value} | extra
     return {"type": node.kind, **extra} if extra else node.kind
 
 
-def _normalized_field(each: AvroNodeField, done: set[str]) -> dict[str, Any]:
-    found: dict[str, Any] = {"name": each.name, "type": _normalized(each.type, done), "order": each.order}
-    if each.doc is not None:
-        found["doc"] = each.doc
-    if each.aliases:
-        found["aliases"] = sorted(each.aliases)
-    if each.default:
-        found["default"] = each.default[0]
-    return found | _sorted(each.extra)
+def _normalized_field(avro_field: AvroNodeField, done: set[str]) -> dict[str, Any]:
+    normalized: dict[str, Any] = {
+        "name": avro_field.name,
+        "type": _normalized(avro_field.type, done),
+        "order": avro_field.order,
+    }
+    if avro_field.doc is not None:
+        normalized["doc"] = avro_field.doc
+    if avro_field.aliases:
+        normalized["aliases"] = sorted(avro_field.aliases)
+    if avro_field.default:
+        normalized["default"] = avro_field.default[0]
+    return normalized | _sorted(avro_field.extra)
 
 
 def _sorted(extra: Mapping[str, Any]) -> dict[str, Any]:
     """Puts the logical type in front, as Avro's Java library does."""
-    return {
-        name: with_sorted_keys(extra[name]) for name in sorted(extra, key=lambda each: (each != "logicalType", each))
-    }
+    return {name: with_sorted_keys(extra[name]) for name in sorted(extra, key=lambda key: (key != "logicalType", key))}

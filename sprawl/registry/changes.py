@@ -92,7 +92,7 @@ class GivenSchema:
                 400, "the field schema must be text: put the JSON of the schema into a string"
             )
         number = body.get("id")
-        given = cls(
+        submitted = cls(
             body.get("schemaType") or AVRO,
             str(body.get("schema") or ""),
             references_of(body.get("references")),
@@ -102,7 +102,7 @@ class GivenSchema:
             int(body.get("version") or 0),
             bool(body.get("propagateSchemaTags")),
         )
-        return given.tagged(body.get("schemaTagsToAdd"), body.get("schemaTagsToRemove"))
+        return submitted.tagged(body.get("schemaTagsToAdd"), body.get("schemaTagsToRemove"))
 
     def tagged(self, added: list[JsonObject] | None, removed: list[JsonObject] | None) -> GivenSchema:
         """Returns the schema with other tags, as a request names them. Raises `KeyError`, `TypeError`,
@@ -131,7 +131,7 @@ class RegistryChanges:
         importing = state.mode(subject) in _IMPORTING
         normalize = normalize and not importing
         versions = state.versions(subject)
-        alive = [each for each in versions if not each.deleted]
+        alive = [version for version in versions if not version.deleted]
         # Producers register each schema that they use. So one that is there already is accepted in any mode, and with
         # mistakes that newer ones must not have.
         if given.text.strip() and not given.keeps_tags and not state.config(subject).keys() & _ADDED:
@@ -150,40 +150,52 @@ class RegistryChanges:
             problems = [] if force else self.problems(subject, wanted, parsed, alive)
             if problems:
                 raise refusals.incompatible(subject, problems)
-        made = self._made(subject, wanted, max([each.version for each in versions], default=0) + 1, importing=importing)
+        made = self._made(
+            subject, wanted, max([version.version for version in versions], default=0) + 1, importing=importing
+        )
         context = SchemaRecord(
             StoredKey(StoredKind.CONTEXT, name.context), {"tenant": "default", "context": name.context}
         )
         records = [] if name.context in (DEFAULT_CONTEXT, *state.contexts) else [context]
         records += [
-            SchemaRecord(each.key, None)
-            for each in versions
-            if each.deleted and each.id == made.id and each.version < made.version and not state.referring(each)
+            SchemaRecord(version.key, None)
+            for version in versions
+            if version.deleted
+            and version.id == made.id
+            and version.version < made.version
+            and not state.referring(version)
         ]
         return RegistryChange(made, [*records, made.record()])
 
-    def _check_new(self, subject: str, given: GivenSchema) -> None:
+    def _check_new(self, subject: str, submitted: GivenSchema) -> None:
         """Raises `RegistryRefusal` for mistakes that only older schemas may have."""
-        for each in given.references:
-            target = SubjectName.of(subject).reference(each.subject)
-            if self.version(target, each.version, with_deleted=False) is None:
-                raise refusals.no_reference(given.kind, each.subject, each.version)
+        for reference in submitted.references:
+            target = SubjectName.of(subject).reference(reference.subject)
+            if self.version(target, reference.version, with_deleted=False) is None:
+                raise refusals.no_reference(submitted.kind, reference.subject, reference.version)
         config = self._state.config(subject)
-        parsed, _ = self.parsed(subject, given, normalize=False, new=config.get("validateNewSchemas") is not False)
+        parsed, _ = self.parsed(subject, submitted, normalize=False, new=config.get("validateNewSchemas") is not False)
         if config.get("validateFields") and (missing := parsed.missing_types()):
-            told = f"no import or reference has the type {', '.join(missing)}"
-            raise refusals.invalid_schema(f"Invalid schema of type {given.kind}, details: {told}")
+            message = f"no import or reference has the type {', '.join(missing)}"
+            raise refusals.invalid_schema(f"Invalid schema of type {submitted.kind}, details: {message}")
 
-    def _made(self, subject: str, given: GivenSchema, following: int, *, importing: bool) -> RegisteredSchema:
+    def _made(self, subject: str, submitted: GivenSchema, following: int, *, importing: bool) -> RegisteredSchema:
         """`following`: the version after the newest one. Raises `RegistryRefusal`."""
-        version = given.version if given.version > 0 else following
+        version = submitted.version if submitted.version > 0 else following
         if version != following and not importing:
             raise refusals.invalid_schema("Version is not one more than previous version")
-        if not importing and (given.version != 0 or property_of(given.metadata, VERSION) is not None):
-            given = replace(given, metadata=with_version(given.metadata, version))
-        number = self._number(SubjectName.of(subject).context, given)
+        if not importing and (submitted.version != 0 or property_of(submitted.metadata, VERSION) is not None):
+            submitted = replace(submitted, metadata=with_version(submitted.metadata, version))
+        number = self._number(SubjectName.of(subject).context, submitted)
         made = RegisteredSchema(
-            subject, version, number, given.kind, given.text, given.references, given.metadata, given.rules
+            subject,
+            version,
+            number,
+            submitted.kind,
+            submitted.text,
+            submitted.references,
+            submitted.metadata,
+            submitted.rules,
         )
         if len(made.record().encoded_value() or b"") > _LARGEST:
             raise refusals.RegistryRefusal(42209, f"the schema is too large: its record may have {_LARGEST:,} bytes")
@@ -212,9 +224,9 @@ class RegistryChanges:
         parsed, wanted = self.parsed(subject, given, normalize=normalize)
         versions = self._state.versions(subject, with_deleted=with_deleted)
         latest = self.version(subject, LATEST, with_deleted=False)
-        found = self.find(subject, wanted, parsed, versions)
-        if found is not None or latest is None:
-            return found
+        registered = self.find(subject, wanted, parsed, versions)
+        if registered is not None or latest is None:
+            return registered
         return self.find(subject, self._with_details(subject, wanted, latest), parsed, versions)
 
     def references(self, subject: str, references: Sequence[Reference]) -> dict[str, str]:
@@ -222,53 +234,53 @@ class RegistryChanges:
 
         Raises `SchemaError` if one is missing.
         """
-        found: dict[str, str] = {}
+        texts: dict[str, str] = {}
         begun: set[str] = set()
 
         def add(subject: str, references: Sequence[Reference]) -> None:
-            for each in references:
-                if each.name in begun:
+            for reference in references:
+                if reference.name in begun:
                     continue
-                begun.add(each.name)
+                begun.add(reference.name)
                 if len(begun) > _MOST_REFERENCES:
                     raise SchemaError(f"it refers to more than {_MOST_REFERENCES} other schemas")
-                target = self.version(SubjectName.of(subject).reference(each.subject), each.version)
+                target = self.version(SubjectName.of(subject).reference(reference.subject), reference.version)
                 if target is None:
-                    place = f'{each.subject}" with version {each.version}'
+                    place = f'{reference.subject}" with version {reference.version}'
                     raise SchemaError(f'No schema reference found for subject "{place}')
                 add(target.subject, target.references)
-                found[each.name] = target.text
+                texts[reference.name] = target.text
 
         try:
             add(subject, references)
         except RecursionError:
             raise SchemaError("its references form too long a chain") from None
-        return found
+        return texts
 
     def version(self, subject: str, version: int, *, with_deleted: bool = True) -> RegisteredSchema | None:
         """Returns a version of a subject; `LATEST`: the newest one that is not deleted."""
         if version == LATEST:
             alive = self._state.versions(subject, with_deleted=False)
             return alive[-1] if alive else None
-        found = self._state.subjects.get(subject, {}).get(version)
-        return found if found is None or with_deleted or not found.deleted else None
+        registered = self._state.subjects.get(subject, {}).get(version)
+        return registered if registered is None or with_deleted or not registered.deleted else None
 
     def find(
         self, subject: str, given: GivenSchema, parsed: ParsedSchema, among: Sequence[RegisteredSchema]
     ) -> RegisteredSchema | None:
         """Returns the version that says just the same, or else the newest one that equals a schema."""
-        alike = [each for each in reversed(among) if each.kind == given.kind and given.id in (-1, each.id)]
+        alike = [schema for schema in reversed(among) if schema.kind == given.kind and given.id in (-1, schema.id)]
         details = given.text, given.references, given.metadata, given.rules
-        for each in alike:
-            if (each.text, each.references, each.metadata, each.rules) == details:
-                return each
+        for candidate in alike:
+            if (candidate.text, candidate.references, candidate.metadata, candidate.rules) == details:
+                return candidate
         references = self._numbered(subject, given.references)
         candidates = [
-            each
-            for each in alike
-            if each.rules == given.rules
-            and same_metadata(given.metadata, each.metadata, each.version)
-            and (not references or self._numbered(subject, each.references) == references)
+            schema
+            for schema in alike
+            if schema.rules == given.rules
+            and same_metadata(given.metadata, schema.metadata, schema.version)
+            and (not references or self._numbered(subject, schema.references) == references)
         ]
         same = next((each for each in candidates if each.text == given.text), None)
         return same or next((each for each in candidates if self._parsed_equals(each, parsed)), None)
@@ -290,13 +302,13 @@ class RegistryChanges:
         group = config.get("compatibilityGroup")
         if group is not None:
             wanted = property_of(given.metadata, group)
-            older = [each for each in older if property_of(each.metadata, group) == wanted]
+            older = [schema for schema in older if property_of(schema.metadata, group) == wanted]
         try:
-            found = reserved + compatibility_problems(level, given.kind, parsed, older, self.parse, lenient=lenient)
+            reasons = reserved + compatibility_problems(level, given.kind, parsed, older, self.parse, lenient=lenient)
         except SchemaError as problem:
-            found = [f"an older version cannot be compared: {problem}"]
+            reasons = [f"an older version cannot be compared: {problem}"]
         settings = f"{{validateFields: '{str(checks_fields).lower()}', compatibility: '{level}'}}"
-        return [*found, settings] if found else []
+        return [*reasons, settings] if reasons else []
 
     @staticmethod
     def _reserved_problems(given: GivenSchema, parsed: ParsedSchema, older: Sequence[RegisteredSchema]) -> list[str]:
@@ -315,58 +327,60 @@ class RegistryChanges:
         """Raises `SchemaError`."""
         return parse_schema(schema.kind, schema.text, self.references(schema.subject, schema.references))
 
-    def _check_mode(self, subject: str, given: GivenSchema) -> None:
+    def _check_mode(self, subject: str, submitted: GivenSchema) -> None:
         """Raises `RegistryRefusal` if the subject takes no schemas, or only those with ids of another registry."""
         mode, context = self._state.mode(subject), SubjectName.of(subject).prefix
         what = f"Subject {subject} in context {context}"
         self._refuse_if_read_only(subject)
-        if given.id >= 0 and mode not in _IMPORTING:
+        if submitted.id >= 0 and mode not in _IMPORTING:
             raise refusals.not_permitted(f"{what} is not in import mode")
-        if given.id < 0 and mode in _IMPORTING:
+        if submitted.id < 0 and mode in _IMPORTING:
             raise refusals.not_permitted(f"{what} is not in read-write mode")
 
-    def _completed(self, subject: str, given: GivenSchema, latest: RegisteredSchema | None) -> GivenSchema:
+    def _completed(self, subject: str, submitted: GivenSchema, latest: RegisteredSchema | None) -> GivenSchema:
         """Adds what the newest version and the configuration say about metadata and rules. Raises `RegistryRefusal`."""
-        if not given.text.strip():
+        if not submitted.text.strip():
             if latest is None:
                 raise refusals.invalid_schema("Empty schema")
-            given = replace(given, text=latest.text, kind=latest.kind, references=latest.references)
-        elif given.keeps_tags and latest is not None:
+            submitted = replace(submitted, text=latest.text, kind=latest.kind, references=latest.references)
+        elif submitted.keeps_tags and latest is not None:
             try:
-                given = replace(given, text=with_tags(given.kind, given.text, tags_in(latest.kind, latest.text)))
+                submitted = replace(
+                    submitted, text=with_tags(submitted.kind, submitted.text, tags_in(latest.kind, latest.text))
+                )
             except SchemaError as problem:
                 raise refusals.invalid_schema(str(problem)) from None
-        return self._with_details(subject, given, latest)
+        return self._with_details(subject, submitted, latest)
 
-    def _with_details(self, subject: str, given: GivenSchema, latest: RegisteredSchema | None) -> GivenSchema:
+    def _with_details(self, subject: str, submitted: GivenSchema, latest: RegisteredSchema | None) -> GivenSchema:
         """Adds metadata and rules of the newest version and of the configuration."""
         config = self._state.config(subject)
-        metadata = given.metadata if given.metadata is not None or latest is None else latest.metadata
-        rules = given.rules if given.rules is not None or latest is None else latest.rules
+        metadata = submitted.metadata if submitted.metadata is not None or latest is None else latest.metadata
+        rules = submitted.rules if submitted.rules is not None or latest is None else latest.rules
         metadata = merged_metadata(config.get("defaultMetadata"), metadata, config.get("overrideMetadata"))
         rules = merged_rules(config.get("defaultRuleSet"), rules, config.get("overrideRuleSet"))
-        return replace(given, metadata=metadata_of(metadata), rules=rules_of(rules))
+        return replace(submitted, metadata=metadata_of(metadata), rules=rules_of(rules))
 
-    def _number(self, context: str, given: GivenSchema) -> int:
+    def _number(self, context: str, submitted: GivenSchema) -> int:
         """Returns the id of a new version. Equal schemas of a context share one. Raises `RegistryRefusal`."""
         state = self._state
-        guid = guid_of(given.text, given.references, given.metadata, given.rules)
-        if given.id < 0:
+        guid = guid_of(submitted.text, submitted.references, submitted.metadata, submitted.rules)
+        if submitted.id < 0:
             return state.id_of(context, guid) or state.max_ids.get(context, 0) + 1
-        if any(each.guid != guid for each in state.by_id(context, given.id)):
+        if any(schema.guid != guid for schema in state.by_id(context, submitted.id)):
             place = "" if context == DEFAULT_CONTEXT else f":{context}:"
             raise refusals.not_permitted(
-                f"Overwrite new schema with id {given.id} in context {place} is not permitted."
+                f"Overwrite new schema with id {submitted.id} in context {place} is not permitted."
             )
-        return given.id
+        return submitted.id
 
     def _numbered(self, subject: str, references: Sequence[Reference]) -> list[Reference]:
         """Replaces the version -1, which stands for the latest one."""
-        found = []
-        for each in references:
-            target = self.version(SubjectName.of(subject).reference(each.subject), each.version)
-            found.append(each if target is None else replace(each, version=target.version))
-        return found
+        numbered = []
+        for reference in references:
+            target = self.version(SubjectName.of(subject).reference(reference.subject), reference.version)
+            numbered.append(reference if target is None else replace(reference, version=target.version))
+        return numbered
 
     # -- deletion -----------------------------------------------------------------------------------------------------
 
@@ -378,10 +392,10 @@ class RegistryChanges:
             raise refusals.subject_deleted(subject)
         self._refuse_if_read_only(subject)
         versions = self._state.versions(subject, with_deleted=permanent)
-        for each in versions:
-            if any(other.subject != subject for other in self._referring(each, with_deleted=permanent)):
-                raise refusals.referenced(subject, each.version)
-            if permanent and not each.deleted:
+        for version in versions:
+            if any(other.subject != subject for other in self._referring(version, with_deleted=permanent)):
+                raise refusals.referenced(subject, version.version)
+            if permanent and not version.deleted:
                 raise refusals.subject_not_deleted(subject)
         numbers = [each.version for each in versions]
         if not permanent:
@@ -391,19 +405,19 @@ class RegistryChanges:
 
     def delete_version(self, subject: str, version: int, *, permanent: bool) -> RegistryChange:
         """Answers with the number of the version. Raises `RegistryRefusal`."""
-        found = self.version(subject, version)
-        if found is None:
+        registered = self.version(subject, version)
+        if registered is None:
             unknown = not self._state.has(subject, with_deleted=True)
             raise refusals.no_subject(subject) if unknown else refusals.no_version(version)
-        if found.deleted and not permanent:
+        if registered.deleted and not permanent:
             raise refusals.version_deleted(subject, version)
         self._refuse_if_read_only(subject)
-        if self._referring(found, with_deleted=permanent):
-            raise refusals.referenced(subject, found.version)
-        if permanent and not found.deleted:
+        if self._referring(registered, with_deleted=permanent):
+            raise refusals.referenced(subject, registered.version)
+        if permanent and not registered.deleted:
             raise refusals.version_not_deleted(subject, version)
-        records = self._removal(subject, [found]) if permanent else [replace(found, deleted=True).record()]
-        return RegistryChange(found.version, records)
+        records = self._removal(subject, [registered]) if permanent else [replace(registered, deleted=True).record()]
+        return RegistryChange(registered.version, records)
 
     def delete_context(self, context: str) -> RegistryChange:
         """Raises `RegistryRefusal`."""
@@ -412,13 +426,13 @@ class RegistryChanges:
         return RegistryChange(None, [SchemaRecord(StoredKey(StoredKind.CONTEXT, context), None)])
 
     def _referring(self, schema: RegisteredSchema, *, with_deleted: bool) -> list[RegisteredSchema]:
-        return [each for each in self._state.referring(schema) if with_deleted or not each.deleted]
+        return [referrer for referrer in self._state.referring(schema) if with_deleted or not referrer.deleted]
 
     def _removal(self, subject: str, versions: Sequence[RegisteredSchema]) -> list[SchemaRecord]:
         """Removes versions for good. Their ids stay given, and settings go with the last version."""
         state = self._state
         records = [SchemaRecord(StoredKey(StoredKind.NOOP), state.highest_ids())]
-        records += [SchemaRecord(each.key, None) for each in versions]
+        records += [SchemaRecord(version.key, None) for version in versions]
         if len(versions) == len(state.subjects[subject]):
             for kind, settings in ((StoredKind.MODE, state.modes), (StoredKind.CONFIG, state.configs)):
                 if subject in settings:
@@ -437,7 +451,7 @@ class RegistryChanges:
         if subject is not None and not SubjectName.of(subject).names_settings:
             raise refusals.invalid_subject(subject)
         self._refuse_if_read_only(subject or "")
-        changed = {name: each for name, each in given.items() if name in _SETTINGS}
+        changed = {name: value for name, value in given.items() if name in _SETTINGS}
         if "compatibility" in changed:
             level = changed.pop("compatibility")
             changed["compatibilityLevel"] = None if level is None else str(level).upper()
@@ -449,7 +463,7 @@ class RegistryChanges:
         for name in ("defaultRuleSet", "overrideRuleSet"):
             check_rules(changed.get(name))
         config = self._state.configs.get(subject, {}) | changed
-        config = {name: each for name, each in config.items() if each is not None}
+        config = {name: value for name, value in config.items() if value is not None}
         about = {} if subject is None else {"subject": subject}
         return RegistryChange(config, [SchemaRecord(StoredKey(StoredKind.CONFIG, subject), about | config)])
 
@@ -481,13 +495,13 @@ class RegistryChanges:
 
     def _clearance(self, subject: str | None) -> list[SchemaRecord]:
         """Removes softly deleted schemas, so that imported ones can have their ids. Raises `RegistryRefusal`."""
-        found = list(self._state.matching(subject))
-        if any(not each.deleted for each in found):
+        schemas = list(self._state.matching(subject))
+        if any(not each.deleted for each in schemas):
             raise refusals.not_permitted("Cannot import since found existing subjects")
-        for each in found:
-            if self._state.referring(each):
-                raise refusals.referenced(each.subject, each.version)
-        return [SchemaRecord(each.key, None) for each in found]
+        for schema in schemas:
+            if self._state.referring(schema):
+                raise refusals.referenced(schema.subject, schema.version)
+        return [SchemaRecord(each.key, None) for each in schemas]
 
     def delete_mode(self, subject: str | None, *, recursive: bool) -> RegistryChange:
         """Answers with the former mode. Raises `RegistryRefusal`."""
@@ -500,22 +514,22 @@ class RegistryChanges:
             for each in modes
             if each is not None and each != subject and name.is_context and SubjectName.of(each).context == name.context
         ]
-        records = [SchemaRecord(StoredKey(StoredKind.MODE, each), None) for each in [subject, *within * recursive]]
+        records = [SchemaRecord(StoredKey(StoredKind.MODE, name), None) for name in [subject, *within * recursive]]
         former = modes.get(subject) or (self._state.mode(None) if subject is None else None)
         return RegistryChange({} if former is None else {"mode": former}, records)
 
 
-def _meant(given: GivenSchema, alive: Sequence[RegisteredSchema]) -> Sequence[RegisteredSchema]:
+def _meant(submitted: GivenSchema, alive: Sequence[RegisteredSchema]) -> Sequence[RegisteredSchema]:
     """Returns the versions of which a schema to be registered may be one."""
-    if given.version <= 0:
-        return alive if given.version == 0 else alive[-1:]
-    return [each for each in alive if (each.version, each.id) == (given.version, given.id)]
+    if submitted.version <= 0:
+        return alive if submitted.version == 0 else alive[-1:]
+    return [schema for schema in alive if (schema.version, schema.id) == (submitted.version, submitted.id)]
 
 
-def _tags_of(given: list[JsonObject] | None) -> dict[Place, list[str]]:
+def _tags_of(entries: list[JsonObject] | None) -> dict[Place, list[str]]:
     """Raises `KeyError`, `TypeError`."""
-    found: dict[Place, list[str]] = {}
-    for each in given or ():
-        entity = each["schemaEntity"]
-        found.setdefault((entity["entityType"], entity["entityPath"].removeprefix(".")), []).extend(each["tags"])
-    return found
+    tags: dict[Place, list[str]] = {}
+    for entry in entries or ():
+        entity = entry["schemaEntity"]
+        tags.setdefault((entity["entityType"], entity["entityPath"].removeprefix(".")), []).extend(entry["tags"])
+    return tags

@@ -104,20 +104,20 @@ def compatibility_problems(
     direction = level.removesuffix("_TRANSITIVE")
     if direction == "NONE":
         return []
-    for each in reversed(older if level != direction else older[-1:]):
-        if each.kind != kind:
+    for former in reversed(older if level != direction else older[-1:]):
+        if former.kind != kind:
             return ["Incompatible because of different schema type"]
-        old = parse(each)
-        found: list[str] = []
+        old = parse(former)
+        problems: list[str] = []
         if direction in ("FORWARD", "FULL"):
-            found += _named(old.problems_reading(new, lenient=lenient), "old", "new")
+            problems += _named(old.problems_reading(new, lenient=lenient), "old", "new")
         if direction in ("BACKWARD", "FULL"):
-            found += _named(new.problems_reading(old, lenient=lenient), "new", "old")
-        if found:
+            problems += _named(new.problems_reading(old, lenient=lenient), "new", "old")
+        if problems:
             shown = old.text if len(old.text) <= _SHOWN else f"<truncated> {old.text[:_SHOWN]}..."
-            return [*found, f"{{oldSchemaVersion: {each.version}}}", f"{{oldSchema: '{shown}'}}"]
+            return [*problems, f"{{oldSchemaVersion: {former.version}}}", f"{{oldSchema: '{shown}'}}"]
     return []
 
 
 def _named(problems: list[str], reader: str, writer: str) -> list[str]:
-    return [each.replace("%s", reader, 1).replace("%s", writer, 1) for each in problems]
+    return [problem.replace("%s", reader, 1).replace("%s", writer, 1) for problem in problems]

@@ -59,9 +59,9 @@ def json_incompatibilities(reader: JsonShape, writer: JsonShape, allowed: frozen
     wrong: set[Pair] = set()
     while True:
         comparison = _JsonComparison(wrong, allowed)
-        found = comparison.differences(reader, writer)
+        differences = comparison.differences(reader, writer)
         if not comparison.assumed or comparison.wrong <= wrong:
-            return [_told(kind, path) for kind, path in found]
+            return [_told(kind, path) for kind, path in differences]
         wrong = comparison.wrong
 
 
@@ -82,18 +82,20 @@ class _JsonComparison:
 
     @property
     def wrong(self) -> set[Pair]:
-        return {pair for pair, found in self._found.items() if found}
+        return {pair for pair, differences in self._found.items() if differences}
 
     def differences(self, new: JsonShape, old: JsonShape) -> list[Difference]:
         """Returns the reasons against the pair. Paths begin at the pair."""
         if (new, old) not in self._found:
             self._found[new, old] = None
-            self._found[new, old] = [each for each in self._compare(new, old) if each[0] not in self._allowed]
-        found = self._found[new, old]
-        if found is None:
+            self._found[new, old] = [
+                difference for difference in self._compare(new, old) if difference[0] not in self._allowed
+            ]
+        known = self._found[new, old]
+        if known is None:
             self.assumed = True
             return [("TYPE_CHANGED", ())] if (new, old) in self._known_wrong else []
-        return found
+        return known
 
     def _within(self, path: Path, new: JsonShape, old: JsonShape) -> Iterator[Difference]:
         for kind, further in self.differences(new, old):
@@ -105,7 +107,7 @@ class _JsonComparison:
         elif self._is_part(new, old):
             return
         elif new.kind != old.kind:
-            as_bytes = all(each.source.get("connect.type") == "bytes" for each in (new, old))
+            as_bytes = all(shape.source.get("connect.type") == "bytes" for shape in (new, old))
             if new.kind != "any" and old.kind != "none" and not as_bytes:
                 yield "TYPE_CHANGED", ()
         elif new.kind == "not":
@@ -129,7 +131,7 @@ class _JsonComparison:
 
     def _one(self, new: Sequence[JsonShape], old: Sequence[JsonShape]) -> bool:
         """Returns True if one of the pairs is compatible."""
-        return any(not self.differences(each, other) for each in new for other in old)
+        return any(not self.differences(shape, other) for shape in new for other in old)
 
     def _combined(self, new: JsonShape, old: JsonShape) -> Iterator[Difference]:
         single, was_single = len(new.parts) == 1, len(old.parts) == 1
@@ -141,7 +143,7 @@ class _JsonComparison:
             yield "PRODUCT_TYPE_EXTENDED", ()
         elif len(new.parts) < len(old.parts) and old.kind in _CHOICES:
             yield "SUM_TYPE_NARROWED", ()
-        fitting = [[at for at, each in enumerate(new.parts) if not self.differences(each, one)] for one in old.parts]
+        fitting = [[at for at, each in enumerate(new.parts) if not self.differences(each, part)] for part in old.parts]
         if _most_pairs(fitting) < min(len(new.parts), len(old.parts)):
             yield "COMBINED_TYPE_SUBSCHEMAS_CHANGED", ()
 
@@ -165,7 +167,7 @@ class _JsonComparison:
     def _object(self, new: JsonShape, old: JsonShape) -> Iterator[Difference]:
         properties, before = new.source.get("properties") or {}, old.source.get("properties") or {}
         required, was_required = _required(new), _required(old)
-        for name in [each for each in properties if each in before]:
+        for name in [name for name in properties if name in before]:
             if name in required and name not in was_required and not _has_default(properties[name]):
                 yield "REQUIRED_ATTRIBUTE_ADDED", ("required", name)
         for name in sorted({**properties, **before}):
@@ -197,9 +199,9 @@ class _JsonComparison:
 
     def _covered(self, path: Path, new: JsonShape, old: JsonShape, change: str) -> Iterator[Difference]:
         """Compares a named part with what the other schema says about parts that it does not name."""
-        found = list(self._within(path, new, old))
-        yield from found
-        if found:
+        differences = list(self._within(path, new, old))
+        yield from differences
+        if differences:
             yield f"{change}_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", path
 
     def _removed(self, path: Path, schema: JsonShape, present: JsonShape, what: str) -> Iterator[Difference]:
@@ -250,11 +252,11 @@ class _JsonComparison:
     # -- arrays -------------------------------------------------------------------------------------------------------
 
     def _array(self, new: JsonShape, old: JsonShape) -> Iterator[Difference]:
-        (items, each), (former_items, former) = _items(new), _items(old)
-        if each is not None and former is None:
+        (items, item_shape), (former_items, former) = _items(new), _items(old)
+        if item_shape is not None and former is None:
             yield "SCHEMA_ADDED", ("items",)
-        elif each is not None and former is not None:
-            yield from self._within(("items",), new.part(each), old.part(former))
+        elif item_shape is not None and former is not None:
+            yield from self._within(("items",), new.part(item_shape), old.part(former))
         for at in range(max(len(items), len(former_items))):
             path = ("items", str(at))
             if at >= len(items):
@@ -273,8 +275,8 @@ def _values(kind: str, new: Mapping[str, Any], old: Mapping[str, Any]) -> Iterat
     if kind == "const":
         if new["const"] != old["const"]:
             yield "ENUM_ARRAY_CHANGED", ("const",)
-    elif any(each not in new["enum"] for each in old["enum"]):
-        narrowed = all(each in old["enum"] for each in new["enum"])
+    elif any(value not in new["enum"] for value in old["enum"]):
+        narrowed = all(value in old["enum"] for value in new["enum"])
         yield f"ENUM_ARRAY_{'NARROWED' if narrowed else 'CHANGED'}", ("enum",)
 
 
@@ -293,8 +295,8 @@ def _number(value: Any) -> Decimal | None:
 
 
 def _required(shape: JsonShape) -> Sequence[str]:
-    found = shape.source.get("required")
-    return found if isinstance(found, list) else ()
+    required = shape.source.get("required")
+    return required if isinstance(required, list) else ()
 
 
 def _has_default(schema: Any) -> bool:
@@ -303,9 +305,9 @@ def _has_default(schema: Any) -> bool:
 
 def _dependencies(source: Mapping[str, Any]) -> dict[str, Any]:
     return {
-        name: each
+        name: value
         for keyword in ("dependencies", "dependentRequired", "dependentSchemas")
-        for name, each in (source.get(keyword) or {}).items()
+        for name, value in (source.get(keyword) or {}).items()
     }
 
 
@@ -359,18 +361,18 @@ def _matches(pattern: str, name: str) -> bool:
 
 def _most_pairs(fitting: Sequence[Sequence[int]]) -> int:
     """Returns how many can have one of their fitting partners, each partner being given once (Kuhn's algorithm)."""
-    given: dict[int, int] = {}
+    pairs: dict[int, int] = {}
 
     def place(one: int, tried: set[int]) -> bool:
         for partner in fitting[one]:
             if partner not in tried:
                 tried.add(partner)
-                if partner not in given or place(given[partner], tried):
-                    given[partner] = one
+                if partner not in pairs or place(pairs[partner], tried):
+                    pairs[partner] = one
                     return True
         return False
 
-    return sum(place(one, set()) for one in range(len(fitting)))
+    return sum(place(index, set()) for index in range(len(fitting)))
 
 
 def _constant(name: str) -> str:
@@ -404,7 +406,9 @@ class ParsedJsonSchema(ParsedSchema):
         """Raises `SchemaError`."""
         self._schema = _read(text)
         self.text = write_json(self._schema, COMPACT)
-        self._document = json_documents(self._schema, {name: _read(each) for name, each in references.items()})
+        self._document = json_documents(
+            self._schema, {name: _read(reference) for name, reference in references.items()}
+        )
         if new:
             self._document.check()
 

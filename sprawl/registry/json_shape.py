@@ -66,7 +66,7 @@ class JsonDocument:
         self._others = others
         self._shapes: dict[int, JsonShape] = {}
         """By the identity of the schema, so that schemas may contain themselves."""
-        self._named = {name: each for each in _schemas_in(root) for name in _names_of(each)}
+        self._named = {name: schema for schema in _schemas_in(root) for name in _names_of(schema)}
         draft = root.get("$schema", "") if isinstance(root, dict) else ""
         self.is_recent = isinstance(draft, str) and ("2019-09" in draft or "2020-12" in draft)
         """True for drafts with `unevaluatedProperties`."""
@@ -79,40 +79,40 @@ class JsonDocument:
             raise SchemaError(f"a schema is an object, true or false, not {schema!r:.80}")
         if id(schema) not in self._shapes:
             reference = schema.get("$ref")
-            found = self._shape(schema) if reference is None else self._referred(reference, 0)
-            self._shapes[id(schema)] = found
+            resolved = self._shape(schema) if reference is None else self._referred(reference, 0)
+            self._shapes[id(schema)] = resolved
         return self._shapes[id(schema)]
 
     def check(self) -> None:
         """Looks at all parts of the schema. Raises `SchemaError`."""
-        for each in _schemas_in(self.root):
-            self.shape(each)
+        for schema in _schemas_in(self.root):
+            self.shape(schema)
 
     def _shape(self, schema: Mapping[str, Any]) -> JsonShape:
-        found = [JsonShape(each, schema, (), self) for each in ("enum", "const") if each in schema]
+        shapes = [JsonShape(keyword, schema, (), self) for keyword in ("enum", "const") if keyword in schema]
         for name in _COMBINED:
             if name in schema:
-                parts = [self.shape(each) for each in _distinct(schema[name], name)]
-                found.append(JsonShape(name, schema, parts, self))
+                parts = [self.shape(part) for part in _distinct(schema[name], name)]
+                shapes.append(JsonShape(name, schema, parts, self))
         if "not" in schema:
-            found.append(JsonShape("not", schema, [self.shape(schema["not"])], self))
+            shapes.append(JsonShape("not", schema, [self.shape(schema["not"])], self))
         if "if" in schema:
-            found.append(JsonShape("conditional", schema, (), self))
-        found += self._typed(schema)
-        if len(found) == 1:
-            return found[0]
-        return JsonShape("allOf" if found else "any", schema, found, self)
+            shapes.append(JsonShape("conditional", schema, (), self))
+        shapes += self._typed(schema)
+        if len(shapes) == 1:
+            return shapes[0]
+        return JsonShape("allOf" if shapes else "any", schema, shapes, self)
 
     def _typed(self, schema: Mapping[str, Any]) -> list[JsonShape]:
         named = schema.get("type")
         if named is None:
-            kinds = [kind for kind, keywords in _OF_TYPE.items() if any(each in schema for each in keywords)]
-            return [JsonShape(each, schema, (), self) for each in kinds]
+            kinds = [kind for kind, keywords in _OF_TYPE.items() if any(keyword in schema for keyword in keywords)]
+            return [JsonShape(kind, schema, (), self) for kind in kinds]
         kinds = named if isinstance(named, list) else [named]
         for each in kinds:
             if each not in _TYPES:
                 raise SchemaError(f"unknown type: [{each}]")
-        parts = [JsonShape("number" if each == "integer" else each, schema, (), self) for each in kinds]
+        parts = [JsonShape("number" if kind == "integer" else kind, schema, (), self) for kind in kinds]
         return parts if len(parts) == 1 else [JsonShape("anyOf", schema, parts, self)]
 
     def _referred(self, reference: Any, depth: int) -> JsonShape:
@@ -128,14 +128,14 @@ class JsonDocument:
         address, fragment = urldefrag(reference)
         if reference in self._named:
             return self, self._named[reference]
-        document, found = self, self.root
+        document, target = self, self.root
         if address in self._named:
-            found = self._named[address]
+            target = self._named[address]
         elif address:
             other = self._others(address)
             if other is None:
                 raise SchemaError(f"$ref {reference}: register the schema, and name it in `references` as {address}")
-            document, found = other, other.root
+            document, target = other, other.root
         if fragment and not fragment.startswith("/"):
             if f"#{fragment}" not in document._named:
                 raise SchemaError(f"$ref {reference} leads to no schema")
@@ -143,10 +143,10 @@ class JsonDocument:
         for step in fragment.split("/")[1:]:
             name = unquote(step).replace("~1", "/").replace("~0", "~")
             try:
-                found = found[int(name)] if isinstance(found, list) else found[name]
+                target = target[int(name)] if isinstance(target, list) else target[name]
             except (KeyError, IndexError, ValueError, TypeError):
                 raise SchemaError(f"$ref {reference} leads to no schema") from None
-        return document, found
+        return document, target
 
 
 def json_documents(root: Any, references: Mapping[str, Any]) -> JsonDocument:
@@ -155,11 +155,11 @@ def json_documents(root: Any, references: Mapping[str, Any]) -> JsonDocument:
 
     def find(name: str) -> JsonDocument | None:
         """A reference may name a schema by its `$id`, or relative to the one of the schema that refers to it."""
-        names = [each for each in others if each == name or each.rpartition("/")[2] == name.rpartition("/")[2]]
-        return others[min(names, key=lambda each: each != name)] if names else None
+        names = [other for other in others if other == name or other.rpartition("/")[2] == name.rpartition("/")[2]]
+        return others[min(names, key=lambda other: other != name)] if names else None
 
-    for name, each in references.items():
-        others[name] = JsonDocument(each, find)
+    for name, reference in references.items():
+        others[name] = JsonDocument(reference, find)
     return JsonDocument(root, find)
 
 
@@ -178,23 +178,25 @@ def _schemas_in(root: Any) -> Iterator[dict[str, Any]]:
     """Yields a schema and all schemas within it. Raises `SchemaError`."""
     left = [root]
     while left:
-        each = left.pop()
-        if isinstance(each, bool):
+        current = left.pop()
+        if isinstance(current, bool):
             continue
-        if not isinstance(each, dict):
-            raise SchemaError(f"a schema is an object, true or false, not {each!r:.80}")
+        if not isinstance(current, dict):
+            raise SchemaError(f"a schema is an object, true or false, not {current!r:.80}")
         for name, kind in _KINDS.items():
-            if name in each and not isinstance(each[name], kind):
-                raise SchemaError(f"{name} cannot be {each[name]!r:.80}")
-        yield each
-        left += [each[name] for name in (*_ONE, *_UNEVALUATED) if name in each]
+            if name in current and not isinstance(current[name], kind):
+                raise SchemaError(f"{name} cannot be {current[name]!r:.80}")
+        yield current
+        left += [current[name] for name in (*_ONE, *_UNEVALUATED) if name in current]
         for name in (*_COMBINED, "prefixItems"):
-            left += _distinct(each.get(name, []), name)
-        items = each.get("items", [])
+            left += _distinct(current.get(name, []), name)
+        items = current.get("items", [])
         left += items if isinstance(items, list) else [items]
         for name in _NAMED:
-            left += each.get(name, {}).values()
-        left += [one for one in each.get("dependencies", {}).values() if not isinstance(one, list)]
+            left += current.get(name, {}).values()
+        left += [
+            dependency for dependency in current.get("dependencies", {}).values() if not isinstance(dependency, list)
+        ]
 
 
 def _names_of(schema: Mapping[str, Any]) -> Iterator[str]:
@@ -209,4 +211,4 @@ def _names_of(schema: Mapping[str, Any]) -> Iterator[str]:
 def _distinct(schemas: Any, name: str) -> list[Any]:
     if not isinstance(schemas, list):
         raise SchemaError(f"{name} is a list of schemas, not {schemas!r:.80}")
-    return [each for number, each in enumerate(schemas) if each not in schemas[:number]]
+    return [schema for number, schema in enumerate(schemas) if schema not in schemas[:number]]

@@ -39,7 +39,7 @@ def proto_text(file: FileDescriptorProto) -> str | None:
     imports = dict.fromkeys(file.public_dependency, "public ") | dict.fromkeys(file.weak_dependency, "weak ")
     for at, name in enumerate(file.dependency):
         lines += ([""] if at == 0 else []) + [f'import {imports.get(at, "")}"{name}";']
-    options = [f"option {each};" for each in _options(file.options)]
+    options = [f"option {option};" for option in _options(file.options)]
     lines += ["", *options] if options else []
     for message in file.message_type:
         lines += ["", *_block(f"message {message.name}", _message_body(message, proto2=proto2))]
@@ -52,10 +52,10 @@ def proto_text(file: FileDescriptorProto) -> str | None:
 
 def _is_writable(messages: Sequence[DescriptorProto]) -> bool:
     return not any(
-        each.extension
-        or any(field.type == field.TYPE_GROUP for field in each.field)
-        or not _is_writable(each.nested_type)
-        for each in messages
+        message.extension
+        or any(field.type == field.TYPE_GROUP for field in message.field)
+        or not _is_writable(message.nested_type)
+        for message in messages
     )
 
 
@@ -64,8 +64,8 @@ def _has_unknown(message: Message) -> bool:
     if len(UnknownFieldSet(message)):
         return True
     parts = (value for _, value in message.ListFields())
-    found = (one for each in parts for one in (each if isinstance(each, Sequence) else [each]))
-    return any(isinstance(each, Message) and _has_unknown(each) for each in found)
+    values = (value for part in parts for value in (part if isinstance(part, Sequence) else [part]))
+    return any(isinstance(value, Message) and _has_unknown(value) for value in values)
 
 
 def _options(options: Message) -> list[str]:
@@ -81,17 +81,23 @@ def _block(head: str, body: Lines) -> Lines:
 
 
 def _message_body(message: DescriptorProto, *, proto2: bool) -> Lines:
-    yield from (f"option {each};" for each in _options(message.options))
+    yield from (f"option {option};" for option in _options(message.options))
     yield from _reserved(message.reserved_range, message.reserved_name, 1, _LAST_FIELD)
     for span in message.extension_range:
         yield f"extensions {_span(span.start, span.end - 1, _LAST_FIELD)};"
-    maps = {each.name: each for each in message.nested_type if each.options.map_entry}
+    maps = {nested.name: nested for nested in message.nested_type if nested.options.map_entry}
     for at, field in enumerate(message.field):
         if not field.HasField("oneof_index") or field.proto3_optional:
             yield _field(field, maps, proto2=proto2)
-        elif all(each.oneof_index != field.oneof_index for each in message.field[:at] if each.HasField("oneof_index")):
-            members = [each for each in message.field if each.HasField("oneof_index")]
-            body = (_field(each, maps, in_oneof=True) for each in members if each.oneof_index == field.oneof_index)
+        elif all(
+            earlier.oneof_index != field.oneof_index
+            for earlier in message.field[:at]
+            if earlier.HasField("oneof_index")
+        ):
+            members = [member for member in message.field if member.HasField("oneof_index")]
+            body = (
+                _field(member, maps, in_oneof=True) for member in members if member.oneof_index == field.oneof_index
+            )
             yield from _block(f"oneof {message.oneof_decl[field.oneof_index].name}", body)
     for nested in message.nested_type:
         if not nested.options.map_entry:
@@ -132,11 +138,11 @@ def _type(field: FieldDescriptorProto) -> str:
 def json_name_of(name: str) -> str:
     """Returns the name that a field has in JSON unless its source gives it another one."""
     first, *others = name.split("_")
-    return first + "".join(each[:1].upper() + each[1:] for each in others)
+    return first + "".join(word[:1].upper() + word[1:] for word in others)
 
 
 def _enum_body(enum: EnumDescriptorProto) -> Lines:
-    yield from (f"option {each};" for each in _options(enum.options))
+    yield from (f"option {option};" for option in _options(enum.options))
     yield from _reserved(enum.reserved_range, enum.reserved_name, 0, _LAST_ENUM)
     for value in enum.value:
         yield f"{value.name} = {value.number}{_bracketed(_options(value.options))};"
@@ -150,9 +156,9 @@ def _reserved(
 ) -> Lines:
     """`beyond`: distance from the last number of a span to its `end`."""
     if spans:
-        yield f"reserved {', '.join(_span(each.start, each.end - beyond, last) for each in spans)};"
+        yield f"reserved {', '.join(_span(span.start, span.end - beyond, last) for span in spans)};"
     if names:
-        quoted = ", ".join(f'"{each}"' for each in names)
+        quoted = ", ".join(f'"{name}"' for name in names)
         yield f"reserved {quoted};"
 
 
@@ -161,7 +167,7 @@ def _span(start: int, end: int, last: int) -> str:
 
 
 def _methods(service: ServiceDescriptorProto) -> Lines:
-    for each in service.method:
-        asked = f"{'stream ' if each.client_streaming else ''}{each.input_type}"
-        answer = f"{'stream ' if each.server_streaming else ''}{each.output_type}"
-        yield f"rpc {each.name} ({asked}) returns ({answer});"
+    for method in service.method:
+        argument = f"{'stream ' if method.client_streaming else ''}{method.input_type}"
+        answer = f"{'stream ' if method.server_streaming else ''}{method.output_type}"
+        yield f"rpc {method.name} ({argument}) returns ({answer});"

@@ -52,11 +52,11 @@ Difference = tuple[str, Path]
 
 def protobuf_incompatibilities(reader: FileDescriptor, writer: FileDescriptor) -> list[str]:
     """`%s` stands for the reading schema, and then for the writing one."""
-    found = []
+    problems = []
     for kind, path in _ProtobufComparison(reader, writer).differences():
         text = _TOLD.get(kind, _OTHERWISE).format(path="#/" + "/".join(path))
-        found.append(f'{{errorType:"{kind}", description:"{text}"}}')
-    return found
+        problems.append(f'{{errorType:"{kind}", description:"{text}"}}')
+    return problems
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,9 +101,9 @@ class _ProtobufComparison:
                 place = (*path, field.oneof, str(number)) if field.oneof else (*path, str(number))
                 yield from self._field(field, before, place)
             elif field is None and before is not None and before.oneof:
-                members = [each for each, one in former.items() if one.oneof == before.oneof]
-                left = any(each.oneof == before.oneof for each in fields.values())
-                if left or any(each in fields for each in members):
+                members = [number for number, former_field in former.items() if former_field.oneof == before.oneof]
+                left = any(field.oneof == before.oneof for field in fields.values())
+                if left or any(member in fields for member in members):
                     yield "ONEOF_FIELD_REMOVED", (*path, before.oneof, str(number))
             elif (field or before).label == FieldDescriptorProto.LABEL_REQUIRED:  # type: ignore[union-attr]
                 yield f"REQUIRED_FIELD_{'ADDED' if before is None else 'REMOVED'}", (*path, str(number))
@@ -117,7 +117,7 @@ class _ProtobufComparison:
             yield from self._named(new.type.message_type, old.type.message_type, path)
         elif kind == "map":
             for name in ("key", "value"):
-                part, former = (each.type.message_type.fields_by_name[name] for each in (new, old))
+                part, former = (version.type.message_type.fields_by_name[name] for version in (new, old))
                 yield from self._field(_MessageField(part, None, ""), _MessageField(former, None, ""), path)
         elif _GROUP_OF[new.type.type] != _GROUP_OF[old.type.type]:
             yield "FIELD_SCALAR_KIND_CHANGED", path
@@ -130,9 +130,9 @@ class _ProtobufComparison:
         if name != _local_name(old):
             yield "FIELD_NAMED_TYPE_CHANGED", path
         elif new.file is not self._new or old.file is not self._old:
-            found = list(self._message(new, old, tuple(name.split("."))))
-            yield from found
-            if found:
+            problems = list(self._message(new, old, tuple(name.split("."))))
+            yield from problems
+            if problems:
                 yield "FIELD_NAMED_TYPE_CHANGED", path
 
 
@@ -143,8 +143,8 @@ def _joined(new: Mapping[int, _MessageField], old: Mapping[int, _MessageField], 
         if field.oneof and number in old:
             members[field.oneof].append(number)
     for name, numbers in members.items():
-        alone = [each for each in numbers if not old[each].oneof]
-        if len(alone) + len({old[each].oneof for each in numbers} - {""}) > 1:
+        alone = [number for number in numbers if not old[number].oneof]
+        if len(alone) + len({old[number].oneof for number in numbers} - {""}) > 1:
             yield (
                 ("MULTIPLE_FIELDS_MOVED_TO_ONEOF" if len(alone) > 1 else "FIELD_MOVED_TO_EXISTING_ONEOF"),
                 (*path, name),
@@ -155,13 +155,13 @@ def _fields(message: Descriptor) -> dict[int, _MessageField]:
     written = DescriptorProto()
     message.CopyToProto(written)
     types: Mapping[int, FieldDescriptor] = message.fields_by_number
-    found = {}
-    for each in written.field:
-        bare = each.label == each.LABEL_OPTIONAL and not types[each.number].has_presence
-        in_oneof = each.HasField("oneof_index") and not each.proto3_optional
-        oneof = written.oneof_decl[each.oneof_index].name if in_oneof else ""
-        found[each.number] = _MessageField(types[each.number], None if bare else each.label, oneof)
-    return found
+    fields = {}
+    for declared in written.field:
+        bare = declared.label == declared.LABEL_OPTIONAL and not types[declared.number].has_presence
+        in_oneof = declared.HasField("oneof_index") and not declared.proto3_optional
+        oneof = written.oneof_decl[declared.oneof_index].name if in_oneof else ""
+        fields[declared.number] = _MessageField(types[declared.number], None if bare else declared.label, oneof)
+    return fields
 
 
 def _kind(field: FieldDescriptor) -> str:
@@ -178,17 +178,17 @@ def _local_name(message: Descriptor) -> str:
 class ParsedProtobuf(ParsedSchema):
     def __init__(self, text: str, references: Mapping[str, str], *, new: bool) -> None:
         """Raises `SchemaError`."""
-        given = descriptor_in(text)
-        if new and given is None:
+        descriptor = descriptor_in(text)
+        if new and descriptor is None:
             parse_proto("", text, strict=True)
         files = ProtoFiles(text, references, incomplete=True)
         self._file = files.main
         self._missing = sorted(files.missing.values())
         self._descriptor = FileDescriptorProto()
         self._file.CopyToProto(self._descriptor)
-        imports = [each for each in self._descriptor.dependency if each not in files.missing]
+        imports = [dependency for dependency in self._descriptor.dependency if dependency not in files.missing]
         self._descriptor.dependency[:] = imports  # the made files come last, so that numbers of others stay
-        self.text = f"{text.strip()}\n" if given is None else proto_text(given) or text
+        self.text = f"{text.strip()}\n" if descriptor is None else proto_text(descriptor) or text
 
     def normalized(self) -> str:
         """Sorts imports and fields. Custom options, default values and others are known by the source alone, which
@@ -198,7 +198,11 @@ class ParsedProtobuf(ParsedSchema):
         return proto_text(_sorted(self._descriptor)) or self.text
 
     def fields(self) -> Iterable[str]:
-        return [each.name for each in self._descriptor.message_type[0].field] if self._descriptor.message_type else ()
+        return (
+            [declared.name for declared in self._descriptor.message_type[0].field]
+            if self._descriptor.message_type
+            else ()
+        )
 
     def missing_types(self) -> Sequence[str]:
         return self._missing
@@ -219,28 +223,28 @@ class ParsedProtobuf(ParsedSchema):
 
 
 def _sorted(file: FileDescriptorProto) -> FileDescriptorProto:
-    found = FileDescriptorProto()
-    found.CopyFrom(file)
+    ordered = FileDescriptorProto()
+    ordered.CopyFrom(file)
     public = {file.dependency[number] for number in file.public_dependency}
-    found.dependency.sort()
-    found.public_dependency[:] = [number for number, name in enumerate(found.dependency) if name in public]
-    for _, message in all_messages("", found.message_type):
-        message.field.sort(key=lambda each: each.number)
-    return found
+    ordered.dependency.sort()
+    ordered.public_dependency[:] = [number for number, name in enumerate(ordered.dependency) if name in public]
+    for _, message in all_messages("", ordered.message_type):
+        message.field.sort(key=lambda declared: declared.number)
+    return ordered
 
 
 def _meaning(file: FileDescriptorProto) -> FileDescriptorProto:
     """Returns a copy without what changes no message, and without names in JSON that are the usual ones."""
-    found = FileDescriptorProto()
-    found.CopyFrom(file)
-    del found.service[:]
-    for _, message in all_messages("", found.message_type):
+    meaning = FileDescriptorProto()
+    meaning.CopyFrom(file)
+    del meaning.service[:]
+    for _, message in all_messages("", meaning.message_type):
         del message.reserved_range[:], message.reserved_name[:], message.extension_range[:]
-        for each in message.field:
-            if each.json_name == json_name_of(each.name):
-                each.ClearField("json_name")
+        for declared in message.field:
+            if declared.json_name == json_name_of(declared.name):
+                declared.ClearField("json_name")
         for enum in message.enum_type:
             del enum.reserved_range[:], enum.reserved_name[:]
-    for enum in found.enum_type:
+    for enum in meaning.enum_type:
         del enum.reserved_range[:], enum.reserved_name[:]
-    return found
+    return meaning

@@ -128,44 +128,44 @@ class RegistryApi:
             if path.startswith("/contexts/"):
                 path, query = _within_context(path, query)
             route, parts = _route_of(request.method, path)
-            found = route.do(self, RestCall(access, parts, query, _body(request.body)))
+            result = route.do(self, RestCall(access, parts, query, _body(request.body)))
         except RegistryRefusal as refusal:
             return RestAnswer(refusal.status, {"error_code": refusal.code, "message": refusal.message})
         except (KeyError, TypeError, AttributeError, ValueError, RecursionError) as problem:
             return RestAnswer(422, {"error_code": 422, "message": f"the request cannot be understood: {problem!r}"})
         records: Sequence[SchemaRecord] = ()
-        if isinstance(found, RegistryChange):
-            found, records = found.answer, found.records
-        return RestAnswer(204 if found is None else 200, found, records)
+        if isinstance(result, RegistryChange):
+            result, records = result.answer, result.records
+        return RestAnswer(204 if result is None else 200, result, records)
 
     # -- subjects -----------------------------------------------------------------------------------------------------
 
     @_route("GET", "/subjects")
     def list_subjects(self, call: RestCall) -> Any:
         prefix = (call.query.get("subjectPrefix") or [EVERY_CONTEXT])[0]
-        found = []
+        subjects = []
         for subject in sorted(self._state.subjects):
-            gone = all(each.deleted for each in self._state.subjects[subject].values())
+            gone = all(schema.deleted for schema in self._state.subjects[subject].values())
             wanted = gone if call.flag("deletedOnly") else not gone or call.flag("deleted")
             if wanted and _has_prefix(subject, prefix) and call.access.allows(Operation.DESCRIBE, subject):
-                found.append(subject)
-        return call.page(found)
+                subjects.append(subject)
+        return call.page(subjects)
 
     @_route("POST", "/subjects/{subject}")
     def look_up(self, call: RestCall) -> Any:
         subject = self._subject(call, Operation.DESCRIBE)
-        given = _given(call)
+        submitted = _given(call)
         with_deleted = call.flag("deleted")
-        for each in self._in_contexts(subject):
+        for qualified in self._in_contexts(subject):
             try:
-                normalize = self._normalizes(call, each)
-                found = self._changes.look_up(each, given, normalize=normalize, with_deleted=with_deleted)
+                normalize = self._normalizes(call, qualified)
+                registered = self._changes.look_up(qualified, submitted, normalize=normalize, with_deleted=with_deleted)
             except RegistryRefusal:
-                if each == subject:
+                if qualified == subject:
                     raise
                 continue
-            if found is not None:
-                return _without(self._shown(found, call), *_OF_READERS)
+            if registered is not None:
+                return _without(self._shown(registered, call), *_OF_READERS)
         self._must_exist(subject, with_deleted=call.flag("deleted"))
         raise refusals.no_schema()
 
@@ -177,9 +177,9 @@ class RegistryApi:
     def newest_with_metadata(self, call: RestCall) -> Any:
         subject = self._subject(call, Operation.DESCRIBE)
         wanted = dict(zip(call.query.get("key", []), call.query.get("value", []), strict=False)).items()
-        for each in reversed(self._state.versions(subject, with_deleted=call.flag("deleted"))):
-            if each.metadata is not None and wanted <= (each.metadata.get("properties") or {}).items():
-                return self._shown(each, call)
+        for schema in reversed(self._state.versions(subject, with_deleted=call.flag("deleted"))):
+            if schema.metadata is not None and wanted <= (schema.metadata.get("properties") or {}).items():
+                return self._shown(schema, call)
         self._must_exist(subject, with_deleted=call.flag("deleted"))
         raise refusals.no_schema()
 
@@ -191,11 +191,11 @@ class RegistryApi:
         only_deleted, negative = call.flag("deletedOnly"), call.flag("deletedAsNegative")
         with_deleted = call.flag("deleted") or only_deleted
         self._must_exist(subject, with_deleted=with_deleted)
-        found = self._state.versions(subject, with_deleted=with_deleted or negative)
+        schemas = self._state.versions(subject, with_deleted=with_deleted or negative)
         numbers = (
-            -each.version if negative and each.deleted else each.version
-            for each in found
-            if negative or each.deleted or not only_deleted
+            -schema.version if negative and schema.deleted else schema.version
+            for schema in schemas
+            if negative or schema.deleted or not only_deleted
         )
         return call.page(numbers)
 
@@ -221,7 +221,7 @@ class RegistryApi:
     @_route("GET", "/subjects/{subject}/versions/{version}/referencedby")
     def referring(self, call: RestCall) -> Any:
         referring = self._state.referring(self._version_of(call, with_deleted=True))
-        return call.page(sorted({each.id for each in referring if call.flag("deleted") or not each.deleted}))
+        return call.page(sorted({schema.id for schema in referring if call.flag("deleted") or not schema.deleted}))
 
     @_route("POST", "/subjects/{subject}/versions/{version}/tags")
     def change_tags(self, call: RestCall) -> Any:
@@ -239,9 +239,11 @@ class RegistryApi:
             rules = without_rules(rules, body.get("rulesToRemove") or [])
         metadata = body.get("metadata") or old.metadata
         version = int(body.get("newVersion") or LATEST)
-        given = GivenSchema(old.kind, old.text, old.references, metadata_of(metadata), rules_of(rules), version=version)
-        given = given.tagged(body.get("tagsToAdd"), body.get("tagsToRemove"))
-        made = self._changes.register(subject, given, normalize=False)
+        submitted = GivenSchema(
+            old.kind, old.text, old.references, metadata_of(metadata), rules_of(rules), version=version
+        )
+        submitted = submitted.tagged(body.get("tagsToAdd"), body.get("tagsToRemove"))
+        made = self._changes.register(subject, submitted, normalize=False)
         return RegistryChange(self._shown(made.answer, call), made.records)
 
     @_route("DELETE", "/subjects/{subject}/versions/{version}")
@@ -259,51 +261,51 @@ class RegistryApi:
     @_route("POST", "/compatibility/subjects/{subject}/versions/{version}")
     def test_one(self, call: RestCall) -> Any:
         subject, version = self._subject(call, Operation.DESCRIBE), _version(call.path["version"])
-        found = self._changes.version(subject, version, with_deleted=False)
-        if found is None and version != LATEST:
+        registered = self._changes.version(subject, version, with_deleted=False)
+        if registered is None and version != LATEST:
             raise refusals.no_version(version)
-        return self._test(call, subject, [] if found is None else [found])
+        return self._test(call, subject, [] if registered is None else [registered])
 
     def _test(self, call: RestCall, subject: str, older: Sequence[RegisteredSchema]) -> Any:
         verbose = call.flag("verbose")
         try:
             normalize = self._normalizes(call, subject)
             strict = self._state.config(subject).get("validateNewSchemas") is not False
-            parsed, given = self._changes.parsed(subject, _given(call), normalize=normalize, new=strict)
+            parsed, submitted = self._changes.parsed(subject, _given(call), normalize=normalize, new=strict)
         except RegistryRefusal as refusal:
             if not verbose:
                 raise
             return {"is_compatible": False, "messages": [refusal.message]}
-        problems = self._changes.problems(subject, given, parsed, older)
+        problems = self._changes.problems(subject, submitted, parsed, older)
         return {"is_compatible": not problems} | ({"messages": problems} if verbose else {})
 
     # -- schemas ------------------------------------------------------------------------------------------------------
 
     @_route("GET", "/schemas")
     def list_schemas(self, call: RestCall) -> Any:
-        found: list[RegisteredSchema] = []
+        schemas: list[RegisteredSchema] = []
         prefix, rule = call.text("subjectPrefix"), call.text("ruleType")
         aliases = self._aliases() if call.flag("aliases") else {}
         for subject in sorted(self._state.subjects):
-            named = any(_has_prefix(each, prefix) for each in (subject, *aliases.get(subject, ())))
+            named = any(_has_prefix(name, prefix) for name in (subject, *aliases.get(subject, ())))
             if named and call.access.allows(Operation.DESCRIBE, subject):
                 versions = self._state.versions(subject, with_deleted=call.flag("deleted"))
-                found += versions[-1:] if call.flag("latestOnly") else versions
+                schemas += versions[-1:] if call.flag("latestOnly") else versions
         if rule:
-            found = [each for each in found if rule in rule_types(each.rules)]
+            schemas = [schema for schema in schemas if rule in rule_types(schema.rules)]
         return [
-            self._shown(each, call) | ({"aliases": aliases[each.subject]} if each.subject in aliases else {})
-            for each in call.page(found, _MOST_SCHEMAS)
+            self._shown(schema, call) | ({"aliases": aliases[schema.subject]} if schema.subject in aliases else {})
+            for schema in call.page(schemas, _MOST_SCHEMAS)
         ]
 
     def _aliases(self) -> dict[str, list[str]]:
         """Returns the other names of subjects."""
-        found: dict[str, list[str]] = {}
-        for subject in sorted(each for each in self._state.configs if each is not None):
+        aliases: dict[str, list[str]] = {}
+        for subject in sorted(config for config in self._state.configs if config is not None):
             target = self._aliased(subject)
             if target != subject:
-                found.setdefault(target, []).append(subject)
-        return found
+                aliases.setdefault(target, []).append(subject)
+        return aliases
 
     @_route("GET", "/schemas/types", quick=True)
     def types(self, call: RestCall) -> Any:
@@ -323,18 +325,18 @@ class RegistryApi:
 
     @_route("GET", "/schemas/ids/{id}/subjects")
     def subjects_by_id(self, call: RestCall) -> Any:
-        return call.page(dict.fromkeys(each.subject for each in self._listed_by_id(call)))
+        return call.page(dict.fromkeys(schema.subject for schema in self._listed_by_id(call)))
 
     @_route("GET", "/schemas/ids/{id}/versions")
     def versions_by_id(self, call: RestCall) -> Any:
-        return call.page({"subject": each.subject, "version": each.version} for each in self._listed_by_id(call))
+        return call.page({"subject": schema.subject, "version": schema.version} for schema in self._listed_by_id(call))
 
     @_route("GET", "/schemas/guids/{guid}", quick=True)
     def by_guid(self, call: RestCall) -> Any:
         for context, number in self._ids_of(call.path["guid"]):
-            for each in self._state.by_id(context, number):
-                if call.access.allows(Operation.DESCRIBE, each.subject):
-                    shown = self._shown(each, call)
+            for schema in self._state.by_id(context, number):
+                if call.access.allows(Operation.DESCRIBE, schema.subject):
+                    shown = self._shown(schema, call)
                     return _without(shown, "id", "subject", "version")
         raise refusals.no_schema(call.path["guid"])
 
@@ -377,8 +379,8 @@ class RegistryApi:
     @_route("PUT", "/mode")
     @_route("PUT", "/mode/{subject}")
     def set_mode(self, call: RestCall) -> Any:
-        given = call.body["mode"]
-        mode = None if given is None else str(given).upper()
+        requested = call.body["mode"]
+        mode = None if requested is None else str(requested).upper()
         return self._changes.set_mode(self._scope(call, Operation.ALTER_CONFIGS), mode, force=call.flag("force"))
 
     @_route("DELETE", "/mode")
@@ -390,7 +392,9 @@ class RegistryApi:
     @_route("GET", "/contexts")
     def contexts(self, call: RestCall) -> Any:
         prefix = call.text("contextPrefix")
-        return call.page(each for each in (DEFAULT_CONTEXT, *sorted(self._state.contexts)) if each.startswith(prefix))
+        return call.page(
+            context for context in (DEFAULT_CONTEXT, *sorted(self._state.contexts)) if context.startswith(prefix)
+        )
 
     @_route("DELETE", "/contexts/{context}")
     def delete_context(self, call: RestCall) -> Any:
@@ -404,7 +408,7 @@ class RegistryApi:
     @_route("GET", "/associations/resources/{namespace}/{name}", quick=True)
     def associations(self, call: RestCall) -> Any:
         """Serializers ask for the subject of a topic. It has the usual one unless another registry gave it one."""
-        path = {name: unquote(each) for name, each in call.path.items()}
+        path = {name: unquote(value) for name, value in call.path.items()}
         wanted = {
             "subject": path.get("subject"),
             "resourceId": path.get("id"),
@@ -415,11 +419,11 @@ class RegistryApi:
         }
         parts = call.query.get("associationType")
         return call.page(
-            _without(each, "tenant")
-            for each in self._state.associations.values()
-            if all(value in (None, _ANY, each.get(name)) for name, value in wanted.items())
-            and (parts is None or each.get("associationType") in parts)
-            and call.access.allows(Operation.DESCRIBE, each["subject"])
+            _without(association, "tenant")
+            for association in self._state.associations.values()
+            if all(value in (None, _ANY, association.get(name)) for name, value in wanted.items())
+            and (parts is None or association.get("associationType") in parts)
+            and call.access.allows(Operation.DESCRIBE, association["subject"])
         )
 
     @_route("POST", "/associations")
@@ -482,16 +486,16 @@ class RegistryApi:
         """Returns the subject, and those of its name in other contexts if it names none."""
         if SubjectName.of(subject).context != DEFAULT_CONTEXT:
             return [subject]
-        return [subject, *(str(SubjectName(each, subject)) for each in sorted(self._state.contexts))]
+        return [subject, *(str(SubjectName(context, subject)) for context in sorted(self._state.contexts))]
 
     def _version_of(self, call: RestCall, *, with_deleted: bool = False) -> RegisteredSchema:
         """Raises `RegistryRefusal`."""
         subject, version = self._subject(call, Operation.DESCRIBE), _version(call.path["version"])
         with_deleted = with_deleted or call.flag("deleted")
-        for each in self._in_contexts(subject):
-            found = self._changes.version(each, version, with_deleted=with_deleted)
-            if found is not None:
-                return found
+        for qualified in self._in_contexts(subject):
+            registered = self._changes.version(qualified, version, with_deleted=with_deleted)
+            if registered is not None:
+                return registered
         self._must_exist(subject, with_deleted=with_deleted)
         raise refusals.no_version("latest" if version == LATEST else version)
 
@@ -503,11 +507,11 @@ class RegistryApi:
         """
         number = _number(call.path["id"])
         exists = visible = False
-        for each in self._with_id(number, self._aliased(call.text("subject"))):
+        for schema in self._with_id(number, self._aliased(call.text("subject"))):
             exists = True
-            if call.access.allows(Operation.DESCRIBE, each.subject):
+            if call.access.allows(Operation.DESCRIBE, schema.subject):
                 visible = True
-                yield each
+                yield schema
         if not exists:
             raise refusals.no_schema(number)
         if not visible:
@@ -515,18 +519,18 @@ class RegistryApi:
 
     def _with_id(self, number: int, subject: str) -> Iterator[RegisteredSchema]:
         name = SubjectName.of(subject)
-        for each in [] if name.is_context else self._in_contexts(subject):
-            own = [one for one in self._state.versions(each) if one.id == number]
+        for qualified in [] if name.is_context else self._in_contexts(subject):
+            own = [schema for schema in self._state.versions(qualified) if schema.id == number]
             if own:
                 yield from own
-                others = self._state.by_id(SubjectName.of(each).context, number)
-                yield from (one for one in others if one.subject != each)
+                others = self._state.by_id(SubjectName.of(qualified).context, number)
+                yield from (schema for schema in others if schema.subject != qualified)
                 return
         if name.is_context or name.context == DEFAULT_CONTEXT:
             yield from self._state.by_id(name.context, number)
 
     def _listed_by_id(self, call: RestCall) -> Iterator[RegisteredSchema]:
-        return (each for each in self._by_id(call) if call.flag("deleted") or not each.deleted)
+        return (schema for schema in self._by_id(call) if call.flag("deleted") or not schema.deleted)
 
     def _ids_of(self, guid: str) -> list[tuple[str, int]]:
         """Returns contexts and ids of a schema. Raises `RegistryRefusal`."""
@@ -535,8 +539,8 @@ class RegistryApi:
         except ValueError:
             raise refusals.no_schema(guid) from None
         contexts = (DEFAULT_CONTEXT, *sorted(self._state.contexts))
-        found = ((each, self._state.id_of(each, wanted)) for each in contexts)
-        return [(context, number) for context, number in found if number is not None]
+        ids = ((context, self._state.id_of(context, wanted)) for context in contexts)
+        return [(context, number) for context, number in ids if number is not None]
 
     def _shown(self, schema: RegisteredSchema, call: RestCall) -> JsonObject:
         """Raises `RegistryRefusal`."""
@@ -550,7 +554,7 @@ class RegistryApi:
         if call.text("referenceFormat") == "qualified" and schema.references:
             name = SubjectName.of(schema.subject)
             details["references"] = [
-                each | {"subject": name.reference(each["subject"])} for each in details["references"]
+                reference | {"subject": name.reference(reference["subject"])} for reference in details["references"]
             ]
         if wanted:
             details["schemaTags"] = [
@@ -575,32 +579,32 @@ class _PlainText(str):
     """An answer that is a schema by itself, and not JSON about it."""
 
 
-def _without(found: JsonObject, *names: str) -> JsonObject:
-    return {name: each for name, each in found.items() if name not in names}
+def _without(fields: JsonObject, *names: str) -> JsonObject:
+    return {name: value for name, value in fields.items() if name not in names}
 
 
 def _given(call: RestCall) -> GivenSchema:
     """Returns the schema of the body. Raises `RegistryRefusal` if it refers to subjects that the user may not see."""
-    given = GivenSchema.of(call.body)
-    for each in given.references:
-        call.access.require(Operation.DESCRIBE, each.subject)
-    return given
+    submitted = GivenSchema.of(call.body)
+    for reference in submitted.references:
+        call.access.require(Operation.DESCRIBE, reference.subject)
+    return submitted
 
 
 def is_quick(request: RestRequest) -> bool:
     """Returns True if the event loop may answer the request itself, without waiting for changes in progress."""
     if request.method != "GET" or request.body or not _PARSING.isdisjoint(parse_qs(request.query)):
         return False
-    return any(each.quick and each.path.fullmatch(request.path) for each in _ROUTES if each.method == "GET")
+    return any(route.quick and route.path.fullmatch(request.path) for route in _ROUTES if route.method == "GET")
 
 
 def _route_of(method: str, path: str) -> tuple[RestRoute, dict[str, str]]:
     allowed = set()
     for route in _ROUTES:
-        found = route.path.fullmatch(path)
-        if found is not None and method in (route.method, "HEAD" if route.method == "GET" else ""):
-            return route, found.groupdict()
-        if found is not None:
+        matched = route.path.fullmatch(path)
+        if matched is not None and method in (route.method, "HEAD" if route.method == "GET" else ""):
+            return route, matched.groupdict()
+        if matched is not None:
             allowed.add(route.method)
     if allowed:
         raise RegistryRefusal(405, f"HTTP 405 Method Not Allowed: use {', '.join(sorted(allowed))}")
@@ -621,8 +625,8 @@ def _within_context(path: str, query: dict[str, list[str]]) -> tuple[str, dict[s
             rest[at] = prefix + rest[at]
     else:
         name = "subject" if rest[:2] == ["schemas", "ids"] else "subjectPrefix"
-        given = query.get(name, [""])[0]
-        query = query | {name: [given if given.startswith(":") else prefix + given]}
+        value = query.get(name, [""])[0]
+        query = query | {name: [value if value.startswith(":") else prefix + value]}
     return "/" + "/".join(rest), query
 
 
@@ -636,12 +640,12 @@ def _has_prefix(subject: str, prefix: str) -> bool:
 
 def _body(text: str) -> JsonObject:
     try:
-        found = json.loads(text, parse_float=exact_number) if text else {}
+        body = json.loads(text, parse_float=exact_number) if text else {}
     except (ValueError, RecursionError) as problem:
         raise RegistryRefusal(400, f"the body is invalid JSON: {problem}") from None
-    if not isinstance(found, dict):
+    if not isinstance(body, dict):
         raise RegistryRefusal(400, "the body must be a JSON object")
-    return found
+    return body
 
 
 def _number(text: str) -> int:

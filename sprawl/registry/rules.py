@@ -35,7 +35,9 @@ def check_rules(rules: JsonObject | None) -> None:
                 raise _invalid(f"rule {name}: Missing rule type")
             if mode not in modes:
                 raise _invalid(f"rule {name}: {group} can only be {', '.join(modes)}")
-            if mode not in _TWO_ACTIONS and any("," in (rule.get(each) or "") for each in ("onSuccess", "onFailure")):
+            if mode not in _TWO_ACTIONS and any(
+                "," in (rule.get(action) or "") for action in ("onSuccess", "onFailure")
+            ):
                 raise _invalid(f"rule {name}: Multiple actions only valid with {' and '.join(_TWO_ACTIONS)}")
 
 
@@ -45,44 +47,44 @@ def _invalid(message: str) -> RegistryRefusal:
 
 def merged_rules(*parts: JsonObject | None) -> JsonObject | None:
     """Combines rules; a later one replaces an earlier one of its name."""
-    found: JsonObject | None = None
+    merged: JsonObject | None = None
     for part in parts:
-        if part is None or found is None:
-            found = found if part is None else part
+        if part is None or merged is None:
+            merged = merged if part is None else part
             continue
         for group, rules in part.items():
             if isinstance(rules, list):
-                replaced = {each["name"] for each in rules}
-                rules = [each for each in found.get(group) or () if each["name"] not in replaced] + rules
-            found = found | {group: rules}
-    return found
+                replaced = {rule["name"] for rule in rules}
+                rules = [rule for rule in merged.get(group) or () if rule["name"] not in replaced] + rules
+            merged = merged | {group: rules}
+    return merged
 
 
 def without_rules(rules: JsonObject | None, names: list[str]) -> JsonObject | None:
     return rules and {
-        group: [each for each in some if each["name"] not in names] if isinstance(some, list) else some
+        group: [rule for rule in some if rule["name"] not in names] if isinstance(some, list) else some
         for group, some in rules.items()
     }
 
 
 def merged_metadata(*parts: JsonObject | None) -> JsonObject | None:
     """Combines metadata; the last part counts most."""
-    found: JsonObject | None = None
+    merged: JsonObject | None = None
     for part in parts:
-        if part is None or found is None:
-            found = found if part is None else part
+        if part is None or merged is None:
+            merged = merged if part is None else part
             continue
-        for name, each in part.items():
-            old = found.get(name)
-            if isinstance(each, dict):
-                found = found | {name: (old or {}) | each}
-            elif each or not old:  # names of sensitive properties
-                found = found | {name: sorted({*(old or ()), *(each or ())})}
-    return found
+        for name, value in part.items():
+            old = merged.get(name)
+            if isinstance(value, dict):
+                merged = merged | {name: (old or {}) | value}
+            elif value or not old:  # names of sensitive properties
+                merged = merged | {name: sorted({*(old or ()), *(value or ())})}
+    return merged
 
 
 def rule_types(rules: JsonObject | None) -> set[str]:
-    return {each["type"] for some in (rules or {}).values() if isinstance(some, list) for each in some}
+    return {rule["type"] for some in (rules or {}).values() if isinstance(some, list) for rule in some}
 
 
 def property_of(metadata: JsonObject | None, name: str) -> Any:
@@ -104,11 +106,11 @@ def same_metadata(given: JsonObject | None, registered: JsonObject | None, versi
 
 
 def reserved_fields(metadata: JsonObject | None) -> set[str]:
-    return {each.strip() for each in (property_of(metadata, "confluent:reserved") or "").split(",")} - {""}
+    return {name.strip() for name in (property_of(metadata, "confluent:reserved") or "").split(",")} - {""}
 
 
 def _without_version(metadata: JsonObject | None) -> JsonObject | None:
     if metadata is None or property_of(metadata, VERSION) is None:
         return metadata or None
-    properties = {name: each for name, each in metadata["properties"].items() if name != VERSION}
-    return {name: each for name, each in (metadata | {"properties": properties}).items() if each} or None
+    properties = {name: value for name, value in metadata["properties"].items() if name != VERSION}
+    return {name: value for name, value in (metadata | {"properties": properties}).items() if value} or None

@@ -42,14 +42,14 @@ class StoredKey:
     version: int = 0
 
     def encoded(self) -> bytes:
-        found: JsonObject = {"keytype": self.kind}
+        fields: JsonObject = {"keytype": self.kind}
         if self.kind is StoredKind.CONTEXT:
-            found |= {"tenant": "default", "context": self.subject}
+            fields |= {"tenant": "default", "context": self.subject}
         elif self.subject is not None:
-            found["subject"] = self.subject
+            fields["subject"] = self.subject
         if self.kind is StoredKind.SCHEMA:
-            found["version"] = self.version
-        return _json(found | {"magic": 1 if self.kind is StoredKind.SCHEMA else 0})
+            fields["version"] = self.version
+        return _json(fields | {"magic": 1 if self.kind is StoredKind.SCHEMA else 0})
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,19 +110,19 @@ class RegisteredSchema:
 
     def details(self) -> JsonObject:
         """Returns references, metadata and rules, as far as it has them."""
-        found: JsonObject = {"references": list(map(asdict, self.references))} if self.references else {}
-        found |= {"metadata": self.metadata} if self.metadata is not None else {}
-        return found | ({"ruleSet": self.rules} if self.rules is not None else {})
+        fields: JsonObject = {"references": list(map(asdict, self.references))} if self.references else {}
+        fields |= {"metadata": self.metadata} if self.metadata is not None else {}
+        return fields | ({"ruleSet": self.rules} if self.rules is not None else {})
 
 
 def read_key(data: bytes) -> StoredKey | None:
     """Returns None for a kind that is not known. Raises `ValueError`, `KeyError`, `TypeError`."""
-    found = json.loads(data)
-    if found["keytype"] not in StoredKind.__members__:
+    fields = json.loads(data)
+    if fields["keytype"] not in StoredKind.__members__:
         return None
-    kind = StoredKind(found["keytype"])
-    subject = found.get("context" if kind is StoredKind.CONTEXT else "subject")
-    return StoredKey(kind, None if subject is None else str(subject), int(found.get("version") or 0))
+    kind = StoredKind(fields["keytype"])
+    subject = fields.get("context" if kind is StoredKind.CONTEXT else "subject")
+    return StoredKey(kind, None if subject is None else str(subject), int(fields.get("version") or 0))
 
 
 def metadata_of(given: JsonObject | None) -> JsonObject | None:
@@ -140,18 +140,18 @@ def rules_of(given: JsonObject | None) -> JsonObject | None:
     }
 
 
-def _plain(given: JsonObject) -> JsonObject:
-    return {name: _ordered(each) for name, each in _filled(given).items()}
+def _plain(fields: JsonObject) -> JsonObject:
+    return {name: _ordered(value) for name, value in _filled(fields).items()}
 
 
-def _filled(given: JsonObject) -> JsonObject:
-    return {name: each for name, each in given.items() if each not in (None, "", [], {})}
+def _filled(fields: JsonObject) -> JsonObject:
+    return {name: value for name, value in fields.items() if value not in (None, "", [], {})}
 
 
 def _ordered(value: Any) -> Any:
     """Sorts lists, because they stand for sets."""
     if isinstance(value, dict):
-        return {name: _ordered(each) for name, each in value.items()}
+        return {name: _ordered(item) for name, item in value.items()}
     return sorted(value) if isinstance(value, list) else value
 
 
@@ -159,23 +159,25 @@ def guid_of(
     text: str, references: tuple[Reference, ...], metadata: JsonObject | None, rules: JsonObject | None
 ) -> UUID:
     """Returns the hash by which registries recognize equal schemas, and which newer clients write into records."""
-    found = md5(text.encode(), usedforsecurity=False)
-    for each in references:
-        found.update(each.name.encode() + each.subject.encode() + each.version.to_bytes(4, "big", signed=True))
+    digest = md5(text.encode(), usedforsecurity=False)
+    for reference in references:
+        digest.update(
+            reference.name.encode() + reference.subject.encode() + reference.version.to_bytes(4, "big", signed=True)
+        )
     if metadata is not None:
-        found.update(b"\1")
+        digest.update(b"\1")
         for path, tags in sorted(metadata.get("tags", {}).items()):
-            found.update("".join((path, *tags)).encode())
+            digest.update("".join((path, *tags)).encode())
         for name, value in sorted(metadata.get("properties", {}).items()):
-            found.update(f"{name}{value}".encode())
-        found.update("".join(metadata.get("sensitive", ())).encode())
+            digest.update(f"{name}{value}".encode())
+        digest.update("".join(metadata.get("sensitive", ())).encode())
     if rules is not None:
-        found.update(b"\1")
+        digest.update(b"\1")
         for group in ("migrationRules", "domainRules", "encodingRules"):
             for rule in rules.get(group, ()):
-                found.update(_rule_text(rule).encode())
-        found.update(rules.get("enableAt", "").encode())
-    return UUID(bytes=found.digest())
+                digest.update(_rule_text(rule).encode())
+        digest.update(rules.get("enableAt", "").encode())
+    return UUID(bytes=digest.digest())
 
 
 def _rule_text(rule: JsonObject) -> str:

@@ -50,7 +50,7 @@ class SubjectName:
     @property
     def names_settings(self) -> bool:
         """True if the name can have a configuration or a mode."""
-        control = any(each < " " or "\x7f" <= each <= "\x9f" for each in str(self))
+        control = any(character < " " or "\x7f" <= character <= "\x9f" for character in str(self))
         return not control and self.name not in _RESERVED
 
     def reference(self, text: str) -> str:

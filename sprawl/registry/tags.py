@@ -36,11 +36,13 @@ def with_tags(
         part = parts.get(place)
         if part is None and kind == "AVRO":  # the namespace may be missing
             ending = f".{place[1]}"
-            part = next((each for at, each in parts.items() if at[0] == place[0] and at[1].endswith(ending)), None)
+            part = next(
+                (candidate for at, candidate in parts.items() if at[0] == place[0] and at[1].endswith(ending)), None
+            )
         if part is None:
             raise SchemaError(f"No matching path '{place[1]}' found in the schema")
         tags = dict.fromkeys([*part.get(_TAGS, []), *added.get(place, [])])
-        part[_TAGS] = [each for each in tags if each not in gone.get(place, [])]
+        part[_TAGS] = [tag for tag in tags if tag not in gone.get(place, [])]
         if not part[_TAGS]:
             del part[_TAGS]
     return write_json(schema, COMPACT)
@@ -62,14 +64,14 @@ def _places(kind: str, schema: Any) -> Iterator[tuple[Place, dict[str, Any]]]:
 
 def _avro(schema: Any, space: str) -> Iterator[tuple[Place, dict[str, Any]]]:
     if isinstance(schema, list):
-        for each in schema:
-            yield from _avro(each, space)
+        for part in schema:
+            yield from _avro(part, space)
     elif isinstance(schema, dict) and "fields" in schema:
         name = full_name(schema["name"], schema.get("namespace", space))
         yield (_RECORD, name), schema
-        for each in schema["fields"]:
-            yield (_FIELD, f"{name}.{each['name']}"), each
-            yield from _avro(each["type"], name.rpartition(".")[0])
+        for part in schema["fields"]:
+            yield (_FIELD, f"{name}.{part['name']}"), part
+            yield from _avro(part["type"], name.rpartition(".")[0])
     elif isinstance(schema, dict):
         yield from _avro(schema.get("items") or schema.get("values") or schema.get("type"), space)
 
@@ -83,10 +85,10 @@ def _json(schema: Any, scope: str) -> Iterator[tuple[Place, dict[str, Any]]]:
     inside = f"{scope}object"
     if "properties" in schema:
         yield (_RECORD, inside), schema
-    for name, each in (schema.get("properties") or {}).items():
-        if isinstance(each, dict):
-            yield (_FIELD, f"{inside}.{name}"), each
-        yield from _json(each, f"{inside}.{name}.")
+    for name, part in (schema.get("properties") or {}).items():
+        if isinstance(part, dict):
+            yield (_FIELD, f"{inside}.{name}"), part
+        yield from _json(part, f"{inside}.{name}.")
     for group in ("definitions", "$defs"):
-        for name, each in (schema.get(group) or {}).items():
-            yield from _json(each, f"{inside}.{group}.{name}.")
+        for name, part in (schema.get(group) or {}).items():
+            yield from _json(part, f"{inside}.{group}.{name}.")

@@ -33,7 +33,10 @@ Assignor = Callable[[AssignorMembers, Mapping[UUID, int]], dict[str, set[TopicId
 
 def assign_ranges(members: AssignorMembers, partitions: Mapping[UUID, int]) -> dict[str, set[TopicIdPartition]]:
     """Static members come first, so that a restart changes nothing."""
-    order = sorted(members, key=lambda each: (members[each].instance_id is None, members[each].instance_id or each))
+    order = sorted(
+        members,
+        key=lambda member_id: (members[member_id].instance_id is None, members[member_id].instance_id or member_id),
+    )
     subscribers: defaultdict[UUID, list[str]] = defaultdict(list)
     for member_id in order:
         for topic in members[member_id].topics:
@@ -51,7 +54,7 @@ def assign_ranges(members: AssignorMembers, partitions: Mapping[UUID, int]) -> d
 
 def assign_uniformly(members: AssignorMembers, partitions: Mapping[UUID, int]) -> dict[str, set[TopicIdPartition]]:
     assigned, unassigned = _keep(members, partitions)
-    if len({each.topics for each in members.values()}) == 1:
+    if len({member.topics for member in members.values()}) == 1:
         _fill_quotas(assigned, unassigned)
     else:
         _balance(members, assigned, unassigned)
@@ -64,14 +67,14 @@ def _keep(
     """Returns the partitions that may stay where they are, and all others that have a subscriber."""
     left = {
         (topic, index): None
-        for topic in dict.fromkeys(topic for each in members.values() for topic in sorted(each.topics))
+        for topic in dict.fromkeys(topic for member in members.values() for topic in sorted(member.topics))
         for index in range(partitions[topic])
     }
     assigned: dict[str, set[TopicIdPartition]] = {}
     for member_id, member in members.items():
         assigned[member_id] = {each for each in member.target if each[0] in member.topics and each in left}
-        for each in assigned[member_id]:
-            del left[each]
+        for partition in assigned[member_id]:
+            del left[partition]
     return assigned, list(left)
 
 
@@ -104,8 +107,8 @@ def _balance(
     def least_loaded(topic: UUID) -> str:
         return min(subscribers[topic], key=lambda member_id: len(assigned[member_id]))
 
-    for each in sorted(unassigned, key=lambda each: (len(subscribers[each[0]]), each)):
-        assigned[least_loaded(each[0])].add(each)
+    for partition in sorted(unassigned, key=lambda each: (len(subscribers[each[0]]), each)):
+        assigned[least_loaded(partition[0])].add(partition)
     moved = True
     while moved:
         moved = False
@@ -113,11 +116,11 @@ def _balance(
             for topic in sorted({topic for topic, _ in assigned[member_id]}):
                 other = least_loaded(topic)
                 while len(assigned[other]) + 1 < len(assigned[member_id]):
-                    found = max((each for each in assigned[member_id] if each[0] == topic), default=None)
-                    if found is None:
+                    highest = max((each for each in assigned[member_id] if each[0] == topic), default=None)
+                    if highest is None:
                         break
-                    assigned[member_id].remove(found)
-                    assigned[other].add(found)
+                    assigned[member_id].remove(highest)
+                    assigned[other].add(highest)
                     moved = True
                     other = least_loaded(topic)
 

@@ -97,13 +97,14 @@ class ClassicMembers:
         """Raises `ApiError`."""
         member_id = request.member_id
         strategy = self._must_be_at(member_id, request.instance_id, request.generation).strategies[0]
-        for asked, expected in (
+        for requested, expected in (
             (request.protocol_type, CONSUMER_PROTOCOL_TYPE),
             (request.protocol_name, strategy.name),
         ):
-            if asked is not None and asked != expected:
+            if requested is not None and requested != expected:
                 raise ApiError(
-                    ErrorCode.INCONSISTENT_GROUP_PROTOCOL, f"member {member_id} was told {expected!r}, not {asked!r}"
+                    ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
+                    f"member {member_id} was told {expected!r}, not {requested!r}",
                 )
         current = self._state.current_of(member_id)
         if current.epoch < self._state.target_epoch and current.state is not MemberState.UNREVOKED_PARTITIONS:
@@ -128,24 +129,24 @@ class ClassicMembers:
             or current.state is MemberState.UNREVOKED_PARTITIONS
             or (
                 current.state is MemberState.UNRELEASED_PARTITIONS
-                and all(state.is_free(each, member_id) for each in missing)
+                and all(state.is_free(partition, member_id) for partition in missing)
             )
         ):
             raise self._must_rejoin(member_id, now)
 
     def leave(self, leaving: tuple[Leaving, ...], image: MetadataImage) -> LeaveAnswer:
         """Removes members of either protocol, because administrators remove static members in this way."""
-        found: dict[str, None] = {}
+        member_ids: dict[str, None] = {}
         left: list[Left] = []
-        for each in leaving:
+        for identity in leaving:
             try:
-                found[self._leaving_member(each)] = None
+                member_ids[self._leaving_member(identity)] = None
             except ApiError as refusal:
-                left.append(Left(each.member_id, each.instance_id, refusal.code, refusal.message))
+                left.append(Left(identity.member_id, identity.instance_id, refusal.code, refusal.message))
             else:
-                left.append(Left(each.member_id, each.instance_id))
-        if found:
-            self._membership.fence(found, image)
+                left.append(Left(identity.member_id, identity.instance_id))
+        if member_ids:
+            self._membership.fence(member_ids, image)
         return LeaveAnswer(members=tuple(left))
 
     def _leaving_member(self, leaving: Leaving) -> str:
@@ -185,8 +186,8 @@ _VERSION: Final = Struct(">h")
 def encode_assignment(partitions: Iterable[TopicIdPartition], version: int, image: MetadataImage) -> bytes:
     """`version` is that of the member's subscription. Leaves out topics that were deleted."""
     topics = [
-        TopicPartition(topic=image.topics_by_id[topic_id].name, partitions=found)
-        for topic_id, found in by_topic(partitions).items()
+        TopicPartition(topic=image.topics_by_id[topic_id].name, partitions=indexes)
+        for topic_id, indexes in by_topic(partitions).items()
         if topic_id in image.topics_by_id
     ]
     return _VERSION.pack(version) + ConsumerProtocolAssignment(assigned_partitions=topics).encode(version)

@@ -163,7 +163,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
         subscribed = state.subscribed_regexes()
         if not subscribed:
             return subscribed
-        last_ms = max((each.resolved_ms for each in state.regexes.values()), default=-_REGEX_PAUSE_MS)
+        last_ms = max((regex.resolved_ms for regex in state.regexes.values()), default=-_REGEX_PAUSE_MS)
         if now.wall_ms < last_ms + _REGEX_PAUSE_MS:
             return frozenset()
         known = subscribed <= state.regexes.keys() and image.topics is self.membership.matched_topics

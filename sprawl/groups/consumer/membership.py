@@ -47,10 +47,10 @@ class AssignmentPlan:
 
     def make(self) -> Sequence[TargetRecord]:
         """Returns the target assignments that change, ready for the log."""
-        found = ASSIGNORS[self.assignor](self.members, self.partitions)
+        targets = ASSIGNORS[self.assignor](self.members, self.partitions)
         records = [
             TargetRecord(self.group_id, member_id, frozenset(partitions))
-            for member_id, partitions in found.items()
+            for member_id, partitions in targets.items()
             if partitions != self.members[member_id].target
         ]
         return [replace(record, encoded=encode(record)) for record in records]
@@ -104,7 +104,7 @@ class ConsumerMembership(GroupMembership[ConsumerGroupState, ConsumerGroupSettin
 
     def is_large(self, image: MetadataImage) -> bool:
         topics = (image.topics.get(name) for name in self.state.subscribed_topics())
-        return len(self.state.members) + sum(len(each.partitions) for each in topics if each is not None) > _SMALL
+        return len(self.state.members) + sum(len(topic.partitions) for topic in topics if topic is not None) > _SMALL
 
     def new_plan(self, image: MetadataImage) -> AssignmentPlan:
         state, topic_ids = self.state, ids_of_many(image)

@@ -43,13 +43,13 @@ def reconcile(
         raise ApiError(
             ErrorCode.FENCED_MEMBER_EPOCH, "the member's state is not known here: give up all partitions and rejoin"
         )
-    wanted = {each for each in target if each[0] in topics}
-    kept = {each: epoch for each, epoch in current.assigned.items() if each in wanted}
-    revoking = {each: epoch for each, epoch in current.assigned.items() if each not in wanted}
+    wanted = {partition for partition in target if partition[0] in topics}
+    kept = {partition: epoch for partition, epoch in current.assigned.items() if partition in wanted}
+    revoking = {partition: epoch for partition, epoch in current.assigned.items() if partition not in wanted}
     if revoking and _still_owns(owned, revoking):
         return CurrentAssignment(current.epoch, current.epoch, MemberState.UNREVOKED_PARTITIONS, kept, revoking)
     missing = wanted - kept.keys()
-    free = {each: target_epoch for each in missing if is_free(each)}
+    free = {partition: target_epoch for partition in missing if is_free(partition)}
     return CurrentAssignment(
         epoch=target_epoch,
         previous_epoch=current.epoch,
@@ -60,10 +60,10 @@ def reconcile(
 
 def _without_unsubscribed(current: CurrentAssignment, topics: Set[UUID], owned: Partitions | None) -> CurrentAssignment:
     """Takes partitions of topics that the member no longer subscribes to, whatever the target assignment is."""
-    kept = {each: epoch for each, epoch in current.assigned.items() if each[0] in topics}
+    kept = {partition: epoch for partition, epoch in current.assigned.items() if partition[0] in topics}
     if len(kept) == len(current.assigned):
         return current
-    dropped = {each: epoch for each, epoch in current.assigned.items() if each not in kept}
+    dropped = {partition: epoch for partition, epoch in current.assigned.items() if partition not in kept}
     revoking = {**current.revoking, **dropped}
     if _still_owns(owned, revoking):
         return CurrentAssignment(current.epoch, current.epoch, MemberState.UNREVOKED_PARTITIONS, kept, revoking)

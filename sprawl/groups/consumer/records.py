@@ -147,37 +147,39 @@ def _member(value: MemberDetails) -> ConsumerGroupMemberMetadataValue:
 def _classic(value: ClassicMember) -> ClassicMemberMetadata:
     return ClassicMemberMetadata(
         session_timeout_ms=value.session_timeout_ms,
-        supported_protocols=[ClassicProtocol(name=each.name, metadata=each.metadata) for each in value.strategies],
+        supported_protocols=[
+            ClassicProtocol(name=strategy.name, metadata=strategy.metadata) for strategy in value.strategies
+        ],
     )
 
 
-def _read_member(found: ConsumerGroupMemberMetadataValue) -> MemberDetails:
-    classic = found.classic_member_metadata
+def _read_member(value: ConsumerGroupMemberMetadataValue) -> MemberDetails:
+    classic = value.classic_member_metadata
     return MemberDetails(
-        client_id=found.client_id,
-        client_host=found.client_host,
-        instance_id=found.instance_id,
-        rack_id=found.rack_id,
-        rebalance_timeout_ms=found.rebalance_timeout_ms,
-        topics=frozenset(found.subscribed_topic_names),
-        regex=found.subscribed_topic_regex or "",
-        assignor=found.server_assignor,
+        client_id=value.client_id,
+        client_host=value.client_host,
+        instance_id=value.instance_id,
+        rack_id=value.rack_id,
+        rebalance_timeout_ms=value.rebalance_timeout_ms,
+        topics=frozenset(value.subscribed_topic_names),
+        regex=value.subscribed_topic_regex or "",
+        assignor=value.server_assignor,
         classic=None if classic is None else _read_classic(classic),
     )
 
 
-def _read_classic(found: ClassicMemberMetadata) -> ClassicMember:
-    strategies = tuple(Strategy(each.name, bytes(each.metadata)) for each in found.supported_protocols)
-    return ClassicMember(found.session_timeout_ms, strategies)
+def _read_classic(metadata: ClassicMemberMetadata) -> ClassicMember:
+    strategies = tuple(Strategy(protocol.name, bytes(protocol.metadata)) for protocol in metadata.supported_protocols)
+    return ClassicMember(metadata.session_timeout_ms, strategies)
 
 
 def by_topic(partitions: Iterable[tuple[K, int]]) -> Mapping[K, list[int]]:
     """Returns sorted partitions by sorted topic, or tasks by subtopology. Compares no partitions of different topics,
     because ids are slow."""
-    found: defaultdict[K, list[int]] = defaultdict(list)
+    indexes: defaultdict[K, list[int]] = defaultdict(list)
     for topic, index in partitions:
-        found[topic].append(index)
-    return {topic: sorted(found[topic]) for topic in sorted(found)}
+        indexes[topic].append(index)
+    return {topic: sorted(indexes[topic]) for topic in sorted(indexes)}
 
 
 def write_target(partitions: Partitions) -> ConsumerGroupTargetAssignmentMemberValue:
@@ -189,7 +191,9 @@ def read_target(found: ConsumerGroupTargetAssignmentMemberValue) -> Partitions:
 
 
 def write_partitions(partitions: Partitions) -> list[TargetTopicPartitions]:
-    return [TargetTopicPartitions(topic_id=topic, partitions=found) for topic, found in by_topic(partitions).items()]
+    return [
+        TargetTopicPartitions(topic_id=topic, partitions=indexes) for topic, indexes in by_topic(partitions).items()
+    ]
 
 
 class PartitionIndexes(Protocol):
@@ -214,32 +218,34 @@ def _current(value: CurrentAssignment) -> ConsumerGroupCurrentMemberAssignmentVa
 def _with_epochs(partitions: PartitionEpochs) -> list[CurrentTopicPartitions]:
     return [
         CurrentTopicPartitions(
-            topic_id=topic_id, partitions=found, assignment_epochs=[partitions[(topic_id, each)] for each in found]
+            topic_id=topic_id,
+            partitions=indexes,
+            assignment_epochs=[partitions[(topic_id, index)] for index in indexes],
         )
-        for topic_id, found in by_topic(partitions).items()
+        for topic_id, indexes in by_topic(partitions).items()
     ]
 
 
-def _read_current(found: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment:
-    known = found.state in (MemberState.STABLE, MemberState.UNREVOKED_PARTITIONS, MemberState.UNRELEASED_PARTITIONS)
+def _read_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment:
+    known = value.state in (MemberState.STABLE, MemberState.UNREVOKED_PARTITIONS, MemberState.UNRELEASED_PARTITIONS)
     return CurrentAssignment(
-        epoch=found.member_epoch,
-        previous_epoch=found.previous_member_epoch,
-        state=MemberState(found.state) if known else MemberState.UNKNOWN,
-        assigned=_read_epochs(found.assigned_partitions, found.member_epoch),
-        revoking=_read_epochs(found.partitions_pending_revocation, found.member_epoch),
+        epoch=value.member_epoch,
+        previous_epoch=value.previous_member_epoch,
+        state=MemberState(value.state) if known else MemberState.UNKNOWN,
+        assigned=_read_epochs(value.assigned_partitions, value.member_epoch),
+        revoking=_read_epochs(value.partitions_pending_revocation, value.member_epoch),
     )
 
 
 def _read_epochs(topics: list[CurrentTopicPartitions], member_epoch: int) -> PartitionEpochs:
     """Records of Kafka 4.2 and older have no epochs per partition."""
-    found: dict[TopicIdPartition, int] = {}
+    epochs_by_partition: dict[TopicIdPartition, int] = {}
     for topic in topics:
         epochs = topic.assignment_epochs
         if epochs is None or len(epochs) != len(topic.partitions):
             epochs = [member_epoch] * len(topic.partitions)
-        found.update(zip(((topic.topic_id, index) for index in topic.partitions), epochs, strict=True))
-    return found
+        epochs_by_partition.update(zip(((topic.topic_id, index) for index in topic.partitions), epochs, strict=True))
+    return epochs_by_partition
 
 
 def _regex(value: ResolvedRegex) -> ConsumerGroupRegularExpressionValue:
@@ -248,8 +254,8 @@ def _regex(value: ResolvedRegex) -> ConsumerGroupRegularExpressionValue:
     )
 
 
-def _read_regex(found: ConsumerGroupRegularExpressionValue) -> ResolvedRegex:
-    return ResolvedRegex(frozenset(found.topics), found.version, found.timestamp)
+def _read_regex(value: ConsumerGroupRegularExpressionValue) -> ResolvedRegex:
+    return ResolvedRegex(frozenset(value.topics), value.version, value.timestamp)
 
 
 CONSUMER_FORMATS: Final = (

@@ -100,13 +100,13 @@ class ConsumerGroupState(ModernGroupState[MemberDetails, CurrentAssignment, Part
 
     def put_current(self, member_id: str, current: CurrentAssignment | None) -> None:
         former = self.current_of(member_id)
-        for each in (*former.assigned, *former.revoking):
-            if self._owners.get(each) == member_id:
-                del self._owners[each]
+        for partition in (*former.assigned, *former.revoking):
+            if self._owners.get(partition) == member_id:
+                del self._owners[partition]
         super().put_current(member_id, current)
         if current is not None:
-            for each in (*current.assigned, *current.revoking):
-                self._owners[each] = member_id
+            for partition in (*current.assigned, *current.revoking):
+                self._owners[partition] = member_id
 
     # Questions
 
@@ -132,8 +132,8 @@ class ConsumerGroupState(ModernGroupState[MemberDetails, CurrentAssignment, Part
         return frozenset(self._regexes)
 
     def _resolved(self, topics: frozenset[str], regex: str) -> frozenset[str]:
-        found = self.regexes.get(regex)
-        return topics if found is None else topics | found.topics
+        resolved = self.regexes.get(regex)
+        return topics if resolved is None else topics | resolved.topics
 
     # Records
 

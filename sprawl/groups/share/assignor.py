@@ -23,25 +23,25 @@ def assign_shared(
 ) -> dict[str, frozenset[TopicIdPartition]]:
     """`partitions` are those that may be read. Where subscriptions differ, each topic is shared by itself."""
     assigned: dict[str, set[TopicIdPartition]] = {member_id: set() for member_id in members}
-    if len({each.topics for each in members.values()}) == 1:
+    if len({member.topics for member in members.values()}) == 1:
         topics = next(iter(members.values())).topics
-        pools = [(_in_order(each for each in partitions if each[0] in topics), sorted(members))]
+        pools = [(_in_order(partition for partition in partitions if partition[0] in topics), sorted(members))]
     else:
         pools = [
             (
-                [(topic, index) for index in found],
+                [(topic, index) for index in indexes],
                 sorted(member_id for member_id, member in members.items() if topic in member.topics),
             )
-            for topic, found in by_topic(partitions).items()
+            for topic, indexes in by_topic(partitions).items()
         ]
-    for found, readers in pools:
-        if found and readers:
-            _share(found, {member_id: members[member_id].target for member_id in readers}, assigned)
-    return {member_id: frozenset(found) for member_id, found in assigned.items()}
+    for pool, readers in pools:
+        if pool and readers:
+            _share(pool, {member_id: members[member_id].target for member_id in readers}, assigned)
+    return {member_id: frozenset(member_partitions) for member_id, member_partitions in assigned.items()}
 
 
 def _in_order(partitions: Iterable[TopicIdPartition]) -> list[TopicIdPartition]:
-    return [(topic, index) for topic, found in by_topic(partitions).items() for index in found]
+    return [(topic, index) for topic, indexes in by_topic(partitions).items() for index in indexes]
 
 
 def _share(
@@ -58,10 +58,12 @@ def _share(
     shared: Counter[TopicIdPartition] = Counter()
     mine: dict[str, set[TopicIdPartition]] = {}
     for member_id in order:
-        kept = [each for each in _in_order(readers[member_id] & pool) if shared[each] < sharing][: quotas[member_id]]
+        kept = [partition for partition in _in_order(readers[member_id] & pool) if shared[partition] < sharing][
+            : quotas[member_id]
+        ]
         mine[member_id] = set(kept)
         shared.update(kept)
-    slots = deque(each for turn in range(sharing) for each in partitions if shared[each] <= turn)
+    slots = deque(partition for turn in range(sharing) for partition in partitions if shared[partition] <= turn)
     for member_id in order:
         for _ in range(quotas[member_id] - len(mine[member_id])):
             _take(slots, mine[member_id])
@@ -71,9 +73,9 @@ def _share(
 def _take(slots: deque[TopicIdPartition], mine: set[TopicIdPartition]) -> None:
     """Takes the first partition that the reader does not have yet."""
     for passed in range(len(slots)):
-        each = slots.popleft()
-        if each not in mine:
-            mine.add(each)
+        partition = slots.popleft()
+        if partition not in mine:
+            mine.add(partition)
             slots.rotate(passed)
             return
-        slots.append(each)
+        slots.append(partition)

@@ -80,7 +80,7 @@ class ShareGroupState(ModernGroupState[ShareMemberDetails, ShareAssignment, Part
 
     def topics_with_states(self) -> frozenset[UUID]:
         stored = self.states
-        return frozenset(each[0] for each in stored.initialized | stored.initializing) | stored.deleting
+        return frozenset(partition[0] for partition in stored.initialized | stored.initializing) | stored.deleting
 
 
 _FROM_SETTINGS: Final = -1
@@ -158,7 +158,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
 
         before = state.current_of(member_id)
         subscribed = ids_of(state.members[member_id].topics, image)
-        partitions = frozenset(each for each in state.target.get(member_id, ()) if each[0] in subscribed)
+        partitions = frozenset(partition for partition in state.target.get(member_id, ()) if partition[0] in subscribed)
         current = before
         if before.epoch != state.target_epoch or before.partitions != partitions:
             current = ShareAssignment(state.target_epoch, before.epoch, partitions)
@@ -224,31 +224,31 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
     def initializing(self, wanted: Mapping[TopicIdPartition, int], now: Instant, image: MetadataImage) -> None:
         """The share coordinator is about to be asked for these states."""
         stored = self.state.states
-        self.membership.asked.update({each: (now.monotonic_ms, offset) for each, offset in wanted.items()})
+        self.membership.asked.update({partition: (now.monotonic_ms, offset) for partition, offset in wanted.items()})
         begun = stored.initializing | wanted.keys() - stored.initialized
         self._write_states(
-            replace(stored, initializing=begun, deleting=stored.deleting - {each[0] for each in begun}), image
+            replace(stored, initializing=begun, deleting=stored.deleting - {partition[0] for partition in begun}), image
         )
 
     def initialized(self, partitions: Partitions, image: MetadataImage) -> None:
         """The share coordinator has these states, so the partitions can be assigned."""
         stored = self.state.states
-        for each in partitions:
-            self.membership.asked.pop(each, None)
-        found = replace(
+        for partition in partitions:
+            self.membership.asked.pop(partition, None)
+        updated = replace(
             stored, initializing=stored.initializing - partitions, initialized=stored.initialized | partitions
         )
-        self._write_states(found, image)
+        self._write_states(updated, image)
         if self.state.members:
             self.membership.follow_topics(image, changed=True)
 
     def not_initialized(self, partitions: Iterable[TopicIdPartition]) -> None:
         """Lets the next heartbeat ask again, with the same start offsets."""
-        for each in partitions:
-            if each in self.membership.asked:
-                self.membership.asked[each] = (
+        for partition in partitions:
+            if partition in self.membership.asked:
+                self.membership.asked[partition] = (
                     -float(self.membership.settings.initialize_retry_ms),
-                    self.membership.asked[each][1],
+                    self.membership.asked[partition][1],
                 )
 
     def reset_offsets(self, offsets: Mapping[TopicIdPartition, int], now: Instant, image: MetadataImage) -> int:
@@ -267,15 +267,17 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         """
         self.must_be_empty()
         stored, topics = self.state.states, image.topics_by_id
-        gone = frozenset(each for each in stored.initialized | stored.initializing if each[0] in topic_ids)
+        gone = frozenset(
+            partition for partition in stored.initialized | stored.initializing if partition[0] in topic_ids
+        )
         again = [topic_id for topic_id in stored.deleting & topic_ids if topic_id in topics]
-        found = replace(
+        updated = replace(
             stored,
             initializing=stored.initializing - gone,
             initialized=stored.initialized - gone,
             deleting=stored.deleting | {topic_id for topic_id, _ in gone},
         )
-        self._write_states(found, image)
+        self._write_states(updated, image)
         return gone.union((topic_id, index) for topic_id in again for index in range(len(topics[topic_id].partitions)))
 
     def deleted(self, topic_ids: frozenset[UUID], image: MetadataImage) -> None:
@@ -285,17 +287,17 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
     def forget_deleted_topics(self, image: MetadataImage) -> None:
         """Forgets the states of topics that were deleted. The share coordinator removes its part by itself."""
         stored, known = self.state.states, image.topics_by_id
-        found = replace(
+        updated = replace(
             stored,
-            initializing=frozenset(each for each in stored.initializing if each[0] in known),
-            initialized=frozenset(each for each in stored.initialized if each[0] in known),
-            deleting=frozenset(each for each in stored.deleting if each in known),
+            initializing=frozenset(partition for partition in stored.initializing if partition[0] in known),
+            initialized=frozenset(partition for partition in stored.initialized if partition[0] in known),
+            deleting=frozenset(topic_id for topic_id in stored.deleting if topic_id in known),
         )
-        self._write_states(found, image)
+        self._write_states(updated, image)
 
     def _write_states(self, states: StoredStates, image: MetadataImage) -> None:
-        topics = {each[0] for each in states.initializing | states.initialized} | states.deleting
-        known = {each: image.topics_by_id[each].name for each in topics if each in image.topics_by_id}
-        names = {each: known.get(each) or states.names.get(each, "") for each in topics}
+        topics = {partition[0] for partition in states.initializing | states.initialized} | states.deleting
+        known = {topic: image.topics_by_id[topic].name for topic in topics if topic in image.topics_by_id}
+        names = {topic: known.get(topic) or states.names.get(topic, "") for topic in topics}
         if replace(states, names=names) != self.state.states:
             self.membership.write(ShareStatesRecord(self.state.group_id, replace(states, names=names)))

@@ -108,9 +108,9 @@ def _member(value: ShareMemberDetails) -> ShareGroupMemberMetadataValue:
     )
 
 
-def _read_member(found: ShareGroupMemberMetadataValue) -> ShareMemberDetails:
+def _read_member(value: ShareGroupMemberMetadataValue) -> ShareMemberDetails:
     return ShareMemberDetails(
-        found.client_id, found.client_host, found.rack_id, frozenset(found.subscribed_topic_names)
+        value.client_id, value.client_host, value.rack_id, frozenset(value.subscribed_topic_names)
     )
 
 
@@ -123,16 +123,16 @@ def _current(value: ShareAssignment) -> ShareGroupCurrentMemberAssignmentValue:
     )
 
 
-def _read_current(found: ShareGroupCurrentMemberAssignmentValue) -> ShareAssignment:
-    partitions = read_partitions(found.assigned_partitions)
-    return ShareAssignment(found.member_epoch, found.previous_member_epoch, partitions)
+def _read_current(value: ShareGroupCurrentMemberAssignmentValue) -> ShareAssignment:
+    partitions = read_partitions(value.assigned_partitions)
+    return ShareAssignment(value.member_epoch, value.previous_member_epoch, partitions)
 
 
 def _states(value: StoredStates) -> ShareGroupStatePartitionMetadataValue:
     def named(partitions: Partitions) -> list[StateTopicPartitions]:
         return [
-            StateTopicPartitions(topic_id=topic, topic_name=value.names.get(topic, ""), partitions=found)
-            for topic, found in by_topic(partitions).items()
+            StateTopicPartitions(topic_id=topic, topic_name=value.names.get(topic, ""), partitions=indexes)
+            for topic, indexes in by_topic(partitions).items()
         ]
 
     return ShareGroupStatePartitionMetadataValue(
@@ -144,13 +144,13 @@ def _states(value: StoredStates) -> ShareGroupStatePartitionMetadataValue:
     )
 
 
-def _read_states(found: ShareGroupStatePartitionMetadataValue) -> StoredStates:
-    topics: list[Any] = [*found.initializing_topics, *found.initialized_topics, *found.deleting_topics]
+def _read_states(value: ShareGroupStatePartitionMetadataValue) -> StoredStates:
+    topics: list[Any] = [*value.initializing_topics, *value.initialized_topics, *value.deleting_topics]
     return StoredStates(
-        initializing=read_partitions(found.initializing_topics),
-        initialized=read_partitions(found.initialized_topics),
-        deleting=frozenset(each.topic_id for each in found.deleting_topics),
-        names={each.topic_id: each.topic_name for each in topics},
+        initializing=read_partitions(value.initializing_topics),
+        initialized=read_partitions(value.initialized_topics),
+        deleting=frozenset(topic.topic_id for topic in value.deleting_topics),
+        names={topic.topic_id: topic.topic_name for topic in topics},
     )
 
 

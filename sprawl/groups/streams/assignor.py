@@ -79,7 +79,7 @@ class _StickyAssignment:
             self._owner.update(dict.fromkeys(member.active, member_id))
             for task in member.standby | member.offsets.keys():
                 holders[task].append((task not in member.standby, -member.offsets.get(task, 0), member_id))
-        self._holders = {task: [member_id for *_, member_id in sorted(found)] for task, found in holders.items()}
+        self._holders = {task: [member_id for *_, member_id in sorted(ranked)] for task, ranked in holders.items()}
         """Members that have a task's state, the best first."""
 
     def assign_active(self, tasks: Iterable[TaskId]) -> None:
@@ -111,8 +111,8 @@ class _StickyAssignment:
                 process_id = heapq.heappop(queue)[1]
                 self._put(self.standby, task, self._idlest_member(process_id))
                 passed.append((self._load(process_id), process_id))
-            for each in passed:
-                heapq.heappush(queue, each)
+            for skipped in passed:
+                heapq.heappush(queue, skipped)
 
     def _give(self, task: TaskId, member_id: str | None, quota: _Quota) -> bool:
         if member_id is None or self._count(member_id) >= quota.each:
@@ -152,13 +152,13 @@ class _StickyAssignment:
 
     def _idlest_holder(self, task: TaskId, *, without_task: bool = False) -> str | None:
         """Returns the member to take over a task whose state it has. `without_task` leaves out its present process."""
-        found: str | None = None
+        idlest: str | None = None
         least = (0.0, 0)
         for member_id in self._holders.get(task, ()):
             process_id = self._members[member_id].process_id
             if without_task and task in self._taken[process_id]:
                 continue
             load = self._load(process_id), self._count(member_id)
-            if found is None or (load[0] < least[0] and load[1] < least[1]):
-                found, least = member_id, load
-        return found
+            if idlest is None or (load[0] < least[0] and load[1] < least[1]):
+                idlest, least = member_id, load
+        return idlest

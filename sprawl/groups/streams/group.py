@@ -92,8 +92,8 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
         missed = beat.owned is not None and beat.owned != current.assigned
         tells = beat.epoch == JOINING or missed or current.assigned != before.assigned
         waits = current.state is MemberState.UNRELEASED_PARTITIONS or any(
-            each.status in (StreamsStatus.ASSIGNMENT_DELAYED, StreamsStatus.MISSING_INTERNAL_TOPICS)
-            for each in statuses
+            status.status in (StreamsStatus.ASSIGNMENT_DELAYED, StreamsStatus.MISSING_INTERNAL_TOPICS)
+            for status in statuses
         )
         settings, sessions = self.membership.settings, self.membership.sessions
         knows_endpoints = beat.endpoints_epoch == sessions.endpoints_epoch
@@ -111,25 +111,25 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
         )
 
     def _statuses(self, member: StreamsMemberDetails, now: Instant) -> Sequence[StatusDetail]:
-        state, found = self.state, list[StatusDetail]()
+        state, statuses = self.state, list[StatusDetail]()
         membership, sessions = self.membership, self.membership.sessions
         if member.topology_epoch < state.topology.epoch:
             detail = f"The member has topology epoch {member.topology_epoch}, the group has {state.topology.epoch}."
-            found.append(StatusDetail(StreamsStatus.STALE_TOPOLOGY, detail))
+            statuses.append(StatusDetail(StreamsStatus.STALE_TOPOLOGY, detail))
         if state.epoch > state.target_epoch:
             first = now.monotonic_ms < sessions.first_assignment_ms
             detail = "The group waits for more members." if first else "The next assignment is not ready yet."
-            found.append(StatusDetail(StreamsStatus.ASSIGNMENT_DELAYED, detail))
+            statuses.append(StatusDetail(StreamsStatus.ASSIGNMENT_DELAYED, detail))
         if membership.topic_plan.problem is not None:
-            found.append(membership.topic_plan.problem)
+            statuses.append(membership.topic_plan.problem)
         if sessions.shut_down_by is not None:
             detail = f"Member {sessions.shut_down_by} requested a shutdown of the whole application."
-            found.append(StatusDetail(StreamsStatus.SHUTDOWN_APPLICATION, detail))
+            statuses.append(StatusDetail(StreamsStatus.SHUTDOWN_APPLICATION, detail))
         absent = [tag for tag in membership.settings.rack_tags if tag not in dict(member.client_tags)]
         if absent:
             detail = f"Client tags are missing: {', '.join(absent)}. Set client.tag.{absent[0]} in the application."
-            found.append(StatusDetail(StreamsStatus.MISSING_CLIENT_TAGS, detail))
-        return found
+            statuses.append(StatusDetail(StreamsStatus.MISSING_CLIENT_TAGS, detail))
+        return statuses
 
     def _note_reports(self, beat: StreamsHeartbeat) -> None:
         sessions = self.membership.sessions
@@ -228,7 +228,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
             raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "members of streams groups need OffsetCommit version 9")
         current = self.state.current_of(member_id)
         tasks, inputs = {**current.revoking, **current.active}, self.state.topology.subtopology_by_input
-        held = (tasks.get((inputs.get(each.topic, ""), each.partition)) for each in partitions)
+        held = (tasks.get((inputs.get(partition.topic, ""), partition.partition)) for partition in partitions)
         check_commit_epoch(member_id, epoch, current.epoch, held, ErrorCode.STALE_MEMBER_EPOCH)
 
 

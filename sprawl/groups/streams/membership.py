@@ -53,10 +53,10 @@ class TaskAssignmentPlan:
 
     def make(self) -> Sequence[StreamsTargetRecord]:
         """Returns the target assignments that change, ready for the log."""
-        found = assign_tasks(self.members, self.tasks, self.stateful, self.standbys)
+        targets = assign_tasks(self.members, self.tasks, self.stateful, self.standbys)
         records = [
             StreamsTargetRecord(self.group_id, member_id, target)
-            for member_id, target in found.items()
+            for member_id, target in targets.items()
             if target != self.targets.get(member_id, NO_TASKS)
         ]
         return [replace(record, encoded=encode(record)) for record in records]
@@ -71,19 +71,19 @@ class KnownEndpoints:
 
     def of_group(self, state: StreamsGroupState, image: MetadataImage) -> list[EndpointPartitions]:
         """Returns an entry for each member with an endpoint. Members of one process have the same endpoint."""
-        topics, former, found = state.stored_epoch.metadata_hash, self._by_member, dict[str, _Known]()
+        topics, former, known_by_member = state.stored_epoch.metadata_hash, self._by_member, dict[str, _Known]()
         for member_id, details in state.members.items():
             if details.endpoint is None:
                 continue
             current, known = state.current_of(member_id), former.get(member_id)
             if known is None or known.details is not details or known.current is not current or known.topics != topics:
                 active, standby = (
-                    _partitions(state, each, image) for each in (current.assigned.active, current.assigned.standby)
+                    _partitions(state, tasks, image) for tasks in (current.assigned.active, current.assigned.standby)
                 )
                 known = _Known(details, current, topics, EndpointPartitions(details.endpoint, active, standby))
-            found[member_id] = known
-        self._by_member = found
-        return [each.entry for each in found.values()]
+            known_by_member[member_id] = known
+        self._by_member = known_by_member
+        return [known.entry for known in known_by_member.values()]
 
 
 class _Known(NamedTuple):
@@ -96,15 +96,15 @@ class _Known(NamedTuple):
 
 def _partitions(state: StreamsGroupState, tasks: TaskIds, image: MetadataImage) -> dict[str, list[int]]:
     """Returns the partitions that tasks read. Topics with fewer partitions than others have none for some tasks."""
-    inputs = {each.name: each.inputs for each in state.topology.subtopologies}
-    found: dict[str, list[int]] = {}
+    inputs = {subtopology.name: subtopology.inputs for subtopology in state.topology.subtopologies}
+    by_topic_name: dict[str, list[int]] = {}
     for subtopology, partitions in by_topic(tasks).items():
         for name in inputs.get(subtopology, ()):
             topic = image.topics.get(name)
-            read = [each for each in partitions if topic is not None and each < len(topic.partitions)]
+            read = [partition for partition in partitions if topic is not None and partition < len(topic.partitions)]
             if read:
-                found[name] = read
-    return found
+                by_topic_name[name] = read
+    return by_topic_name
 
 
 @dataclass(slots=True)
@@ -200,14 +200,14 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]
         """Raises the group's epoch if `changed`, or if topics or settings of the application have changed."""
         state, known = self.state, self.state.stored_epoch
         ready = self._plan_topics(image).problem is None
-        found = replace(
+        updated = replace(
             known,
             metadata_hash=hash_of(state.topology.required_topics, image),
             validated_topology=state.topology.epoch if ready else NO_TOPOLOGY,
             assignment_settings=self.settings.of_assignments,
         )
-        if changed or found != known:
-            self.write(StreamsEpochRecord(state.group_id, replace(found, epoch=max(known.epoch, FIRST_EPOCH) + 1)))
+        if changed or updated != known:
+            self.write(StreamsEpochRecord(state.group_id, replace(updated, epoch=max(known.epoch, FIRST_EPOCH) + 1)))
 
     def is_outdated(self, now: Instant, image: MetadataImage) -> bool:
         return now.monotonic_ms >= self.sessions.first_assignment_ms and super().is_outdated(now, image)
@@ -221,7 +221,7 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]
         for member_id, details in state.members.items():
             held, offsets = state.current_of(member_id).assigned, self.sessions.offsets.get(member_id, {})
             members[member_id] = StreamsAssignorMember(details.process_id, held.active, held.standby, offsets)
-        stateful = frozenset(each.name for each in state.topology.subtopologies if each.changelogs)
+        stateful = frozenset(subtopology.name for subtopology in state.topology.subtopologies if subtopology.changelogs)
         tasks, standbys = self._plan_topics(image).tasks, self.settings.standby_replicas
         return TaskAssignmentPlan(state.group_id, state.epoch, members, dict(state.target), tasks, stateful, standbys)
 

@@ -147,9 +147,9 @@ def _epoch(value: StreamsEpoch) -> StreamsGroupMetadataValue:
     )
 
 
-def _read_epoch(found: StreamsGroupMetadataValue) -> StreamsEpoch:
-    settings = tuple((each.key, each.value) for each in found.last_assignment_configs or ())
-    return StreamsEpoch(found.epoch, found.metadata_hash, found.validated_topology_epoch, settings)
+def _read_epoch(value: StreamsGroupMetadataValue) -> StreamsEpoch:
+    settings = tuple((config.key, config.value) for config in value.last_assignment_configs or ())
+    return StreamsEpoch(value.epoch, value.metadata_hash, value.validated_topology_epoch, settings)
 
 
 def _member(value: StreamsMemberDetails) -> StreamsGroupMemberMetadataValue:
@@ -166,27 +166,27 @@ def _member(value: StreamsMemberDetails) -> StreamsGroupMemberMetadataValue:
     )
 
 
-def _read_member(found: StreamsGroupMemberMetadataValue) -> StreamsMemberDetails:
-    endpoint = found.user_endpoint
+def _read_member(value: StreamsGroupMemberMetadataValue) -> StreamsMemberDetails:
+    endpoint = value.user_endpoint
     return StreamsMemberDetails(
-        client_id=found.client_id,
-        client_host=found.client_host,
-        instance_id=found.instance_id,
-        rack_id=found.rack_id,
-        rebalance_timeout_ms=found.rebalance_timeout_ms,
-        topology_epoch=found.topology_epoch,
-        process_id=found.process_id,
+        client_id=value.client_id,
+        client_host=value.client_host,
+        instance_id=value.instance_id,
+        rack_id=value.rack_id,
+        rebalance_timeout_ms=value.rebalance_timeout_ms,
+        topology_epoch=value.topology_epoch,
+        process_id=value.process_id,
         endpoint=None if endpoint is None else (endpoint.host, endpoint.port),
-        client_tags=tuple((each.key, each.value) for each in found.client_tags),
+        client_tags=tuple((tag.key, tag.value) for tag in value.client_tags),
     )
 
 
 def task_messages(tasks: Iterable[TaskId]) -> list[TaskIds]:
-    return [TaskIds(subtopology_id=name, partitions=found) for name, found in by_topic(tasks).items()]
+    return [TaskIds(subtopology_id=name, partitions=indexes) for name, indexes in by_topic(tasks).items()]
 
 
 def tasks_of(found: Iterable[TaskIds | CurrentTaskIds]) -> frozenset[TaskId]:
-    return frozenset((each.subtopology_id, partition) for each in found for partition in each.partitions)
+    return frozenset((task_ids.subtopology_id, partition) for task_ids in found for partition in task_ids.partitions)
 
 
 def _target(value: AssignedTasks) -> StreamsGroupTargetAssignmentMemberValue:
@@ -195,8 +195,8 @@ def _target(value: AssignedTasks) -> StreamsGroupTargetAssignmentMemberValue:
     )
 
 
-def _read_target(found: StreamsGroupTargetAssignmentMemberValue) -> AssignedTasks:
-    return AssignedTasks(tasks_of(found.active_tasks), tasks_of(found.standby_tasks))
+def _read_target(value: StreamsGroupTargetAssignmentMemberValue) -> AssignedTasks:
+    return AssignedTasks(tasks_of(value.active_tasks), tasks_of(value.standby_tasks))
 
 
 def _current(value: CurrentTasks) -> StreamsGroupCurrentMemberAssignmentValue:
@@ -214,37 +214,37 @@ def _current(value: CurrentTasks) -> StreamsGroupCurrentMemberAssignmentValue:
 def _with_epochs(tasks: TaskEpochs) -> list[CurrentTaskIds]:
     return [
         CurrentTaskIds(
-            subtopology_id=name, partitions=found, assignment_epochs=[tasks[name, partition] for partition in found]
+            subtopology_id=name, partitions=indexes, assignment_epochs=[tasks[name, partition] for partition in indexes]
         )
-        for name, found in by_topic(tasks).items()
+        for name, indexes in by_topic(tasks).items()
     ]
 
 
 def _without_epochs(tasks: Iterable[TaskId]) -> list[CurrentTaskIds]:
-    return [CurrentTaskIds(subtopology_id=name, partitions=found) for name, found in by_topic(tasks).items()]
+    return [CurrentTaskIds(subtopology_id=name, partitions=indexes) for name, indexes in by_topic(tasks).items()]
 
 
-def _read_current(found: StreamsGroupCurrentMemberAssignmentValue) -> CurrentTasks:
+def _read_current(value: StreamsGroupCurrentMemberAssignmentValue) -> CurrentTasks:
     return CurrentTasks(
-        epoch=found.member_epoch,
-        previous_epoch=found.previous_member_epoch,
-        state=_STATES_BY_NUMBER.get(found.state, MemberState.UNKNOWN),
-        active=_read_epochs(found.active_tasks, found.member_epoch),
-        standby=tasks_of(found.standby_tasks),
-        revoking=_read_epochs(found.active_tasks_pending_revocation, found.member_epoch),
-        revoking_standby=tasks_of(found.standby_tasks_pending_revocation),
+        epoch=value.member_epoch,
+        previous_epoch=value.previous_member_epoch,
+        state=_STATES_BY_NUMBER.get(value.state, MemberState.UNKNOWN),
+        active=_read_epochs(value.active_tasks, value.member_epoch),
+        standby=tasks_of(value.standby_tasks),
+        revoking=_read_epochs(value.active_tasks_pending_revocation, value.member_epoch),
+        revoking_standby=tasks_of(value.standby_tasks_pending_revocation),
     )
 
 
 def _read_epochs(tasks: Iterable[CurrentTaskIds], member_epoch: int) -> TaskEpochs:
     """Older records of Kafka have no epochs of their own for tasks."""
-    found: dict[TaskId, int] = {}
-    for each in tasks:
-        epochs = each.assignment_epochs or [member_epoch] * len(each.partitions)
-        if len(epochs) != len(each.partitions):
-            raise ProtocolError(f"subtopology {each.subtopology_id!r} has {len(epochs)} epochs for its tasks")
-        found.update(zip(((each.subtopology_id, index) for index in each.partitions), epochs, strict=True))
-    return found
+    epochs_by_task: dict[TaskId, int] = {}
+    for task in tasks:
+        epochs = task.assignment_epochs or [member_epoch] * len(task.partitions)
+        if len(epochs) != len(task.partitions):
+            raise ProtocolError(f"subtopology {task.subtopology_id!r} has {len(epochs)} epochs for its tasks")
+        epochs_by_task.update(zip(((task.subtopology_id, index) for index in task.partitions), epochs, strict=True))
+    return epochs_by_task
 
 
 def _topology(value: StreamsTopology) -> StreamsGroupTopologyValue:
@@ -252,9 +252,9 @@ def _topology(value: StreamsTopology) -> StreamsGroupTopologyValue:
     return StreamsGroupTopologyValue(epoch=message.epoch, subtopologies=message.subtopologies)
 
 
-def _read_topology(found: StreamsGroupTopologyValue) -> StreamsTopology:
+def _read_topology(value: StreamsGroupTopologyValue) -> StreamsTopology:
     try:
-        return read_topology(Topology(epoch=found.epoch, subtopologies=found.subtopologies))
+        return read_topology(Topology(epoch=value.epoch, subtopologies=value.subtopologies))
     except ApiError as problem:
         raise ProtocolError(problem.message) from None
 

@@ -55,7 +55,9 @@ class StreamsGroupState(ModernGroupState[StreamsMemberDetails, CurrentTasks, Ass
     def member_of_instance(self, instance_id: str | None) -> str | None:
         if instance_id is None:
             return None
-        return next((each for each, details in self.members.items() if details.instance_id == instance_id), None)
+        return next(
+            (member_id for member_id, details in self.members.items() if details.instance_id == instance_id), None
+        )
 
     def may_copy(self, task: TaskId, member_id: str) -> bool:
         """Returns whether no other member of the same process has the task."""

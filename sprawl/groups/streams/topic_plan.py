@@ -73,7 +73,7 @@ def check_topology(topology: StreamsTopology) -> None:
 def plan_topics(topology: StreamsTopology, image: MetadataImage) -> TopicPlan:
     """`topology` has passed `check_topology`."""
     existing = {name: len(image.topics[name].partitions) for name in topology.required_topics if name in image.topics}
-    sources = {name for each in topology.subtopologies for name in each.source_topics}
+    sources = {name for subtopology in topology.subtopologies for name in subtopology.source_topics}
     absent = sources - existing.keys()
     if absent:
         return _stopped(StreamsStatus.MISSING_SOURCE_TOPICS, f"Source topics {_named(absent)} are missing.")
@@ -81,10 +81,10 @@ def plan_topics(topology: StreamsTopology, image: MetadataImage) -> TopicPlan:
         tasks, wanted = _decide(topology, existing)
     except _PartitioningError as problem:
         return _stopped(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, str(problem))
-    internal = {name: each.partitions for name, each in wanted.items()}
+    internal = {name: topic.partitions for name, topic in wanted.items()}
     missing = tuple(wanted[name] for name in sorted(wanted.keys() - existing.keys()))
     if missing:
-        detail = f"Internal topics are missing: {_named(each.name for each in missing)}"
+        detail = f"Internal topics are missing: {_named(topic.name for topic in missing)}"
         return replace(_stopped(StreamsStatus.MISSING_INTERNAL_TOPICS, detail), internal=internal, missing=missing)
     return TopicPlan(tasks=tasks, internal=internal)
 
@@ -100,13 +100,13 @@ def _decide(topology: StreamsTopology, existing: Mapping[str, int]) -> tuple[dic
     def count_of(topic: str) -> int:
         return existing[topic] if topic in existing else decided[topic]
 
-    repartition = [topic for each in topology.subtopologies for topic in each.repartition_sources]
+    repartition = [topic for subtopology in topology.subtopologies for topic in subtopology.repartition_sources]
     fixed = {topic.name for topic in repartition if topic.partitions}
     for subtopology in topology.subtopologies:
         for group in subtopology.copartitioned:
             decided.update(_copartition(group, {topic.name for topic in repartition}, fixed, count_of))
 
-    tasks = {each.name: max(map(count_of, each.inputs)) for each in topology.subtopologies}
+    tasks = {subtopology.name: max(map(count_of, subtopology.inputs)) for subtopology in topology.subtopologies}
     wanted = {topic.name: replace(topic, partitions=topic.partitions or decided[topic.name]) for topic in repartition}
     for subtopology in topology.subtopologies:
         for changelog in subtopology.changelogs:
@@ -123,17 +123,17 @@ def _repartition_counts(topology: StreamsTopology, count_of_source: CountOf) -> 
     """Returns the number of partitions of each repartition topic. Raises `ApiError` if a number cannot be found."""
     counts = {
         topic.name: topic.partitions
-        for each in topology.subtopologies
-        for topic in each.repartition_sources
+        for subtopology in topology.subtopologies
+        for topic in subtopology.repartition_sources
         if topic.partitions
     }
-    waiting = [(sink, each) for each in topology.subtopologies for sink in each.repartition_sinks]
+    waiting = [(sink, subtopology) for subtopology in topology.subtopologies for sink in subtopology.repartition_sinks]
     while waiting:
         left = []
         for sink, subtopology in waiting:
             if sink in counts:
                 continue
-            known = [counts[each.name] for each in subtopology.repartition_sources if each.name in counts]
+            known = [counts[topic.name] for topic in subtopology.repartition_sources if topic.name in counts]
             known += map(count_of_source, subtopology.source_topics)
             if known:
                 counts[sink] = max(known)
@@ -143,7 +143,10 @@ def _repartition_counts(topology: StreamsTopology, count_of_source: CountOf) -> 
             raise invalid_topology(f"repartition topics {_named(sink for sink, _ in left)} depend on each other")
         waiting = left
     unwritten = {
-        topic.name for each in topology.subtopologies for topic in each.repartition_sources if topic.name not in counts
+        topic.name
+        for subtopology in topology.subtopologies
+        for topic in subtopology.repartition_sources
+        if topic.name not in counts
     }
     if unwritten:
         raise invalid_topology(f"no subtopology writes to repartition topics {_named(unwritten)}")
@@ -156,12 +159,12 @@ def _copartition(group: Set[str], repartition: Set[str], fixed: Set[str], count_
     It is that of the other source topics, or of repartition topics whose number the application has fixed. Raises
     `_PartitioningError`.
     """
-    given = {topic: count_of(topic) for topic in sorted(group) if topic not in repartition or topic in fixed}
-    if len(set(given.values())) > 1:
-        counts = ", ".join(f"{topic} ({count})" for topic, count in given.items())
+    fixed_counts = {topic: count_of(topic) for topic in sorted(group) if topic not in repartition or topic in fixed}
+    if len(set(fixed_counts.values())) > 1:
+        counts = ", ".join(f"{topic} ({count})" for topic, count in fixed_counts.items())
         raise _PartitioningError(f"Copartitioned topics must have the same number of partitions: {counts}")
     flexible = group & repartition
-    count = next(iter(given.values())) if given else max(map(count_of, flexible), default=0)
+    count = next(iter(fixed_counts.values())) if fixed_counts else max(map(count_of, flexible), default=0)
     return dict.fromkeys(flexible, count)
 
 

@@ -40,7 +40,7 @@ class StreamsSubtopology:
 
     @property
     def inputs(self) -> tuple[str, ...]:
-        return (*self.source_topics, *(each.name for each in self.repartition_sources))
+        return (*self.source_topics, *(topic.name for topic in self.repartition_sources))
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,12 +52,14 @@ class StreamsTopology:
     def required_topics(self) -> frozenset[str]:
         """Topics that must exist before the application can run."""
         return frozenset(
-            name for each in self.subtopologies for name in (*each.inputs, *(topic.name for topic in each.changelogs))
+            name
+            for subtopology in self.subtopologies
+            for name in (*subtopology.inputs, *(topic.name for topic in subtopology.changelogs))
         )
 
     @property
     def all_topics(self) -> frozenset[str]:
-        return self.required_topics.union(*(each.repartition_sinks for each in self.subtopologies))
+        return self.required_topics.union(*(subtopology.repartition_sinks for subtopology in self.subtopologies))
 
     @property
     def texts(self) -> Iterator[str]:
@@ -71,7 +73,7 @@ class StreamsTopology:
 
     @property
     def subtopology_by_input(self) -> Mapping[str, str]:
-        return {topic: each.name for each in self.subtopologies for topic in each.inputs}
+        return {topic: subtopology.name for subtopology in self.subtopologies for topic in subtopology.inputs}
 
 
 def invalid_topology(problem: str) -> ApiError:
@@ -83,21 +85,21 @@ def invalid_topology(problem: str) -> ApiError:
 
 def read_topology(sent: Topology) -> StreamsTopology:
     """Raises `ApiError`."""
-    return StreamsTopology(sent.epoch, tuple(_read_subtopology(each) for each in sent.subtopologies))
+    return StreamsTopology(sent.epoch, tuple(_read_subtopology(subtopology) for subtopology in sent.subtopologies))
 
 
 def _read_subtopology(sent: Subtopology) -> StreamsSubtopology:
-    repartition_sources = tuple(_read_topic(each) for each in sent.repartition_source_topics)
-    names = [each.name for each in repartition_sources]
+    repartition_sources = tuple(_read_topic(topic) for topic in sent.repartition_source_topics)
+    names = [topic.name for topic in repartition_sources]
     return StreamsSubtopology(
         name=sent.subtopology_id,
         source_topics=tuple(sent.source_topics),
         repartition_sources=repartition_sources,
         repartition_sinks=tuple(sent.repartition_sink_topics),
-        changelogs=tuple(_read_topic(each) for each in sent.state_changelog_topics),
+        changelogs=tuple(_read_topic(topic) for topic in sent.state_changelog_topics),
         copartitioned=tuple(
-            frozenset((*_at(sent.source_topics, each.source_topics), *_at(names, each.repartition_source_topics)))
-            for each in sent.copartition_groups
+            frozenset((*_at(sent.source_topics, group.source_topics), *_at(names, group.repartition_source_topics)))
+            for group in sent.copartition_groups
         ),
     )
 
@@ -110,22 +112,25 @@ def _at(names: Sequence[str], places: Iterable[int]) -> list[str]:
 
 
 def _read_topic(sent: TopicInfo) -> InternalTopic:
-    configs = tuple((each.key, each.value) for each in sent.topic_configs)
+    configs = tuple((config.key, config.value) for config in sent.topic_configs)
     return InternalTopic(sent.name, sent.partitions, sent.replication_factor, configs)
 
 
 def topology_message(topology: StreamsTopology) -> Topology:
-    return Topology(epoch=topology.epoch, subtopologies=[_subtopology_message(each) for each in topology.subtopologies])
+    return Topology(
+        epoch=topology.epoch,
+        subtopologies=[_subtopology_message(subtopology) for subtopology in topology.subtopologies],
+    )
 
 
 def _subtopology_message(subtopology: StreamsSubtopology) -> Subtopology:
-    names = [each.name for each in subtopology.repartition_sources]
+    names = [topic.name for topic in subtopology.repartition_sources]
     return Subtopology(
         subtopology_id=subtopology.name,
         source_topics=list(subtopology.source_topics),
-        state_changelog_topics=[topic_message(each) for each in subtopology.changelogs],
+        state_changelog_topics=[topic_message(topic) for topic in subtopology.changelogs],
         repartition_sink_topics=list(subtopology.repartition_sinks),
-        repartition_source_topics=[topic_message(each) for each in subtopology.repartition_sources],
+        repartition_source_topics=[topic_message(topic) for topic in subtopology.repartition_sources],
         copartition_groups=[
             CopartitionGroup(
                 source_topics=[place for place, name in enumerate(subtopology.source_topics) if name in group],
