@@ -248,7 +248,7 @@ class DisklessPartitions:
     async def sweep(self) -> None:
         """Deletes former journals. Ends with the node. Raises `ForeignBucket`."""
         while True:
-            await asyncio.sleep(self._sweep_seconds)  # noqa: TID251
+            await sleep(self._sweep_seconds)
             before, now_ms, grace_ms = self._image(), self._runtime.clock.expiry_ms(), int(self._sweep_seconds * 1000)
 
             def owner_of(journal: str, before: MetadataImage = before) -> BrokerImage | None:

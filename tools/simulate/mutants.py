@@ -91,7 +91,7 @@ _SLOW_SEALERS: Final = Mutant(
 _OFTEN_SWEPT: Final = Mutant(
     "",
     "sprawl.diskless.partitions:DisklessPartitions.sweep",
-    "await asyncio.sleep(self._sweep_seconds)",
+    "await sleep(self._sweep_seconds)",
     "await asyncio.sleep(1)",
     also=Mutant(
         "", "sprawl.diskless.tails:sweep", "now_ms - found.newest_ms < grace_ms", "now_ms - found.newest_ms < 1000"
@@ -355,7 +355,7 @@ MUTANTS: Final = (
     Mutant(
         "offset-commit-before-replication",
         "sprawl.coordinators.journal:CoordinatorJournal._write_next",
-        "await each.commit.wait()",
+        "await append.commit.wait()",
         "pass",
         also=Mutant(
             "", "sprawl.coordinators.journal:CoordinatorJournal._append_at_once", "if commit.settled and", "if True or"
