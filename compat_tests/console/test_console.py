@@ -479,6 +479,20 @@ def test_a_subject_behind_the_first_thousand_is_found(page: Browser) -> None:
         page.shows("orders-1199-value")
 
 
+def test_the_compatibility_of_a_subject_changes_only_after_a_question(page: Browser) -> None:
+    cluster = PretendedCluster()
+    [schema] = cluster.ask("/v1/schema-registry/schemas")
+    with served(cluster) as url:
+        page.open(f"{url}/console/#/schemas/{quote(schema['subject'])}")
+        page.click("button:enabled", "backward: change")
+        page.find("dialog select").send_keys("n")
+        page.shows("a version that consumers cannot read")
+        assert cluster.changes == []
+        page.click("dialog .primary:enabled")
+        page.find("body:not(:has(dialog))")
+    assert [body for _, _, body in cluster.changes] == [{"compatibility": "NONE"}]
+
+
 def test_a_new_version_keeps_the_references_of_the_schema(page: Browser) -> None:
     cluster = PretendedCluster()
     [schema] = cluster.ask("/v1/schema-registry/schemas")

@@ -65,6 +65,7 @@ class ConnectorRoutes(HttpRoutes):
             await self._ask("POST", f"{path}/restart?includeTasks=true")
         else:
             await self._ask("PUT", f"{path}/{action}")
+        self._audit(call, action)
 
     @route("PUT", "/v1/connectors/{connector}/config", body=settings(), problems=(404, 409, 422, 501))
     async def configure_connector(self, call: ApiCall) -> None:
@@ -76,12 +77,18 @@ class ConnectorRoutes(HttpRoutes):
             before = await self._ask("GET", path)
             config = {name: before.get(name) if value == _HIDDEN else value for name, value in config.items()}
         await self._ask("PUT", path, config)
+        self._audit(call, "configure")
 
     @route("DELETE", "/v1/connectors/{connector}", problems=(404, 409, 501))
     async def delete_connector(self, call: ApiCall) -> None:
         """Delete a connector."""
         self._cluster.require(call.caller, Operation.ALTER)
         await self._ask("DELETE", f"/connectors/{quote(call.path['connector'], safe='')}")
+        self._audit(call, "delete")
+
+    def _audit(self, call: ApiCall, action: str) -> None:
+        audit = self._cluster.services.metadata.audit
+        audit.done(call.caller, "connectors-changed", [f"{call.path['connector']}: {action}"])
 
     def _settings(self) -> RegistrySettings:
         services = self._cluster.services

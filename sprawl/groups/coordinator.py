@@ -37,6 +37,7 @@ from sprawl.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatAnsw
 from sprawl.groups.subscription import SUBSCRIBING
 from sprawl.partitions.waiting import Commit
 from sprawl.routing.keyed_log import TransactionEnd
+from sprawl.security.reserved_names import check_group_for_applications, check_offsets_may_change
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger(__name__)
@@ -74,6 +75,7 @@ class GroupCoordinator:
         try:
             limits = self._settings.limits
             _check_group_id(group_id)
+            check_group_for_applications(group_id)
             if not limits.min_session_timeout_ms <= request.session_timeout_ms <= limits.max_session_timeout_ms:
                 raise ApiError(
                     ErrorCode.INVALID_SESSION_TIMEOUT,
@@ -125,6 +127,7 @@ class GroupCoordinator:
         self, group_id: str, beat: ConsumerHeartbeat, may_describe: MayDescribe
     ) -> HeartbeatAnswer:
         """`may_describe` limits the topics that a regular expression of this member matches. Raises `ApiError`."""
+        check_group_for_applications(group_id)
         texts = beat.member_id, beat.instance_id, beat.rack_id, beat.client_id, beat.regex
         _check_storable(group_id, *texts, *(beat.topics or ()))
         if self.before_first_member is not None and beat.epoch == JOINING:
@@ -142,6 +145,7 @@ class GroupCoordinator:
 
     async def share_heartbeat(self, group_id: str, beat: ShareHeartbeat) -> ShareHeartbeatAnswer:
         """Raises `ApiError`."""
+        check_group_for_applications(group_id)
         _check_storable(group_id, beat.member_id, beat.rack_id, beat.client_id, *(beat.topics or ()))
         if self.before_first_member is not None and beat.epoch == JOINING:
             await self._prepare(group_id)
@@ -157,6 +161,7 @@ class GroupCoordinator:
         """Sets the start offsets of an empty group. Returns the result for each partition. Raises `ApiError`."""
         _check_group_id(group_id)
         _check_storable(group_id)
+        check_group_for_applications(group_id)
         return await self._led.shard_of(group_id).shares.reset_offsets(group_id, offsets)
 
     async def delete_share_offsets(self, group_id: str, topic_ids: frozenset[UUID]) -> Mapping[UUID, ApiError | None]:
@@ -168,6 +173,7 @@ class GroupCoordinator:
 
     async def streams_heartbeat(self, group_id: str, beat: StreamsHeartbeat) -> StreamsHeartbeatAnswer:
         """Raises `ApiError`."""
+        check_group_for_applications(group_id)
         _check_storable(group_id, beat.member_id, beat.instance_id, beat.rack_id, beat.client_id, beat.process_id)
         _check_storable(*(beat.endpoint or ())[:1], *chain.from_iterable(beat.client_tags or ()))
         _check_storable(*(() if beat.topology is None else beat.topology.texts))
@@ -200,7 +206,7 @@ class GroupCoordinator:
         """Begins to commit all offsets or none, and returns their commit. The caller should wait no longer than
         `commit_timeout_ms`. Raises `ApiError`. Accepts an empty group id, as Kafka does."""
         _check_storable(group_id)
-        _check_free(group_id)
+        check_offsets_may_change(group_id)
         return self._led.shard_of(group_id).commit(group_id, committer, offsets, missing)
 
     def moved_from_outside(self, group_id: str, offsets: Offsets, *, by_tool: bool) -> list[str]:
@@ -255,7 +261,7 @@ class GroupCoordinator:
     ) -> dict[TopicNamePartition, ErrorCode]:
         """Returns the result for each partition. Raises `ApiError` if the whole request fails."""
         _check_group_id(group_id)
-        _check_free(group_id)
+        check_offsets_may_change(group_id)
         return await self._led.shard_of(group_id).delete_offsets(group_id, asked)
 
     async def forget_topics(self, topics: Mapping[str, UUID]) -> None:
@@ -303,7 +309,7 @@ class GroupCoordinator:
 
     async def delete_group(self, group_id: str) -> None:
         """Raises `ApiError`."""
-        _check_free(group_id)
+        check_offsets_may_change(group_id)
         await self._led.shard_of(group_id).delete_group(group_id)
 
 
@@ -321,15 +327,6 @@ def _listing(group_id: str, group: AnyGroup) -> GroupListing:
 def _check_group_id(group_id: str) -> None:
     if not group_id:
         raise ApiError(ErrorCode.INVALID_GROUP_ID, "the group id must not be empty")
-
-
-def _check_free(group_id: str) -> None:
-    """Raises `ApiError` for the progress of a delay topic, because records would be delivered twice."""
-    if group_id.startswith(PROGRESS_GROUP):
-        raise ApiError(
-            ErrorCode.INVALID_GROUP_ID,
-            f"the offsets of {group_id} tell which delayed records are delivered: only brokers change them",
-        )
 
 
 def _check_storable(*texts: str | None) -> None:

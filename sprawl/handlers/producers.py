@@ -11,7 +11,8 @@ from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.served_by import CoordinatorOfTransaction, PartitionLeaders
 from sprawl.routing.router import Router
 from sprawl.runtime.turns import in_turns
-from sprawl.security.access import CLUSTER, Authorizer, Operation, ResourceType, check_access, topic, transaction
+from sprawl.security.access import CLUSTER, Authorizer, Operation, ResourceType, check_access, topic
+from sprawl.security.reserved_names import check_transactional_id
 from sprawl.storage.producers import ProducerStates
 from sprawl.transactions.coordinator import TransactionCoordinator
 from sprawl.transactions.metadata import NO_EPOCH, NO_PRODUCER_ID, ProducerIdentity
@@ -65,7 +66,7 @@ class ProducerHandlers(ApiHandlers):
     async def _init_transactional(
         self, context: RequestContext, request: InitProducerIdRequest, transactional_id: str
     ) -> InitProducerIdResponse:
-        check_access(self._authorizer, context, Operation.WRITE, transaction(transactional_id))
+        check_transactional_id(self._authorizer, context, transactional_id)
         if request.enable2_pc:
             raise ApiError(
                 ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "this broker does not allow two-phase commit (KIP-939)"

@@ -19,7 +19,8 @@ from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.routing.keyed_log import TransactionalProducer
 from sprawl.runtime import Clock
-from sprawl.security.access import Authorizer, Operation, check_access, group, transaction
+from sprawl.security.access import NODE, Authorizer, Operation, check_access, group
+from sprawl.security.reserved_names import check_group_for_applications, check_transactional_id
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -57,8 +58,10 @@ class TransactionalOffsetHandlers(ApiHandlers):
     async def txn_offset_commit(
         self, context: RequestContext, request: TxnOffsetCommitRequest
     ) -> TxnOffsetCommitResponse:
-        check_access(self._authorizer, context, Operation.WRITE, transaction(request.transactional_id))
+        check_transactional_id(self._authorizer, context, request.transactional_id)
         check_access(self._authorizer, context, Operation.READ, group(request.group_id))
+        if context.principal.kind != NODE:
+            check_group_for_applications(request.group_id)
         response, answers = TxnOffsetCommitResponse(), list[PartitionErrorCode]()
         offsets: dict[TopicNamePartition, CommittedOffset] = {}
         for asked in request.topics:

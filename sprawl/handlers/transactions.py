@@ -27,6 +27,7 @@ from sprawl.routing.keyed_log import TransactionalProducer, TransactionEnd
 from sprawl.routing.router import Router
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, check_access, group, topic, transaction
+from sprawl.security.reserved_names import check_group_for_applications, check_transactional_id
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionFilter, unknown_states
 from sprawl.transactions.metadata import ProducerIdentity, TransactionPartition, TransactionProtocol, indexes_by_topic
 from sprawl.wire.client import ClientError
@@ -120,8 +121,10 @@ class TransactionHandlers(ApiHandlers):
 
     async def _add_for_client(self, context: RequestContext, asked: AddPartitionsToTxnTransaction) -> Outcome:
         partitions = _partitions(asked.topics)
-        if not self._authorizer.authorize(context, Operation.WRITE, transaction(asked.transactional_id)):
-            return dict.fromkeys(partitions, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+        try:
+            check_transactional_id(self._authorizer, context, asked.transactional_id)
+        except ApiError as refusal:
+            return dict.fromkeys(partitions, refusal.code)
         writable = {
             name
             for name in {each.topic for each in partitions}
@@ -171,8 +174,9 @@ class TransactionHandlers(ApiHandlers):
         self, context: RequestContext, request: AddOffsetsToTxnRequest
     ) -> AddOffsetsToTxnResponse:
         try:
-            check_access(self._authorizer, context, Operation.WRITE, transaction(request.transactional_id))
+            check_transactional_id(self._authorizer, context, request.transactional_id)
             check_access(self._authorizer, context, Operation.READ, group(request.group_id))
+            check_group_for_applications(request.group_id)
             partition = TransactionPartition(OFFSETS_TOPIC, await self._offsets.partition_for(request.group_id))
             identity = ProducerIdentity(request.producer_id, request.producer_epoch)
             await self._coordinator.add_partitions(
@@ -188,7 +192,7 @@ class TransactionHandlers(ApiHandlers):
     async def end_txn(self, context: RequestContext, request: EndTxnRequest) -> EndTxnResponse:
         protocol = TransactionProtocol.V2 if context.api_version >= _V2_ENDS_SINCE else TransactionProtocol.V1
         try:
-            check_access(self._authorizer, context, Operation.WRITE, transaction(request.transactional_id))
+            check_transactional_id(self._authorizer, context, request.transactional_id)
             following = await self._coordinator.end_transaction(
                 request.transactional_id,
                 ProducerIdentity(request.producer_id, request.producer_epoch),

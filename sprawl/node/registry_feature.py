@@ -27,7 +27,12 @@ class RegistryFeature(NodeFeature):
             return node.ask_node(leader, SCHEMAS, asked, _SECONDS, SCHEMAS, user)
 
         self.service = RegistryService(
-            metadata.topic_dependencies, records.router, metadata.authorizer, node.runtime.in_thread, ask
+            metadata.topic_dependencies,
+            records.router,
+            metadata.authorizer,
+            node.runtime.in_thread,
+            ask,
+            metadata.audit.done,
         )
         metadata.internal_rpc.add(SCHEMAS, self.service.serve, any_node=True)
 

@@ -5,15 +5,18 @@ The words are Kafka's own, in lower case: `read`, `describe-configs`, `topic`, `
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
+from sprawl.config.definitions import parses
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation, ResourceType, word
-from sprawl.security.acl import ANY_HOST, ANY_NAME, AclEntry, Pattern, Permission
+from sprawl.security.acl import ANY_HOST, ANY_NAME, ANY_PRINCIPAL, AclEntry, Pattern, Permission
 from sprawl_protocol.messages import (
     AclCreation,
     CreateAclsRequest,
@@ -38,6 +41,7 @@ class What:
 
 _RESOURCES_AT_ONCE: Final = 100
 """Resources whose entries are listed in one turn of the event loop."""
+_PRINCIPAL_KINDS: Final = ("User", "Group")
 EVERYTHING: Final = What(ResourceType.ANY, None, Pattern.ANY)
 THE_CLUSTER: Final = What(ResourceType.CLUSTER, CLUSTER.name)
 
@@ -83,10 +87,7 @@ class Grant:
     """`PREFIXED`: all names begin so."""
 
     def rules(self, principal: str) -> list[Rule]:
-        if not principal.partition(":")[2]:
-            raise ClusterRefusedError(
-                f"{principal}: a principal is such as User:{principal.strip(':') or 'alice'}", USAGE
-            )
+        """Raises `ClusterRefusedError`."""
         if not self.reads and not self.writes:
             raise ClusterRefusedError("name a topic to read or to write", USAGE)
         if self.group is not None and not self.reads:
@@ -96,15 +97,66 @@ class Grant:
         wanted += [(ResourceType.TOPIC, name, Operation.WRITE) for name in self.writes]
         if self.transactional_id is not None:
             wanted.append((ResourceType.TRANSACTIONAL_ID, self.transactional_id, Operation.WRITE))
-        return [
+        rules = [
             Rule(
                 What(kind, name, Pattern.LITERAL if name == ANY_NAME else self.pattern),
                 principal,
-                what,
+                operation,
                 Permission.ALLOW,
             )
-            for kind, name, what in wanted
+            for kind, name, operation in wanted
         ]
+        for rule in rules:
+            _check_meant(rule.entry())
+            if "," in (rule.what.name or ""):
+                raise ClusterRefusedError(
+                    f"{rule.what.name}: this is one name. Grant each name by itself; `acl create` takes a name with a "
+                    "comma",
+                    USAGE,
+                )
+        return rules
+
+
+def _check_meant(entry: AclEntry) -> None:
+    """Refuses patterns and lists, which brokers take for plain names that match nothing. Raises
+    `ClusterRefusedError`."""
+    problem = _problem_of_principal(entry.principal) or _problem_of_name(entry) or _problem_of_host(entry.host)
+    if problem:
+        raise ClusterRefusedError(problem, USAGE)
+
+
+def _problem_of_principal(principal: str) -> str:
+    kind, _, name = principal.partition(":")
+    if not kind or not name:
+        return f"{principal}: a principal is such as User:{principal.strip(':') or 'alice'}"
+    if kind.strip().capitalize() in _PRINCIPAL_KINDS and (kind not in _PRINCIPAL_KINDS or name != name.strip()):
+        return f"{principal!r} matches no client: write {kind.strip().capitalize()}:{name.strip()}"
+    if ANY_NAME in name and principal != ANY_PRINCIPAL and "=" not in name:  # certificates may be for CN=*.example.com
+        return f"{principal} matches no client: the only pattern for principals is {ANY_PRINCIPAL}"
+    if "," in name and "=" not in name and kind == "User":
+        return f"{principal} is one name: give each principal its own ACLs"
+    return ""
+
+
+def _problem_of_name(entry: AclEntry) -> str:
+    name = entry.name
+    if name == ANY_NAME:
+        return "the prefix * matches only names that begin with *" if entry.pattern is Pattern.PREFIXED else ""
+    if not name or name != name.strip():
+        return f"{name!r}: the name of a {word(entry.type)} is empty, or has blanks around it"
+    if ANY_NAME in name:
+        prefix = name.partition(ANY_NAME)[0]
+        remedy = f"for all names that begin with {prefix}, name {prefix} as a prefix (--prefixed)"
+        return f"{name}: * is no pattern inside a name; {remedy if prefix else 'ACLs match names and prefixes'}"
+    if "," in name and entry.type is ResourceType.TOPIC:
+        return f"{name}: no topic has a comma in its name; name each topic by itself"
+    return ""
+
+
+def _problem_of_host(host: str) -> str:
+    if host == ANY_HOST or parses(partial(ipaddress.ip_network, strict=False), host):
+        return ""
+    return f"{host} matches no client: a host is one IP address, a range such as 10.0.0.0/8, or *"
 
 
 async def list_acls(cluster: ClusterQueries, wanted: Iterable[Rule]) -> list[dict[str, Any]]:
@@ -151,7 +203,10 @@ def _filter(rule: Rule) -> dict[str, Any]:
 
 
 async def create_acls(cluster: ClusterQueries, rules: Sequence[Rule]) -> list[dict[str, Any]]:
+    """Creates no entry if one of them would match nothing. Raises `ClusterRefusedError`."""
     wanted = [rule.entry() for rule in rules]
+    for entry in wanted:
+        _check_meant(entry)
     creations = [
         AclCreation(
             resource_type=int(each.type),

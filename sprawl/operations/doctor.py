@@ -13,10 +13,12 @@ from collections.abc import Collection, Container, Iterable, Iterator, Mapping, 
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from sprawl.operations.acl_reasons import Settings, bypassed_denials, delay_targets
 from sprawl.operations.alerts import cause_and_step
 from sprawl.operations.disks import Disk
 from sprawl.operations.layout import Placed
 from sprawl.operations.loads import load_sentence
+from sprawl.security.acl import AclEntry
 
 MOST_LAG: Final = 100_000
 """Records. A group with a larger lag is worth a warning."""
@@ -57,6 +59,9 @@ class Facts:
     lags: Mapping[str, int]
     settings: Mapping[str, Mapping[str, str]]
     """Settings of each topic that concern the safety of its records."""
+    topic_acls: Sequence[AclEntry] = ()
+    """Is only collected in clusters with delay topics, as is `access`."""
+    access: Settings = field(default_factory=Settings)
     deserted: Collection[str] = ()
     """Groups without members."""
     features: Sequence[Mapping[str, Any]] = ()
@@ -171,6 +176,7 @@ def diagnose(facts: Facts, *, most_lag: int = MOST_LAG) -> list[Finding]:
     """Returns at least one finding for each check that was not skipped."""
     found = [*_brokers(facts), *_partitions(facts), *_damage(facts), *_controller(facts), *_clocks(facts)]
     found += [*_disks(facts), *_lags(facts, most_lag), *_settings(facts), *_features(facts), *_loads(facts)]
+    found += _bypassed_acls(facts)
     found += _alerts(facts, {each.check for each in found if each.level in (Level.CRITICAL, Level.WARNING)})
     found += [_unknown(facts, check, why) for check, why in facts.unknown.items()]
     judged = {*facts.skipped, *(each.check for each in found)}
@@ -473,6 +479,16 @@ def _settings(facts: Facts) -> Iterator[Finding]:
         told = "min.insync.replicas=1: acknowledged records may have only one copy"
         remedy = f"for each: sprawl-admin config alter topic {risky[0]} --set min.insync.replicas=2"
         yield _at_risk(Level.ADVICE, _listed(risky), told, remedy)
+
+
+def _bypassed_acls(facts: Facts) -> Iterator[Finding]:
+    targets = delay_targets(facts.settings)
+    for name, principal in bypassed_denials(targets, facts.topic_acls, facts.access):
+        message = (
+            f"an ACL denies {principal} writes to {targets[name]}, but this delay topic delivers its records there"
+        )
+        remedy = f"sprawl-admin acl create {shlex.quote(principal)} write --topic {name} --deny"
+        yield _at_risk(Level.WARNING, name, message, remedy)
 
 
 def _features(facts: Facts) -> Iterator[Finding]:

@@ -9,6 +9,9 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar
 
+from sprawl.config.delays import DELIVER_TO
+from sprawl.operations.acl_reasons import TOPIC_RULES, Settings, access_settings, delay_targets
+from sprawl.operations.acls import entries
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import topic_settings
 from sprawl.operations.disks import disks_of
@@ -21,12 +24,13 @@ from sprawl.operations.layout import Placed, layout
 from sprawl.operations.listings import list_brokers, start_command
 from sprawl.operations.quorum import quorum_state
 from sprawl.routing.topic_client import Leader, fetch_of
+from sprawl.security.acl import AclEntry
 from sprawl_protocol.errors import ErrorCode
 
 T = TypeVar("T")
 
 _AGAIN_SECONDS: Final = 1.0
-BEARING: Final = ("min.insync.replicas", "unclean.leader.election.enable")
+BEARING: Final = ("min.insync.replicas", "unclean.leader.election.enable", DELIVER_TO)
 """Settings of topics that the checks need."""
 _NOWHERE: Final = 2**62
 _AT_ONCE: Final = 100
@@ -91,7 +95,12 @@ async def facts_of(
     loads = None if quick or alerts is None else await told("load", cluster.loads(), ())
     if settings is None:
         settings = await told("settings", topic_settings(cluster, {each.topic for each in placed}, BEARING), {})
+    access, topic_acls = Settings(), list[AclEntry]()
+    if delay_targets(settings) and not silent:
+        access, topic_acls = await told("settings", _topic_access(cluster), (access, topic_acls))
     found = Facts(
+        access=access,
+        topic_acls=topic_acls,
         active=active,
         fenced=fenced,
         starts={each: await _start_command(cluster, each) for each in fenced},
@@ -142,6 +151,11 @@ async def _hung(cluster: ClusterQueries, brokers: Sequence[Mapping[str, Any]]) -
     }
     closed = await asyncio.gather(*(cluster.is_port_closed(*address) for address in fenced.values()))
     return tuple(broker for broker, is_closed in zip(fenced, closed, strict=True) if not is_closed)
+
+
+async def _topic_access(cluster: ClusterQueries) -> tuple[Settings, list[AclEntry]]:
+    settings = await access_settings(cluster)
+    return settings, await entries(cluster, [TOPIC_RULES]) if settings.checked else []
 
 
 async def _start_command(cluster: ClusterQueries, broker: int) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+from sprawl.registry.audited_changes import NoteAct, audit_change
 from sprawl.routing.common_topic import CommonTopic, TopicDependencies
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.routing.own_topics import SCHEMAS_TOPIC
@@ -51,7 +52,9 @@ class RegistryService:
         authorizer: Authorizer,
         in_thread: InThread,
         ask_node: AskRegistry,
+        note_act: NoteAct,
     ) -> None:
+        self._note_act = note_act
         self._quorum = dependencies.quorum
         self._topic = CommonTopic(SCHEMAS_TOPIC, dependencies, {"cleanup.policy": "compact"})
         self._log = KeyedLog(SCHEMAS_TOPIC, router, dependencies.clock)
@@ -103,7 +106,9 @@ class RegistryService:
             self._leader = self._leader or RegistryLeader(
                 self._log, self._topic, self._quorum, self._authorizer, self._in_thread
             )
-        return await self._leader.answer(requester, request)
+        answer = await self._leader.answer(requester, request)
+        audit_change(self._note_act, requester, request, answer)
+        return answer
 
     async def _ask_leader(self, leader: int, requester: Requester, request: Mapping[str, Any]) -> Mapping[str, Any]:
         """Does not wait for a node that has lost its leadership: it may be gone."""

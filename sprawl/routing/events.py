@@ -70,8 +70,12 @@ RECORDS_DELETED: Final = "records-deleted"
 OFFSETS_MOVED: Final = "offsets-moved"
 OFFSETS_DELETED: Final = "offsets-deleted"
 GROUPS_DELETED: Final = "groups-deleted"
-LOSSES: Final = frozenset({RECORDS_DELETED, OFFSETS_MOVED, OFFSETS_DELETED, GROUPS_DELETED})
-"""Acts of clients after which records are gone, or are read again or never."""
+SCHEMAS_DELETED: Final = "schemas-deleted"
+SCHEMA_RULES_CHANGED: Final = "schema-rules-changed"
+LOSSES: Final = frozenset(
+    {RECORDS_DELETED, OFFSETS_MOVED, OFFSETS_DELETED, GROUPS_DELETED, SCHEMAS_DELETED, SCHEMA_RULES_CHANGED}
+)
+"""Acts of clients after which records are gone, are read again or never, or may become unreadable."""
 
 
 class EventLog:

@@ -85,7 +85,7 @@ class AclEffect(enum.Enum):
 
 
 def effect_of(entry: AclEntry, question: AccessQuestion) -> AclEffect:
-    if not _matches_resource(entry, question.resource):
+    if not matches_resource(entry, question.resource):
         return AclEffect.OTHER_RESOURCE
     if entry.principal not in (question.principal, ANY_PRINCIPAL) and entry.principal not in question.groups:
         return AclEffect.OTHER_PRINCIPAL
@@ -109,7 +109,7 @@ def allowed(effects: Iterable[AclEffect]) -> bool | None:
     return found
 
 
-def _matches_resource(entry: AclEntry, resource: Resource) -> bool:
+def matches_resource(entry: AclEntry, resource: Resource) -> bool:
     if entry.type is not resource.type:
         return False
     if entry.pattern is Pattern.PREFIXED:

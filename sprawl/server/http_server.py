@@ -170,8 +170,10 @@ class HttpServer:
         if self._outside_registry is None:
             from sprawl.server.outside_registry import OutsideRegistry
 
-            authorizer = self._services.metadata.authorizer
-            self._outside_registry = OutsideRegistry(self._schema_registry(), self._runtime, authorizer)
+            metadata = self._services.metadata
+            self._outside_registry = OutsideRegistry(
+                self._schema_registry(), self._runtime, metadata.authorizer, metadata.audit.done
+            )
         return self._outside_registry
 
     def _schema_registry(self) -> str:

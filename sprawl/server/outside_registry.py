@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import unquote
 
+from sprawl.registry.audited_changes import NoteAct, audit_change
 from sprawl.registry.refusals import RegistryRefusal
 from sprawl.registry.subject_access import SubjectAccess
 from sprawl.runtime import Runtime
@@ -44,7 +45,8 @@ _BY_ID: Final = re.compile("/schemas/ids/[0-9]+")
 
 
 class OutsideRegistry:
-    def __init__(self, url: str, runtime: Runtime, authorizer: Authorizer) -> None:
+    def __init__(self, url: str, runtime: Runtime, authorizer: Authorizer, note_act: NoteAct) -> None:
+        self._note_act = note_act
         settings = registry_settings({"schema.registry.url": url})
         assert settings is not None, "the start has checked the address"
         self._addresses = [RegistryUrl(url, settings, runtime) for url in settings.urls]
@@ -70,7 +72,9 @@ class OutsideRegistry:
             return {"status": refusal.status, "body": json.dumps(error)}
         if path in _LISTS and status == 200:
             found = [each for each in found if access.allows(Operation.DESCRIBE, _subject_of(each))]
-        return {"status": status, "body": json.dumps(found)}
+        answer = {"status": status, "body": json.dumps(found)}
+        audit_change(self._note_act, requester, request, answer)
+        return answer
 
     async def _ask(self, method: str, target: str, body: str = "") -> tuple[int, Any]:
         try:

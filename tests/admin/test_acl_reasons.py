@@ -24,6 +24,7 @@ from sprawl_protocol.messages import (
     DescribeConfigsResourceResult,
     DescribeConfigsResponse,
     DescribeConfigsResult,
+    MetadataResponse,
 )
 
 ASKED = AccessQuestion("User:alice", Operation.WRITE, topic("orders"))
@@ -105,7 +106,7 @@ class Broker:
         return [1]
 
     async def ask(self, message: Request, answer: type[Response], broker: int | None = None) -> Response:
-        return next(each for each in self._answers if isinstance(each, answer))
+        return next(each for each in (*self._answers, MetadataResponse()) if isinstance(each, answer))
 
     def must_offer(self, request: type[Request]) -> None: ...
 
@@ -158,3 +159,12 @@ def test_acl_row_opens_acl_explain_for_its_principal() -> None:
 def test_security_view_explains_wrong_arguments(text: str) -> None:
     with pytest.raises(ValueError, match="say who and what, such as"):
         view_of(f"security {text}")
+
+
+def test_acl_explain_knows_groups() -> None:
+    of_group = replace(ALLOW, principal="Group:billing")
+    assert answered(replace(ASKED, groups=frozenset({"Group:billing"})), [of_group], Settings()).allowed
+    answer = answered(ASKED, [of_group], Settings())
+    assert not answer.allowed
+    assert "for members of Group:billing there is also: allow" in answer.why
+    assert "there is also: deny" in answered(ASKED, [ALLOW, replace(DENY, principal="Group:x")], Settings()).why

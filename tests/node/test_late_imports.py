@@ -36,7 +36,7 @@ async def test_the_first_request_to_the_registry(monkeypatch: pytest.MonkeyPatch
     dependencies: Any = SimpleNamespace(quorum=None, clock=None)
     anything: Any = None
     in_thread = thread_for("sprawl.registry.leader")
-    registry = RegistryService(dependencies, anything, AllowAll(), in_thread, anything)
+    registry = RegistryService(dependencies, anything, AllowAll(), in_thread, anything, anything)
     with pytest.raises(ImportedError):
         await registry.serve(anything, {})
 

@@ -35,7 +35,9 @@ class ReadsOrders(AllowAll):
 
 async def test_users_see_the_schemas_of_their_topics_only() -> None:
     with loopback_registry(ANSWERS, "Basic YWxpY2U6czNjcmV0") as url:
-        registry = OutsideRegistry(url.replace("://", "://alice:s3cret@"), RealRuntime(), ReadsOrders())
+        registry = OutsideRegistry(
+            url.replace("://", "://alice:s3cret@"), RealRuntime(), ReadsOrders(), lambda *_: None
+        )
 
         async def ask(method: str, target: str) -> tuple[int, Any]:
             path, _, query = target.partition("?")
@@ -61,7 +63,9 @@ async def test_users_see_the_schemas_of_their_topics_only() -> None:
 
 
 async def test_requests_that_the_other_registry_may_read_differently_are_not_passed_on() -> None:
-    registry = OutsideRegistry("http://127.0.0.1:1", RealRuntime(), ReadsOrders(may=Operation.ALTER_CONFIGS))
+    registry = OutsideRegistry(
+        "http://127.0.0.1:1", RealRuntime(), ReadsOrders(may=Operation.ALTER_CONFIGS), lambda *_: None
+    )
     for method, path, status in (
         ("POST", "/subjects/orders-value/versions/", 404),
         ("POST", "/subjects/orders-value/versions;a=b", 404),
@@ -74,7 +78,7 @@ async def test_requests_that_the_other_registry_may_read_differently_are_not_pas
 
 
 async def test_a_registry_without_an_answer_is_named() -> None:
-    registry = OutsideRegistry("http://ann:secret@127.0.0.1:1", RealRuntime(), AllowAll())
+    registry = OutsideRegistry("http://ann:secret@127.0.0.1:1", RealRuntime(), AllowAll(), lambda *_: None)
     request = {"method": "GET", "path": "/subjects", "query": ""}
     answer = await registry.answer(RegistryCaller(ANONYMOUS, "127.0.0.1"), request)
     assert answer["status"] == 500

@@ -24,7 +24,7 @@ from sprawl.operations.acls import (
     operation_named,
 )
 from sprawl.operations.errors import DENIED, USAGE, ClusterRefusedError
-from sprawl.security.access import Operation, ResourceType
+from sprawl.security.access import GROUP_PREFIX, Operation, ResourceType
 from sprawl.security.acl import Pattern, Permission
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer()
 
-Principal = Annotated[str, typer.Argument(help="For example User:alice. User:* stands for all users.")]
+Principal = Annotated[str, typer.Argument(help="For example User:alice or Group:billing. User:* stands for all users.")]
 ByPrincipal = Annotated[str | None, typer.Option("--principal", help="Only this principal, such as User:alice.")]
 Topics = Annotated[
     list[str] | None,
@@ -197,6 +197,10 @@ def acl_explain(
     transactions: Transactions = None,
     cluster: Cluster = False,
     host: Annotated[str | None, typer.Option("--host", help="The client's address. Default: any.")] = None,
+    member_of: Annotated[
+        list[str] | None,
+        typer.Option("--member-of", help="A group of the user at the identity provider; may be repeated."),
+    ] = None,
     output: OutputOption = None,
 ) -> None:
     """Show if a user is allowed to do something, and which ACL decides. Exit code 4: an operation is not allowed.
@@ -206,11 +210,12 @@ def acl_explain(
 
     async def work(session: Session) -> list[dict[str, Any]]:
         wanted = _resources(topics, groups, transactions, cluster, _pattern(False))
-        asked = questions(_rules(wanted, principal, operations, None, host))
+        memberships = frozenset(GROUP_PREFIX + name.removeprefix(GROUP_PREFIX) for name in member_of or ())
+        asked = questions(_rules(wanted, principal, operations, None, host), memberships)
         return [answer.row() for answer in await explain(session, asked)]
 
     rows = run(where, work)
-    show_rows(rows, output, wide=("to_allow",))
+    show_rows(rows, output, wide=("to_allow", "through"))
     if operations and chosen(output) is Output.TABLE:
         for command in dict.fromkeys(command for row in rows for command in row["to_allow"]):
             typer.echo(f"to allow it: {command}", err=True)

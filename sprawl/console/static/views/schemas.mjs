@@ -174,24 +174,32 @@ export function Schemas() {
     ${adding && html`<${Add} close=${() => setAdding(false)} changed=${live.refresh} />`}`;
 }
 
+const levelName = (level) => level.toLowerCase().replace("_transitive", ", with all versions");
+const explained = (level) => EXPLAINED[level?.replace("_TRANSITIVE", "")];
+
+function ChangeLevel({ subject, level, changed, close }) {
+  const [wanted, setWanted] = useState(level);
+  const change = async () => {
+    await ask("PUT", path`/v1/schema-registry/config/${subject}`, { compatibility: wanted });
+    changed();
+  };
+  return html`<${FormDialog} title=${`Change the compatibility of ${visible(subject)}?`} verb="Change" tone=${wanted === "NONE" ? "danger" : ""} act=${change} close=${close} ready=${wanted !== level}>
+    <${Field} label="New versions must be compatible" note=${explained(wanted)}>
+      <select value=${wanted} onInput=${(event) => setWanted(event.target.value)}>${LEVELS.map((name) => html`<option value=${name}>${levelName(name)}</option>`)}</select>
+    <//>
+    ${wanted === "NONE" && html`<p>Producers can then add a version that consumers cannot read.</p>`}
+  <//>`;
+}
+
 function Level({ subject }) {
   const live = useLive(`${path`/v1/schema-registry/config/${subject}`}?defaultToGlobal=true`, 0);
   const may = useRights({ topic: topicOf(subject) });
-  const [failure, setFailure] = useState("");
+  const [changing, setChanging] = useState(false);
   const level = live.data?.compatibilityLevel;
-  const change = async (event) => {
-    try {
-      await ask("PUT", path`/v1/schema-registry/config/${subject}`, { compatibility: event.target.value });
-      setFailure("");
-      live.refresh();
-    } catch (error) {
-      setFailure(error.message);
-    }
-  };
-  return html`<${Field} label="New versions must be compatible" note=${EXPLAINED[level?.replace("_TRANSITIVE", "")]}>
-    <select value=${level} ...${may("topic", "alter-configs")} onInput=${change}>${LEVELS.map((each) => html`<option value=${each}>${each.toLowerCase().replace("_", ", with all versions: ").replace(": transitive", "")}</option>`)}</select>
-    ${failure && html`<p class="error" role="alert">${visible(failure)}</p>`}
-  <//>`;
+  return html`<${Field} label="New versions must be compatible" note=${explained(level)}>
+      <button disabled=${!level} ...${may("topic", "alter-configs")} onClick=${() => setChanging(true)}>${level ? levelName(level) : "–"}: change…</button>
+    <//>
+    ${changing && html`<${ChangeLevel} subject=${subject} level=${level} changed=${live.refresh} close=${() => setChanging(false)} />`}`;
 }
 
 const Link = ({ subject, children }) => html`<a href=${path`#/schemas/${subject}`}><${Name}>${subject}<//></a>${children}`;
