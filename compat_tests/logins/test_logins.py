@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 import subprocess
 import sys
 import time
@@ -111,6 +112,23 @@ def test_confluent_logs_in_by_a_bearer_token(logins: str) -> None:
     client = AdminClient(settings | {"oauth_cb": token})
     until("the client to ask for a token", lambda: client.poll(0.1) or asked)
     assert client.list_topics(timeout=20).brokers
+
+
+@pytest.mark.skipif(shutil.which("kcat") is None, reason="kcat is not installed")
+@by_each_mechanism
+def test_kcat_logs_in(logins: str, mechanism: str, user: str) -> None:
+    """Distributions have kcat with librdkafka before 2.6.1."""
+    settings = {
+        "security.protocol": "SASL_PLAINTEXT",
+        "sasl.mechanism": mechanism,
+        "sasl.username": user,
+        "sasl.password": PASSWORDS[user],
+    }
+    options = [word for name, value in settings.items() for word in ("-X", f"{name}={value}")]
+    done = subprocess.run(
+        ["kcat", "-L", "-m", "30", "-b", logins, *options], capture_output=True, text=True, check=False
+    )
+    assert "1 brokers" in done.stdout, done.stderr
 
 
 def java_client(file: Path, address: str, name: str, password: str, more: str = "") -> list[str]:

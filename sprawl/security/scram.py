@@ -96,6 +96,7 @@ class ScramServer:
         self._hash = _HASHES[mechanism]
         self._wrong = f"Login refused: wrong user name or password ({mechanism.sasl_name})."
         self._nonce = nonce
+        self._client_nonce = ""
         self._header = ""
         self._client_first = ""
         self._server_first = ""
@@ -110,7 +111,8 @@ class ScramServer:
         if found["authorization_id"] is not None and _unescaped(found["authorization_id"]) != name:
             raise LoginRefused("Login refused: a client may only act as the user whose password it proves.")
         self._header, self._client_first = found["header"], found["bare"]
-        self._nonce = found["nonce"] + self._nonce
+        self._client_nonce = found["nonce"]
+        self._nonce = self._client_nonce + self._nonce
         return ScramUser(name, "tokenauth=true" in found["extensions"].lower().split(","))
 
     def challenge(self, credential: ScramCredential) -> bytes:
@@ -121,14 +123,17 @@ class ScramServer:
         return self._server_first.encode()
 
     def finish(self, message: bytes) -> bytes:
-        """Checks the proof and the whole nonce, of client and server (CVE-2024-56128). Raises `LoginRefused`."""
+        """Checks the proof and the whole nonce, of client and server (CVE-2024-56128). Raises `LoginRefused`.
+
+        librdkafka before 2.6.1 puts its own nonce in front of the whole one. That is as safe, because the proof still
+        covers the server's part."""
         credential = self._credential
         assert credential is not None, "challenge() comes first"
         found = _FINAL.fullmatch(_text(message))
         if found is None or _decoded(found["header"]) != self._header.encode():
             raise LoginRefused(_INVALID)
-        if not hmac.compare_digest(found["nonce"], self._nonce):
-            raise LoginRefused(self._wrong)
+        if found["nonce"] not in (self._nonce, self._client_nonce + self._nonce):
+            raise LoginRefused("Login refused: the client did not repeat the server's SCRAM nonce. Upgrade the client.")
         signed = f"{self._client_first},{self._server_first},{found['signed']}".encode()
         signature = self._mac(credential.stored_key, signed)
         proof = _decoded(found["proof"])

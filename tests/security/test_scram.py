@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import base64
+import hashlib
+import hmac
+from contextlib import nullcontext
 
 import pytest
 
@@ -64,6 +67,19 @@ def test_a_proof_under_another_nonce_is_refused(nonce: str) -> None:
     final = alice.final(server.challenge(credential(SHA_256)))
     with pytest.raises(LoginRefused):
         server.finish(final.replace(b"r=client-nonceserver-nonce", b"r=" + nonce.encode()))
+
+
+@pytest.mark.parametrize(("password", "words"), [("secret", None), ("guess", "wrong user name or password")])
+def test_librdkafka_before_2_6_1_may_repeat_its_nonce(password: str, words: str | None) -> None:
+    server = ScramServer(SHA_256, "server")
+    server.begin(b"n,,n=alice,r=client")
+    signed = b"c=biws,r=clientclientserver"
+    transcript = b"n=alice,r=client," + server.challenge(credential(SHA_256)) + b"," + signed
+    key = hmac.digest(salted_password(SHA_256, password, SALT, 4096), b"Client Key", "sha256")
+    signature = hmac.digest(hashlib.sha256(key).digest(), transcript, "sha256")
+    final = signed + b",p=" + base64.b64encode(bytes(a ^ b for a, b in zip(key, signature, strict=True)))
+    with pytest.raises(LoginRefused, match=words) if words else nullcontext():
+        assert server.finish(final).startswith(b"v=")
 
 
 def test_a_recorded_login_cannot_be_repeated() -> None:
