@@ -105,7 +105,9 @@ WANTED = obj(
         "since": integer(
             "Leaves out older records, by timestamp in milliseconds since 1970.", minimum=0, maximum=INT64
         ),
-        "contains": text("Text in the key, the value or a header. Case does not matter for ASCII.", maxLength=1000),
+        "contains": text(
+            "Text in the key, the value or a header. Case and JSON escapes do not matter.", maxLength=1000
+        ),
         "filter": text('Conditions for fields, such as `value.customer == "ada" && value.total > 100`.'),
         "limit": integer("Number of records. Default: 50.", minimum=1, maximum=MOST_RECORDS),
     },

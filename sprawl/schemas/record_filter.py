@@ -25,6 +25,7 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from sprawl.schemas.exact_json import write_json
+from sprawl.schemas.text_search import folded
 
 ROOTS: Final = ("key", "value", "headers", "partition", "offset", "timestamp")
 MOST_CHARACTERS: Final = 2000
@@ -314,7 +315,7 @@ def _contains(one: Any, other: Any) -> bool:
         return True
     if one is None or other is None:
         return False
-    return _text(other).casefold() in _text(one).casefold()
+    return folded(_text(other)) in folded(_text(one))
 
 
 def _text(value: Any) -> str:

@@ -17,6 +17,7 @@ from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.exact_json import bytes_to_json, exact_number
 from sprawl.schemas.framing import RecordPart, SchemaId, headers_of, unframe
 from sprawl.schemas.record_filter import RecordFilter
+from sprawl.schemas.text_search import TextSearch
 from sprawl_protocol.records import Record
 
 _JSON: Final = (b"{", b"[", b'"')
@@ -50,18 +51,18 @@ class LoadedCodecs:
 
 class RecordMatcher:
     def __init__(self, codecs: LoadedCodecs, contains: str = "", wanted: RecordFilter | None = None) -> None:
-        """`contains`: a text in a key, value or header, in any case as far as it is ASCII."""
-        self._needle = contains.encode("utf-8", "replace").lower()
+        """`contains`: a text in a key, value or header, in any case and spelling."""
+        self._search = TextSearch(contains) if contains else None
         self._wanted = wanted
         self.codecs: Final = codecs
 
     @property
     def takes_all(self) -> bool:
-        return not self._needle and self._wanted is None
+        return self._search is None and self._wanted is None
 
     def matches(self, record: Record, partition: int = 0) -> bool:
         """Raises `SchemaNeeded`."""
-        if self._needle and not _contains(record, self._needle):
+        if self._search is not None and not _contains(record, self._search):
             return False
         if self._wanted is None:
             return True
@@ -119,7 +120,6 @@ class FieldsOfRecord:
         return bytes_to_json(data)
 
 
-def _contains(record: Record, needle: bytes) -> bool:
-    """`needle` is in lower case, as far as it is ASCII."""
-    fields = (record.value, record.key, *(value for _, value in record.headers))
-    return any(each is not None and needle in bytes(each).lower() for each in fields)
+def _contains(record: Record, search: TextSearch) -> bool:
+    parts = (record.value, record.key, *(value for _, value in record.headers))
+    return any(part is not None and search.is_in(bytes(part)) for part in parts)
