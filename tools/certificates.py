@@ -56,11 +56,21 @@ class Authority:
         signer = root or self
         self.certificate = _certificate(self.name, signer.name, self.key, signer.key, (), ca=True, days=30)
 
-    def sign(self, subject: x509.Name | str, *names: str, days: float = 30, age: float = 1) -> Signed:
-        """`names` are host names and addresses. `age`: days since the certificate was valid."""
+    def sign(
+        self,
+        subject: x509.Name | str,
+        *names: str,
+        days: float = 30,
+        age: float = 1,
+        usage: x509.ExtensionType | None = None,
+    ) -> Signed:
+        """`names` are host names and addresses. `age`: days since the certificate was valid. `usage` limits its
+        purposes."""
         key = ec.generate_private_key(ec.SECP256R1())
         whole = named(CN=subject) if isinstance(subject, str) else subject
-        return Signed(key, _certificate(whole, self.name, key, self.key, names, ca=False, days=days, age=age))
+        return Signed(
+            key, _certificate(whole, self.name, key, self.key, names, ca=False, days=days, age=age, usage=usage)
+        )
 
     @property
     def pem(self) -> str:
@@ -93,6 +103,7 @@ def _certificate(
     ca: bool,
     days: float,
     age: float = 1,
+    usage: x509.ExtensionType | None = None,
 ) -> x509.Certificate:
     now = datetime.now(UTC)
     builder = (
@@ -107,6 +118,8 @@ def _certificate(
     )
     if names:
         builder = builder.add_extension(x509.SubjectAlternativeName(list(map(_general_name, names))), critical=False)
+    if usage is not None:
+        builder = builder.add_extension(usage, critical=False)
     return builder.sign(signer, SHA256())
 
 

@@ -7,6 +7,7 @@ for new connections; open connections keep those they began with.
 from __future__ import annotations
 
 import hashlib
+import logging
 import posixpath
 import ssl
 from collections.abc import Callable, Sequence, Set
@@ -16,6 +17,7 @@ from typing import Any, Final, TypeVar
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
@@ -24,6 +26,8 @@ from sprawl.runtime.real.files import readable_path
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.security.certificate_principals import PrincipalMapping, subject_of
 from sprawl.security.key_stores import KeyStore, KeyStoreError, read_key_store, read_trust_store, trust
+
+log = logging.getLogger(__name__)
 
 R = TypeVar("R")
 
@@ -89,6 +93,8 @@ class ListenerTls:
         locations = [path for key in _LOCATIONS for path in (config.value_of(key) or "").split(",") if path]
         self._directories = frozenset(map(self._directory_of, locations))
         self._stores = self.read()
+        if problem := _not_for_servers(self._stores.key_store.chain):
+            log.warning("listener %s: clients will refuse to connect: %s", name, problem)
         self._client: ssl.SSLContext | None = None
         self.context = _ListenerContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.present = self._context_of(self._stores)
@@ -161,9 +167,14 @@ class ListenerTls:
         """Refuses stores with which clients would fail, if they do not fail with the present ones. Raises
         `ConfigError`."""
         present, new = self._stores.key_store.chain, stores.key_store.chain
-        problem = _invalid(new[:2], now)
-        if _invalid(present[:2], now):
+        problem = _invalid(new[:2], now) or _not_for_servers(new)
+        if _invalid(present[:2], now) or _not_for_servers(present):
             problem = ""  # nothing gets worse
+        elif not problem and self._nodes_log_in_with(present[0]) and not self._nodes_log_in_with(new[0]):
+            problem = (
+                "the certificate is only for servers, but nodes show it to each other as clients: get one with the "
+                "extended key usage clientAuth, too. If the cluster has only this node, restart it"
+            )
         elif not problem and len(new) == 1 and any(each.subject != each.issuer for each in present[1:]):
             problem = (
                 f"has no certificate of its issuer {new[0].issuer.rfc4514_string()}, which clients may not know: "
@@ -174,6 +185,10 @@ class ListenerTls:
         present, new = self._stores.trusted, stores.trusted
         if new and all(_invalid([each], now) for each in new) and not all(_invalid([each], now) for each in present):
             raise self._error("ssl.truststore.location", "has no valid certificate.")
+
+    def _nodes_log_in_with(self, certificate: x509.Certificate) -> bool:
+        is_checked = self._client_auth != "none" and self.name == self._config.endpoints[0].name
+        return is_checked and _is_for(certificate, ExtendedKeyUsageOID.CLIENT_AUTH)
 
     def _key_store(self) -> KeyStore:
         config = self._config
@@ -303,6 +318,28 @@ def _invalid(certificates: Sequence[x509.Certificate], now: datetime) -> str:
         if each.not_valid_before_utc > now:
             return f"the certificate of {each.subject.rfc4514_string()} is not valid before {each.not_valid_before_utc}"
     return ""
+
+
+def _not_for_servers(chain: Sequence[x509.Certificate]) -> str:
+    """Returns the reason why clients refuse the purpose of this chain; empty if they do not."""
+    for certificate in chain[:2]:
+        if not _is_for(certificate, ExtendedKeyUsageOID.SERVER_AUTH):
+            subject = certificate.subject.rfc4514_string()
+            return f"the certificate of {subject} is not for servers: its extended key usage lacks serverAuth"
+    try:
+        usage = chain[0].extensions.get_extension_for_class(x509.KeyUsage).value
+    except x509.ExtensionNotFound:
+        return ""
+    is_for_tls = usage.digital_signature or usage.key_encipherment or usage.key_agreement
+    return "" if is_for_tls else "the certificate is not for TLS: its key usage lacks digitalSignature"
+
+
+def _is_for(certificate: x509.Certificate, purpose: x509.ObjectIdentifier) -> bool:
+    """A certificate that names no purposes serves all. OpenSSL does not take anyExtendedKeyUsage for all."""
+    try:
+        return purpose in certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    except x509.ExtensionNotFound:
+        return True
 
 
 def _names(certificate: x509.Certificate) -> Set[str]:

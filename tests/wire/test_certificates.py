@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
@@ -244,3 +245,28 @@ def _expired(authority: Authority) -> x509.Certificate:
     builder = x509.CertificateBuilder(authority.name, authority.name, authority.key.public_key(), 1)
     builder = builder.not_valid_before(now - timedelta(days=9)).not_valid_after(now - timedelta(days=1))
     return builder.sign(authority.key, SHA256())
+
+
+FOR_CLIENTS = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])
+FOR_SERVERS = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
+FOR_REVOCATIONS = x509.KeyUsage(False, False, False, False, False, False, True, False, False)
+
+
+@pytest.mark.parametrize(
+    ("usage", "client_auth", "words"),
+    [
+        (FOR_CLIENTS, "none", "lacks serverAuth"),
+        (FOR_REVOCATIONS, "none", "lacks digitalSignature"),
+        (FOR_SERVERS, "requested", "nodes show it to each other as clients"),
+        (FOR_SERVERS, "none", ""),
+    ],
+)
+async def test_a_certificate_for_another_purpose_replaces_no_good_one(
+    usage: x509.ExtensionType, client_auth: str, words: str, directory: Path
+) -> None:
+    node = Node(directory, listeners="SSL://127.0.0.1:9093", ssl_client_auth=client_auth)
+    present, new = node.shown(), CA.sign("broker", "localhost", "127.0.0.1", usage=usage)
+    node.replace(new)
+    await node.certificates.renew()
+    assert node.shown() == (present if words else new.certificate)
+    assert words in node.certificates.refused.get("SSL", "")
