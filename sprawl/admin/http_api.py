@@ -6,13 +6,15 @@ Any node answers for the cluster. Which of them serves HTTP, and where, the brok
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import http.client
 import ipaddress
 import json
+import socket
 import ssl
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.admin.target import Target
@@ -81,9 +83,29 @@ def connection_to(where: Target, address: str, timeout: float) -> http.client.HT
 
 
 async def address_at(session: Session, broker: int) -> str | None:
-    """Returns the HTTP address of a broker; None if it has none. Raises `ClusterRefusedError`."""
+    """Returns the HTTP address of a broker; None if it has none, or one only for its own machine, which is not this
+    one. Raises `ClusterRefusedError`."""
     address = await setting_of(session, "broker", broker, _LISTENER)
-    return _reachable(address, (await session.address(broker))[0]) if address else None
+    if not address:
+        return None
+    broker_host, _ = await session.address(broker)
+    http_host = address.rpartition("://")[2].rpartition(":")[0].strip("[]")
+    if is_loopback(http_host) and not await asyncio.to_thread(_is_this_machine, broker_host):
+        return None  # the password would go to whatever has that port here
+    return _reachable(address, broker_host)
+
+
+def _is_this_machine(host: str) -> bool:
+    """Only addresses of this machine can be bound. Sends nothing to the host."""
+    try:
+        addresses = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)
+    except OSError:
+        return False
+    for family, kind, _, _, address in addresses:
+        with suppress(OSError), socket.socket(family, kind) as probe:
+            probe.bind(address)
+            return True
+    return False
 
 
 def _reachable(address: str, broker: str) -> str:

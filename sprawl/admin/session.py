@@ -204,8 +204,8 @@ class Session:
         address = await self._http_address(broker)
         if address is None:
             raise ClusterRefusedError(
-                "no broker serves HTTP: start them with --http HOST:PORT (sprawl.http.listener), or name one that does "
-                "by --http",
+                "no broker serves HTTP to this machine: start them with --http HOST:PORT (sprawl.http.listener), "
+                "or name one that does by --http",
                 USAGE,
             )
         seconds = timeout or self._timeout

@@ -39,6 +39,7 @@ from sprawl.config.definitions import (
 from sprawl.config.http_settings import PATH_PREFIX, HttpConfig
 from sprawl.config.identity import SECRET_FILE
 from sprawl.config.listeners import (
+    BY_DEFAULT,
     CONNECTION_LIMITS,
     HTTP,
     HTTP_LISTENER,
@@ -304,7 +305,7 @@ class BrokerConfig(
     offsets_topic_replication_factor: int = setting(
         SHORT, 3, "Replicas of `__consumer_offsets`: this many, or as many as there are nodes.", at_least(1)
     )
-    offsets_topic_segment_bytes: int = setting(INT, 100 * MIB, "Segment size of `__consumer_offsets`.", at_least(1))
+    offsets_topic_segment_bytes: int = setting(INT, 100 * MIB, "Segment size of `__consumer_offsets`.", at_least(MIB))
 
     given: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
     """Every key that was set, known or not, as text."""
@@ -502,6 +503,14 @@ class BrokerConfig(
             insecure=self.sprawl_insecure or bool(self.sprawl_http_trusted_proxies),
             source=self.sources.get(HTTP_LISTENER, ""),
         )
+
+    @property
+    def http_is_optional(self) -> bool:
+        return self.sources.get(HTTP_LISTENER) == BY_DEFAULT
+
+    def without_http(self) -> BrokerConfig:
+        """Returns settings that tell clients of no HTTP address either, because another program may have it."""
+        return self.changed(sprawl_http_listener="", given={**self.given, HTTP_LISTENER: ""})
 
     @cached_property
     def registry_http(self) -> HttpAddress | None:

@@ -22,7 +22,11 @@ PATH_PREFIX: Final = Allowed(
 @dataclass(frozen=True, kw_only=True)
 class HttpConfig:
     sprawl_http_listener: str = setting(
-        STRING, "", "Address for status, metrics and the HTTP API: `host:port` or `https://host:port`; empty: none."
+        STRING,
+        "",
+        "Address for the console, the HTTP API, the schema registry, status and metrics: `host:port` or "
+        "`https://host:port`; empty: none. Not set: `sprawl start` takes 127.0.0.1, 552 ports above the first listener "
+        "(9644 for 9092), if that port is free.",
     )
     sprawl_http_names: tuple[str, ...] = setting(
         LIST,

@@ -16,6 +16,8 @@ from typing import Final
 from sprawl.config.definitions import ConfigError, split_list
 
 HTTP_LISTENER: Final = "sprawl.http.listener"
+BY_DEFAULT: Final = "default"
+"""Source of an HTTP address that no setting names. A node goes on without such an address if it cannot have it."""
 REGISTRY_LISTENER: Final = "sprawl.schema.registry.listener"
 HTTP: Final = "http"
 """The name of the HTTP listener: `listener.name.http.ssl.keystore.location` sets its certificate."""

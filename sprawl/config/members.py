@@ -16,7 +16,15 @@ from dataclasses import dataclass, replace
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
-from sprawl.config.listeners import HTTP_LISTENER, REGISTRY_LISTENER, HttpAddress, ListenerEndpoint, Seed, address
+from sprawl.config.listeners import (
+    BY_DEFAULT,
+    HTTP_LISTENER,
+    REGISTRY_LISTENER,
+    HttpAddress,
+    ListenerEndpoint,
+    Seed,
+    address,
+)
 
 MEMBER_SOURCE = "--nodes"
 _REPLACED = ("log.dir", "broker.id")
@@ -27,11 +35,19 @@ def members_of(config: BrokerConfig, nodes: int, host: str) -> tuple[BrokerConfi
     """`host` is the label of this machine where none was set. Raises `ConfigError`."""
     if nodes < 1:
         raise ConfigError(MEMBER_SOURCE, str(nodes), "must be at least 1.")
+    if config.http is not None and config.http_is_optional and not _has_room(config, config.http.port, nodes):
+        config = config.without_http()
     try:
         addresses = _addresses(config, nodes, config.all_endpoints)
     except ConfigError:  # the usual ports of controllers are too close for several nodes, which can do without them
         addresses = _addresses(config, nodes, config.endpoints)
     return tuple(_member(config, k, addresses, host) for k in range(nodes))
+
+
+def _has_room(config: BrokerConfig, http_port: int, nodes: int) -> bool:
+    """Returns True if the HTTP ports of all nodes exist, and are none of their other ports."""
+    others = [address.port for address in (*config.all_endpoints, config.registry_http) if address is not None]
+    return http_port + nodes <= 2**16 and all(abs(port - http_port) >= nodes for port in others)
 
 
 def directory_of(data_dir: str, node_id: int) -> str:
@@ -132,7 +148,10 @@ def _member(config: BrokerConfig, k: int, addresses: list[_MemberAddresses], hos
     if k == 0 and "sprawl.expected.nodes" not in config.given and not config.seeds:
         made["sprawl.expected.nodes"] = str(len(addresses))
     kept = {key: value for key, value in config.given.items() if key not in _REPLACED}
-    return BrokerConfig.of({**kept, **made}, {**config.sources, **dict.fromkeys(made, MEMBER_SOURCE)})
+    sources = {**config.sources, **dict.fromkeys(made, MEMBER_SOURCE)}
+    if config.http_is_optional:
+        sources[HTTP_LISTENER] = BY_DEFAULT
+    return BrokerConfig.of({**kept, **made}, sources)
 
 
 def _reachable(host: str) -> str:

@@ -109,7 +109,7 @@ class ShareGroupConfig(GroupSettingChecks):
         at_least(1),
     )
     share_coordinator_state_topic_segment_bytes: int = setting(
-        INT, 100 * MIB, "Segment size of `__share_group_state`.", at_least(1)
+        INT, 100 * MIB, "Segment size of `__share_group_state`.", at_least(MIB)
     )
     share_coordinator_write_timeout_ms: int = setting(
         INT, 5_000, "Longest time for replicating an acknowledgement. Then the acknowledgement fails.", at_least(1)

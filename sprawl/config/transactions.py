@@ -50,7 +50,7 @@ class TransactionConfig:
         at_least(1),
     )
     transaction_state_log_segment_bytes: int = setting(
-        INT, 100 * MIB, "Segment size of `__transaction_state`.", at_least(1)
+        INT, 100 * MIB, "Segment size of `__transaction_state`.", at_least(MIB)
     )
     add_partitions_to_txn_retry_backoff_ms: int = setting(
         INT, 20, "Time after which a broker repeats its request to add a partition to a transaction.", at_least(1)

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import enum
 import sys
-from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -19,10 +17,9 @@ from sprawl import __version__
 from sprawl.admin.command_line import CommandGroup, adopted
 from sprawl.admin.errors import fail, wrong_usage
 from sprawl.admin.output import print_json, print_table
-from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
+from sprawl.config.broker import BROKER_DEFINITIONS
 from sprawl.config.definitions import ConfigError, text_of
 from sprawl.config.ignored_settings import inert_definitions
-from sprawl.config.listeners import HTTP
 from sprawl.config.loading import Loaded, check_file, load, parse_pair
 from sprawl.config.members import members_of
 from sprawl.quorum.features import initial_levels
@@ -92,7 +89,14 @@ def start(
         list[str] | None,
         typer.Option(help="Addresses for Kafka clients; may be repeated.", metavar="NAME://HOST:PORT[,...]"),
     ] = None,
-    http: Annotated[str | None, typer.Option(help="Address for status and metrics.", metavar="HOST:PORT")] = None,
+    http: Annotated[
+        str | None,
+        typer.Option(
+            help="Address for the console, the HTTP API, the schema registry and metrics; empty: none. Default: "
+            "127.0.0.1, 552 ports above the first listener (9644 for 9092), if that port is free.",
+            metavar="HOST:PORT",
+        ),
+    ] = None,
     config: ConfigFile = None,
     set_: SetOption = None,
     node_id: NodeId = None,
@@ -103,8 +107,7 @@ def start(
     follow: Annotated[
         str | None,
         typer.Option(
-            help="Follow all topics of another Kafka cluster, from the first start on. Names its brokers. Without "
-            "--http, the node serves HTTP on 127.0.0.1, 552 ports above its first listener: 9644 for 9092.",
+            help="Follow all topics of another Kafka cluster, from the first start on. Names its brokers.",
             metavar="HOST:PORT[,...]",
         ),
     ] = None,
@@ -299,6 +302,7 @@ def config_check(
 
     Example: `sprawl config check /etc/kafka/server.properties`
     """
+    from sprawl.server.start_problems import start_problems
 
     try:
         path, text = str(file), read(str(file))
@@ -306,7 +310,7 @@ def config_check(
         errors = list(found.errors)
         if not errors:
             arguments = [parse_pair("sprawl.insecure=true")] if insecure else []
-            errors = _wrong_files(load(file=(path, text), arguments=arguments, placeholders=placeholders()).config)
+            errors = start_problems(load(file=(path, text), arguments=arguments, placeholders=placeholders()).config)
     except ConfigError as problem:
         fail(str(problem), FAILED)
     for notice in found.notices:
@@ -320,33 +324,6 @@ def config_check(
 
 
 adopted(app)
-
-
-def _wrong_files(config: BrokerConfig) -> list[ConfigError]:
-    """Returns errors in the files that the settings name, as a start would report them one by one."""
-    from sprawl.node.initial_users import read_users
-    from sprawl.runtime.real import RealRuntime
-    from sprawl.wire.certificates import Certificates
-
-    runtime = RealRuntime()
-    certificates = Certificates(config, runtime)
-    checks: list[Callable[[], object]] = [
-        partial(certificates.of_listener, each.name, config.asks_for_certificate(each))
-        for each in config.endpoints
-        if each.encrypted
-    ]
-    if config.http is not None and config.http.encrypted:
-        checks.append(partial(certificates.of_listener, HTTP, config.http_asks_for_certificate))
-    if config.sprawl_initial_users_file:
-        checks.append(partial(read_users, config.sprawl_initial_users_file, runtime))
-    found = {}
-    for check in checks:
-        try:
-            check()
-        except ConfigError as problem:
-            found[str(problem)] = problem
-    runtime.close()
-    return list(found.values())
 
 
 def _load(file: Path | None, pairs: list[str] | None, **options: str | None) -> Loaded:

@@ -11,7 +11,9 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Final
 
+from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
+from sprawl.config.listeners import BY_DEFAULT
 from sprawl.config.loading import Loaded, Placeholders, Setting, is_toml, load, parse_pair
 from sprawl.config.named_files import read_file
 from sprawl.config.text_files import EncodingError, decode_text
@@ -62,11 +64,17 @@ def load_start(file: str | None, pairs: Iterable[str], options: Mapping[str, str
     )
     given += map(parse_pair, pairs)
     loaded = load_with(arguments=given)
-    if (options.get("follow") or options.get("follow_config")) and KEYS["http"] not in loaded.config.given:
-        port = loaded.config.endpoints[0].port + _HTTP_ABOVE  # `sprawl-admin link` needs the HTTP API
-        if _HTTP_ABOVE < port < 2**16:
-            return load_with(arguments=[*given, Setting(KEYS["http"], f"127.0.0.1:{port}", "--follow")])
+    if address := _default_http(loaded.config):
+        return load_with(arguments=[*given, Setting(KEYS["http"], address, BY_DEFAULT)])
     return loaded
+
+
+def _default_http(config: BrokerConfig) -> str:
+    """Returns the HTTP address of a node whose settings name none; empty if there is no fitting port."""
+    port = config.endpoints[0].port + _HTTP_ABOVE
+    taken = {address.port for address in (*config.all_endpoints, *config.http_listeners)}
+    fits = _HTTP_ABOVE < port < 2**16 and port not in taken
+    return f"127.0.0.1:{port}" if fits and KEYS["http"] not in config.given else ""
 
 
 def placeholders() -> Placeholders:

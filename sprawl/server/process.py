@@ -75,9 +75,20 @@ def run(loaded: Loaded, lifeline: int | None = None) -> int:
     except (ConfigError, OSError) as problem:
         log.error("cannot start: %s", problem)
         return 1
-    while (code := run_on_loop(_serve(config, RealRuntime(), lifeline))) is None:
+    while True:
+        try:
+            code = run_on_loop(_serve(config, RealRuntime(), lifeline))
+        except _DefaultHttpRefused as refusal:
+            log.warning("no console, schema registry, SQL and metrics: %s. Choose another address with --http", refusal)
+            config = config.without_http()
+            continue
+        if code is not None:
+            return code
         log.warning("starting again")
-    return code
+
+
+class _DefaultHttpRefused(Exception):
+    """The node cannot listen on an HTTP address that no setting names. It has opened nothing else yet."""
 
 
 def leave_files_for_segments(config: BrokerConfig, open_files: int) -> BrokerConfig:
@@ -117,6 +128,8 @@ async def _serve(config: BrokerConfig, runtime: Runtime, lifeline: int | None) -
         return await process.run() if await process.start() else await process.stop()
     except (ApiError, ConfigError, OSError) as problem:
         return await process.explain(problem)
+    except _DefaultHttpRefused:
+        raise
     except Exception:
         log.exception("node failed unexpectedly; this is a bug")
         return await process.fail()
@@ -253,7 +266,12 @@ class _NodeProcess:
         tls, runtime, where = http_server.read_certificate(), self._runtime, self._config.http
         pages = with_prefix({**console_pages(runtime.files), **status}, self._config.http_path_prefix)
         server = StatusServer(runtime.network, pages, http_server.front, tls)
-        port = await server.start(where.host, where.port)
+        try:
+            port = await server.start(where.host, where.port)
+        except OSError as problem:
+            if self._config.http_is_optional:
+                raise _DefaultHttpRefused(f"{where} is not available ({problem.strerror})") from problem
+            raise
         log.info(
             "console, HTTP API and metrics on %s://%s", "http" if tls is None else "https", address(where.host, port)
         )

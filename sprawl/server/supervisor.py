@@ -244,7 +244,8 @@ def ports_in_use(members: Sequence[BrokerConfig]) -> str:
     """
     taken: list[str] = []
     for member in members:
-        http = [(one.host, one.port) for one in member.http_listeners]
+        required = member.without_http() if member.http_is_optional else member
+        http = [(one.host, one.port) for one in required.http_listeners]
         for host, port in [*((one.host, one.port) for one in member.endpoints), *http]:
             with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as one:
                 one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

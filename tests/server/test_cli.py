@@ -313,6 +313,40 @@ def test_config_check_reads_the_files_that_a_start_reads(tmp_path: Path) -> None
     assert "must name the authorities" in sprawl("config", "check", str(file)).stderr
 
 
+TIER = "remote.log.storage.system.enable=true\n"
+
+
+@pytest.mark.parametrize(
+    ("text", "key"),
+    [
+        (f"{TIER}sprawl.tier.url=ftp://bucket/prefix", "sprawl.tier.url"),
+        (f"{TIER}sprawl.tier.url=s3://A/prefix", "sprawl.tier.url"),
+        (f"{TIER}sprawl.seeds=127.0.0.1:1", "sprawl.tier.url"),
+        (f"{TIER}sprawl.tier.url=file:///a\nsprawl.tier.replica.url=file:///a/", "sprawl.tier.replica.url"),
+        (f"{TIER}sprawl.tier.replica.url=bucket", "sprawl.tier.replica.url"),
+        ("sprawl.table.url=tables", "sprawl.table.url"),
+        ("offsets.topic.segment.bytes=16384", "offsets.topic.segment.bytes"),
+        ("transaction.state.log.segment.bytes=16384", "transaction.state.log.segment.bytes"),
+        ("share.coordinator.state.topic.segment.bytes=16384", "share.coordinator.state.topic.segment.bytes"),
+        ("sprawl.alerts.webhook.url=hush", "sprawl.alerts.webhook.url"),
+        ("sprawl.schema.registry.url=ftp://ann:hush@127.0.0.1", "sprawl.schema.registry.url"),
+        ("sprawl.connect.url=ftp://ann:hush@127.0.0.1", "sprawl.connect.url"),
+        ("sprawl.openid.issuer=id.example.com", "sprawl.openid.issuer"),
+        ("sprawl.cluster.secret.file={missing}", "cluster secret"),
+        ("sprawl.follow.config={missing}", "sprawl.follow.config"),
+        ("sprawl.http.listener=127.0.0.1:9092", "sprawl.http.listener"),
+        ("sprawl.schema.registry.listener=https://127.0.0.1:8081", "ssl.keystore.location"),
+    ],
+)
+def test_config_check_refuses_what_a_node_could_not_use(text: str, key: str, tmp_path: Path) -> None:
+    file = tmp_path / "server.properties"
+    file.write_text(text.format(missing=tmp_path / "missing"))
+    result = sprawl("config", "check", str(file))
+    assert result.exit_code == 1
+    assert key in result.stderr
+    assert "hush" not in result.stderr
+
+
 def test_a_listener_without_a_host_is_advertised_by_the_name_of_the_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket, "getfqdn", lambda: "broker.example")
     options = {"listeners": "PLAINTEXT://:9092", "insecure": "true"}
@@ -358,8 +392,11 @@ def test_sigterm_before_first_import_stops_the_start(tmp_path: Path) -> None:
         ({"follow_config": "client.properties", "listeners": "PLAINTEXT://127.0.0.1:9192"}, "127.0.0.1:9744"),
         ({"follow": "127.0.0.1:1", "http": "127.0.0.1:8080"}, "127.0.0.1:8080"),
         ({"follow": "127.0.0.1:1", "http": ""}, ""),
-        ({"follow": None}, ""),
+        ({}, "127.0.0.1:9644"),
+        ({"listeners": "PLAINTEXT://127.0.0.1:0"}, ""),
+        ({"listeners": "PLAINTEXT://127.0.0.1:65000"}, ""),
+        ({"listeners": "PLAINTEXT://127.0.0.1:9092,SSL://127.0.0.1:9644"}, ""),
     ],
 )
-def test_a_node_that_follows_serves_the_http_api_for_the_link_commands(options, expected) -> None:
+def test_a_node_serves_http_on_loopback_unless_told_otherwise(options, expected) -> None:
     assert load_start(None, [], options).config.sprawl_http_listener == expected

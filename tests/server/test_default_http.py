@@ -1,0 +1,95 @@
+"""`sprawl start` serves HTTP without `--http`, and goes on without it if the port is taken."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from sprawl.admin import http_api
+from sprawl.config.members import members_of
+from sprawl.server.options import load_start
+from sprawl.server.supervisor import ports_in_use
+from tools.ports import free_port
+
+ABOVE = 552
+
+
+@contextmanager
+def taken_port() -> Iterator[int]:
+    """Yields a port in use, with a free one `ABOVE` below it."""
+    while True:
+        port = free_port() + ABOVE
+        try:
+            listener = socket.create_server(("127.0.0.1", port))
+        except (OSError, OverflowError):
+            continue
+        with listener:
+            yield port
+        return
+
+
+@contextmanager
+def started(directory: Path, port: int) -> Iterator[str]:
+    """Yields the log up to the moment at which the node is ready."""
+    command = [str(Path(sys.executable).with_name("sprawl")), "start", "--data-dir", str(directory)]
+    command += ["--listeners", f"PLAINTEXT://127.0.0.1:{port}"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as node:
+        try:
+            log = ""
+            while "ready in" not in log:
+                assert node.stderr is not None
+                line = node.stderr.readline()
+                assert line, log
+                log += line
+            yield log
+        finally:
+            node.kill()
+
+
+def test_a_node_serves_the_console_by_default_and_needs_no_free_port_for_it(tmp_path: Path) -> None:
+    with taken_port() as http_port, started(tmp_path, http_port - ABOVE) as log:
+        assert f"no console, schema registry, SQL and metrics: 127.0.0.1:{http_port} is not available" in log
+        ask = [str(Path(sys.executable).with_name("sprawl-admin")), "alert", "list"]
+        done = subprocess.run(
+            [*ask, "-b", f"127.0.0.1:{http_port - ABOVE}"], capture_output=True, text=True, check=False
+        )
+        assert "no broker serves HTTP" in done.stderr, "commands must not ask the other program"
+    with started(tmp_path, http_port - ABOVE):
+        for path in ("/console/", "/subjects", "/v1/topics"):
+            with urllib.request.urlopen(f"http://127.0.0.1:{http_port}{path}") as answer:
+                assert answer.status == 200
+
+
+def test_several_nodes_start_without_their_default_ports() -> None:
+    def members(listeners: str) -> Any:
+        return members_of(load_start(None, [], {"listeners": listeners}).config, 2, "host")
+
+    with taken_port() as port:
+        nodes = members(f"PLAINTEXT://127.0.0.1:{port - ABOVE}")
+        assert [(node.http.port, node.http_is_optional) for node in nodes] == [(port, True), (port + 1, True)]
+        assert ports_in_use(nodes[:1]) == ""
+    assert [node.http for node in members("PLAINTEXT://127.0.0.1:9092,SSL://127.0.0.1:9645")] == [None, None]
+
+
+@pytest.mark.parametrize(("broker", "expected"), [("127.0.0.1", "127.0.0.1:9644"), ("192.0.2.7", None)])
+async def test_commands_do_not_take_this_machine_for_that_of_a_broker(
+    broker: str, expected: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def setting_of(*_: object) -> str:
+        return "127.0.0.1:9644"
+
+    async def address(_: int) -> tuple[str, int]:
+        return broker, 9092
+
+    monkeypatch.setattr(http_api, "setting_of", setting_of)
+    session: Any = SimpleNamespace(address=address)
+    assert await http_api.address_at(session, 1) == expected
