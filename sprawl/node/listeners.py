@@ -24,6 +24,7 @@ from sprawl.wire.admission import Admission, AdmissionRules, ConnectionLimits, U
 from sprawl.wire.dispatch import Dispatcher, Throttle
 from sprawl.wire.listener import KafkaListener
 from sprawl.wire.memory import AnswerMemory, RequestMemory
+from sprawl.wire.produce_turns import ProduceTurns
 from sprawl_protocol.framing import ReusedMemory
 
 if TYPE_CHECKING:
@@ -66,6 +67,7 @@ class Listeners:
         """Raises `OSError` if an address for clients cannot be bound; `close` closes the others."""
         memory = RequestMemory(self._config.request_memory_bytes, self._frames.allocate)
         ids = itertools.count(1)
+        turns = ProduceTurns()
 
         async def open_one(endpoint: ListenerEndpoint) -> None:
             listener = KafkaListener(
@@ -81,6 +83,7 @@ class Listeners:
                 ids=ids,
                 admission=self.admission,
                 tls=self._tls_of(endpoint),
+                turns=turns,
             )
             await listener.open()
             listener.serve()

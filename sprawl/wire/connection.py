@@ -3,13 +3,13 @@
 A connection owns the requests it has received until they are answered. Answers always leave in request order.
 
 - Produce requests overlap. The broker appends their records in order of arrival, and waits for the disk and the
-  replicas of several requests at once.
+  replicas of several requests at once. All connections share a budget of time for them (`produce_turns.py`).
 - Every other request runs alone, as in Kafka. So requests take effect in the order in which the client sent them,
   for example a fetch and then a commit.
 
 The connection stops reading while too many of its requests are unanswered, while the node's memory for requests is
-full, or while the client does not read its answers. TCP then slows the client down. A request may arrive slowly,
-unless memory is short.
+full, while it waits for its turn, or while the client does not read its answers. TCP then slows the client down. A
+request may arrive slowly, unless memory is short.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ from sprawl.wire.dispatch import (
     logged_failure,
 )
 from sprawl.wire.memory import AnswerMemory, ArrivingRequest, Progress, RequestMemory, UnreadAnswers
+from sprawl.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.framing import FrameReader
@@ -77,6 +78,7 @@ class Connection(asyncio.BufferedProtocol):
     __slots__ = (
         "__weakref__",
         "_arriving",
+        "_awaits_turn",
         "_context",
         "_dispatcher",
         "_draining",
@@ -100,6 +102,7 @@ class Connection(asyncio.BufferedProtocol):
         "_sends_files",
         "_starting_tls",
         "_transport",
+        "_turns",
         "_under_way",
         "_unread",
         "_with_files",
@@ -126,8 +129,9 @@ class Connection(asyncio.BufferedProtocol):
         scratch: bytearray | None = None,
         log_limiter: LogLimiter | None = None,
         with_files: Callable[[asyncio.Transport, asyncio.BaseProtocol], FileTransport | None] = lambda *_: None,
+        turns: ProduceTurns | None = None,
     ) -> None:
-        """`with_files`: as `Network.with_files`."""
+        """`with_files`: as `Network.with_files`. All connections of a node share `turns`."""
         self.id = connection_id
         self.client_host = "unknown"
         self.client_port = 0
@@ -150,6 +154,8 @@ class Connection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._with_files = with_files
         self._sends_files = False
+        self._turns = turns or ProduceTurns()
+        self._awaits_turn = False
         self._received: list[memoryview] = []
         self._under_way: list[_Slot] = []
         self._reading_paused = False
@@ -249,7 +255,7 @@ class Connection(asyncio.BufferedProtocol):
         return self._reader.get_buffer(sizehint)
 
     def buffer_updated(self, nbytes: int) -> None:
-        self._last_activity = self._now()
+        began = self._last_activity = self._now()
         frame = self._reader.only(nbytes)
         if frame is not None and not (
             self._under_way
@@ -261,8 +267,13 @@ class Connection(asyncio.BufferedProtocol):
             or self.queued
             or self.refused
         ):
-            self._start_only(frame)
-            return
+            if frame[:2] != _PRODUCE:
+                self._start_only(frame)
+                return
+            if self._turns.is_open:
+                self._start_only(frame)
+                self._turns.spend(self._now() - began)
+                return
         in_pieces = self._arriving.wanted
         try:
             frames = self._reader.advance(nbytes) if frame is None else [frame]
@@ -434,7 +445,9 @@ class Connection(asyncio.BufferedProtocol):
     # -- requests -------------------------------------------------------------------------------------------
 
     def _start_what_may_start(self) -> None:
-        while self._received and not (self._writing_paused or self._muted) and self._transport is not None:
+        while self._received and not (self._writing_paused or self._muted or self._awaits_turn):
+            if self._transport is None:
+                break
             if self.queued and self._context.peer is None and bytes(self._received[0][:2]) not in _PROOF:
                 break
             is_produce = self._received[0][:2] == _PRODUCE
@@ -442,9 +455,21 @@ class Connection(asyncio.BufferedProtocol):
                 break
             if len(self._under_way) >= self._limits.max_pipelined:
                 break
-            self._start(self._received.pop(0))
+            if not is_produce:
+                self._start(self._received.pop(0))
+            elif self._turns.is_open:
+                began = self._now()
+                self._start(self._received.pop(0))
+                self._turns.spend(self._now() - began)
+            else:
+                self._awaits_turn = True
+                self._turns.wait(self._take_turn)
         if self._received or self._under_way or self._reading_paused or self._arriving.waits:
             self._pace_reading()
+
+    def _take_turn(self) -> None:
+        self._awaits_turn = False
+        self._start_what_may_start()
 
     def _start(self, frame: memoryview) -> None:
         if self.refused and self._context.peer is None and bytes(frame[:2]) not in _PROOF:
@@ -625,6 +650,7 @@ class Connection(asyncio.BufferedProtocol):
             self._held
             or self._muted is not None
             or self._draining
+            or self._awaits_turn
             or self._arriving.waits
             or (bool(self._received) and (self.queued or self._writing_paused))
             or waiting >= self._limits.max_pipelined

@@ -19,6 +19,7 @@ from sprawl.wire.admission import Admission, ConnectionLimits
 from sprawl.wire.connection import Connection
 from sprawl.wire.dispatch import Dispatcher
 from sprawl.wire.memory import AnswerMemory, RequestMemory
+from sprawl.wire.produce_turns import ProduceTurns
 from sprawl_protocol.framing import SCRATCH_BYTES
 
 if TYPE_CHECKING:
@@ -50,8 +51,10 @@ class KafkaListener:
         ids: itertools.count[int],
         admission: Admission | None = None,
         tls: ListenerTls | None = None,
+        turns: ProduceTurns | None = None,
     ) -> None:
-        """Listeners of one node share `admission`; None limits nothing. `tls` is None if clients speak plain text."""
+        """Listeners of one node share `admission` and `turns`. Without `admission`, connections have no limit. `tls` is
+        None if clients speak plain text."""
         self.name = name
         self.host = host
         self._port = port
@@ -64,6 +67,7 @@ class KafkaListener:
         self._ids = ids
         self._admission = admission or Admission()
         self.tls = tls
+        self._turns = turns or ProduceTurns()
         self._scratch = bytearray(SCRATCH_BYTES)
         self._log_limiter = LogLimiter()
         self._listener: ListeningSocket | None = None
@@ -145,6 +149,7 @@ class KafkaListener:
             self._scratch,
             self._log_limiter,
             self._network.with_files,
+            self._turns,
         )
 
     def _enter(self, connection: Connection) -> bool:

@@ -1,0 +1,40 @@
+"""Limits the time that produce requests take of one turn of the event loop, and shares it among their connections.
+
+A turn serves every connection that has sent something. With a hundred busy producers it would last seconds, and
+heartbeats, commits, fetches and health checks would wait for it. So once the budget is used up, further producers wait
+in line, and their sockets are not read. Their batches grow meanwhile, which makes each record cheaper.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+BUDGET_SECONDS: Final = 0.002
+
+
+class ProduceTurns:
+    """One for each node. A connection starts a produce request only while `is_open`, and reports the time it took."""
+
+    def __init__(self) -> None:
+        self.is_open = True
+        self._spent = 0.0
+        self._waiting: deque[Callable[[], None]] = deque()
+
+    def spend(self, seconds: float) -> None:
+        self._spent += seconds
+        if self._spent >= BUDGET_SECONDS and self.is_open:
+            self.is_open = False
+            asyncio.get_running_loop().call_soon(self._next_turn)
+
+    def wait(self, resume: Callable[[], None]) -> None:
+        """Calls `resume` in a later turn, after all connections that wait already. Only while it is not open."""
+        self._waiting.append(resume)
+
+    def _next_turn(self) -> None:
+        self._spent = 0.0
+        self.is_open = True
+        while self._waiting and self.is_open:
+            self._waiting.popleft()()
