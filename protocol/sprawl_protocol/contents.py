@@ -10,8 +10,9 @@ numbers (`contents_in_columns.py`), which takes a quarter of that time.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.primitives import Buffer
@@ -27,8 +28,7 @@ _COPIED: Final = 1024 * 1024
 """Bytes of content that the loop copies, because that makes reading faster. Copying more would block other threads."""
 
 
-@dataclass(frozen=True, slots=True)
-class Contents:
+class Contents(Struct, frozen=True):
     """Facts about the records of a batch, in order."""
 
     times: Sequence[int] | Column

@@ -29,11 +29,9 @@ from sprawl_protocol.batches import (
     LOG_APPEND_TIME,
     LOG_OVERHEAD,
     MAGIC,
-    NO_PRODUCER_ID,
     NO_TIMESTAMP,
     TRANSACTIONAL,
     BatchHeader,
-    check_crc,
     pack_batch,
     read_header,
     stamp_max_timestamp,
@@ -70,10 +68,6 @@ _UNASKED: Final = 4 * 1024 * 1024
 """Decompressed size up to which a batch is compared with its header although no setting needs that."""
 _MOST_TOLD: Final = 10_000
 """Number of wrong records that an error names. If there are more, the whole batch counts as wrong."""
-_COUNT_ENDS_AT: Final = HEADER_SIZE - 1
-"""Position of the last byte of the number of records. It tells most other batches."""
-_MOST: Final = 4096
-"""Bytes of the largest batch that is looked at. The lengths in it take one or two bytes."""
 
 
 class TopicRules(Protocol):
@@ -116,7 +110,7 @@ def read_produced(buf: Buffer) -> BatchHeader:
             f"{len(buf) - header.size} bytes follow the batch; a produce request holds exactly one batch for each "
             "partition",
         )
-    if not check_crc(buf, 0, header):
+    if crc32c(memoryview(buf)[CRC_FROM:]) != header.crc:
         raise ApiError(
             ErrorCode.CORRUPT_MESSAGE,
             f"the batch's checksum is not the {header.crc:#010x} it says: it was damaged on its way; send it again",
@@ -128,7 +122,7 @@ def read_produced(buf: Buffer) -> BatchHeader:
         )
     if header.attributes not in _PLAIN_ATTRIBUTES:
         _refuse_attributes(header)
-    if not header.codec_number and header.record_count * LEAST_RECORD > len(buf) - HEADER_SIZE:
+    if header.record_count * LEAST_RECORD > header.size - HEADER_SIZE and not header.codec_number:
         raise ApiError(
             ErrorCode.INVALID_RECORD, f"{header.record_count} records in {len(buf) - HEADER_SIZE} bytes cannot be"
         )
@@ -215,9 +209,10 @@ def check_records(
 
     `content`: its records, if they are decompressed already. Raises `ApiError`.
     """
-    must = must_look_inside(header, rules, now_ms)
+    must = True
     try:
         if content is None:
+            must = must_look_inside(header, rules, now_ms)
             content = content_of(buf, 0, header, limit_of(rules) if must else min(_UNASKED, limit_of(rules)))
         found = read_contents(content, header.record_count)
     except TooLargeError as error:
@@ -292,63 +287,3 @@ def _with_codec(
         record_count=header.record_count,
     )
     return memoryview(packed), read_header(packed)
-
-
-def read_plain_record(buf: memoryview, latest_ms: int) -> BatchHeader | None:
-    """Recognises a batch of one plain record, as applications that send now and then have it in each request.
-
-    Returns a header only for a batch that `read_produced` and `check_records` accept and leave as it is. It does so in
-    a third of their time, which was a tenth of a one-record request's. None says nothing against a batch.
-
-    `latest_ms` is the latest timestamp that the topic takes. It must have no other rule for its records.
-    """
-    if not HEADER_SIZE < len(buf) <= _MOST or buf[_COUNT_ENDS_AT] != 1:
-        return None
-    try:
-        header = read_header(buf)
-    except ProtocolError:
-        return None
-    if (
-        header.size != len(buf)
-        or header.record_count != 1
-        or header.last_offset_delta
-        or header.attributes
-        or header.max_timestamp != header.base_timestamp
-        or not NO_TIMESTAMP <= header.max_timestamp <= latest_ms
-        or not _is_plain(bytes(buf[HEADER_SIZE:]))
-        or crc32c(buf[CRC_FROM:]) != header.crc
-    ):
-        return None
-    if header.producer_id != NO_PRODUCER_ID and (
-        header.producer_id < 0 or header.producer_epoch < 0 or header.base_sequence < 0
-    ):
-        return None
-    return header
-
-
-def _is_plain(content: bytes) -> bool:
-    """Returns True for one well-formed record without headers, at the base offset and timestamp of its batch."""
-    size = len(content)
-    try:
-        length, at = content[0], 1
-        if length > 0x7F:
-            length, at = length + (content[1] - 1 << 7), 2
-        if length != 2 * (size - at) or content[at + 1] or content[at + 2]:
-            return False
-        length, at = content[at + 3], at + 4
-        if length != 1:  # a key that is not null
-            if length > 0x7F:
-                length, at = length + (content[at] - 1 << 7), at + 1
-            if length & 1:
-                return False
-            at += length >> 1
-        length, at = content[at], at + 1
-        if length != 1:  # a value that is not null
-            if length > 0x7F:
-                length, at = length + (content[at] - 1 << 7), at + 1
-            if length & 1:
-                return False
-            at += length >> 1
-        return at == size - 1 and not content[at]
-    except IndexError:
-        return False

@@ -19,7 +19,6 @@ from operator import attrgetter
 from typing import Any, Final
 from uuid import UUID
 
-from sprawl.handlers.plain_produce import OneProduced
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.security_changes import QuotaKey
@@ -184,8 +183,6 @@ class Traffic:
                 self._note_writer(topic.name, writer)
 
     def _look_at_produced(self, answer: Any) -> None:
-        if isinstance(answer, OneProduced) and not answer.was_read:
-            return  # only refusals are read before
         for topic in answer.responses:
             for each in topic.partition_responses:
                 if each.error_code:

@@ -333,13 +333,6 @@ class TopicConfig(_Derives):
         return min(self.max_message_bytes, self.max_segment_bytes)
 
     @cached_property
-    def takes_any_record(self) -> bool:
-        """True if no setting refuses or changes single records, but for timestamps in the future."""
-        changes = self.compacts or self.log_append_time or self.compression_type != "producer"
-        changes = changes or bool(self.sprawl_deliver_to)
-        return not changes and self.message_timestamp_before_max_ms == FOREVER
-
-    @cached_property
     def closing_ms(self) -> int:
         """Age at which a segment is closed although no further record comes."""
         return min(self.roll_ms, self.diskless_segment_ms) if self.diskless_enable else self.roll_ms

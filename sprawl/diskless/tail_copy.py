@@ -36,7 +36,6 @@ def write_now(log: Log, held: memoryview, batches: list[tuple[int, BatchHeader]]
         held[begin : last[0] + last[1].size],
         [(at - begin, header) for at, header in batches],
         after_gap=True,
-        write_later=False,
     )
     log.end_turn()
     if log.failed is not None or log.log_end_offset != last[1].next_offset:

@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.leader_hints import LeaderHints
-from sprawl.handlers.read_scheduler import ReadScheduler
+from sprawl.handlers.read_scheduler import PASS_BYTES, ReadScheduler
 from sprawl.partitions.fetch_sessions import INITIAL_EPOCH, NO_SESSION, FetchSession, FetchSessions, Wanted
 from sprawl.partitions.partition import READ_COMMITTED, Partition
 from sprawl.partitions.throttle import LeaderThrottle
@@ -54,7 +54,7 @@ _TOPIC_IDS_SINCE: Final = 13
 _REPLICA_STATE_SINCE: Final = 15
 _ANY_REPLICA_SINCE: Final = 11
 _MUCH: Final = 64 * 1024
-"""Bytes after which others get a turn; producers first, where the records are old."""
+"""Bytes that are worth sending as a part of a file, or waiting for memory."""
 _NO_RECORDS: Final = b""
 _Work = Callable[[], Awaitable[None]]
 """Something that must be awaited before a fetch goes on."""
@@ -103,7 +103,7 @@ class _Fetch:
     """There are records that the limits keep back: waiting would not bring them."""
     fetches_cold = False
     """Something is read from the cloud tier."""
-    since_waited = _MUCH
+    since_waited = PASS_BYTES
     """Bytes since producers were let by: many small partitions do so together."""
     behind = False
     """True if the response is full and there are more records. The reader is catching up then."""
@@ -286,7 +286,7 @@ class FetchHandlers(ApiHandlers):
         """Reads the partitions that are due. Yields work that must be awaited before it goes on."""
         at_once = fetch.bytes_read
         for count, wanted in enumerate(tuple(fetch.session.due), 1):
-            if fetch.bytes_read - at_once >= _MUCH or count % TURN == 0:
+            if fetch.bytes_read - at_once >= PASS_BYTES or count % TURN == 0:
                 at_once = fetch.bytes_read
                 yield partial(sleep, 0)  # thousands of partitions take a while: others come in between
                 if not fetch.session.partitions:
@@ -434,7 +434,7 @@ class FetchHandlers(ApiHandlers):
             fetch.full = True
             return None
         # Followers never wait, because producers may wait for their fetch.
-        gives_way = replica is None and room >= _MUCH and fetch.since_waited >= _MUCH
+        gives_way = replica is None and room >= _MUCH and fetch.since_waited >= PASS_BYTES
         if gives_way and not partition.log.reader.in_memory(records.next_offset):
             fetch.since_waited = 0
             return partial(self._read_slowly, fetch, wanted, partition, until, room, gives_way=True)

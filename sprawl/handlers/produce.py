@@ -8,7 +8,7 @@ Nearly all requests are appended at once. A batch whose many records must be loo
 Until it is appended, later requests of the same connection wait, so that a producer's records stay in their order.
 They also wait while this node opens a partition that it is about to lead.
 
-A request with one plain record takes a shorter way (`plain_produce.py`).
+One loop takes all batches of a request. Rights are checked once for each topic, and one object waits for all commits.
 """
 
 from __future__ import annotations
@@ -24,7 +24,6 @@ from typing import Any, Final, NamedTuple
 
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.leader_hints import LeaderHints
-from sprawl.handlers.plain_produce import ACKS_ALL, LONG_THERE, TIMED_OUT, PlainProduce, refuse_partition
 from sprawl.handlers.read_scheduler import ReadScheduler
 from sprawl.handlers.request_timeouts import RequestTimeouts
 from sprawl.handlers.served_by import PartitionLeaders
@@ -35,8 +34,9 @@ from sprawl.partitions.transaction_verification import TransactionGuard
 from sprawl.partitions.waiting import Appended
 from sprawl.quorum.image import INTERNAL_TOPICS
 from sprawl.quorum.settings import check_client_may_write
+from sprawl.reporting.producer_traffic import ProducerTraffic
 from sprawl.routing.router import NotYetServed, Router
-from sprawl.runtime.turns import InThread, without_thread
+from sprawl.runtime.turns import TURN, InThread, without_thread
 from sprawl.security.access import CLUSTER, AllowAll, Authorizer, Operation, topic
 from sprawl.wire.dispatch import Hangup, Later, Outcome, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
@@ -44,6 +44,7 @@ from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import (
+    BatchIndexAndErrorMessage,
     PartitionProduceData,
     PartitionProduceResponse,
     ProduceRequest,
@@ -51,9 +52,18 @@ from sprawl_protocol.messages import (
     TopicProduceData,
     TopicProduceResponse,
 )
-from sprawl_protocol.produced import IMPORT
+from sprawl_protocol.produced import IMPORT, RecordsRefused
 from sprawl_protocol.records import BatchHeader, headers
 
+_ACKS_ALL: Final = -1
+_TIMED_OUT: Final = ApiError(
+    ErrorCode.REQUEST_TIMED_OUT, "the records were appended, but not replicated within the request's timeout"
+)
+_LONG_THERE: Final = ApiError(
+    ErrorCode.DUPLICATE_SEQUENCE_NUMBER,
+    "the records were already appended and committed; the leader no longer knows their offsets",
+)
+"""Error that clients take for success without offsets."""
 _PAUSE_SECONDS: Final = 0.5
 """Time for which the broker reads nothing from a client that has sent a batch which becomes too large. To find that out
 takes 20 ms of CPU time."""
@@ -81,10 +91,6 @@ class _Producer:
     checks: ProducerChecks = field(default_factory=ProducerChecks)
     queue: AppendQueue | None = None
     """Requests that could not be appended at once; None if there never was one."""
-
-    @property
-    def is_appending(self) -> bool:
-        return self.queue is not None and self.queue.busy
 
 
 def _producer_of(connection: RequestContext) -> _Producer:
@@ -114,10 +120,11 @@ class ProduceHandlers(ApiHandlers):
         in_thread: InThread = without_thread,
         guard: TransactionGuard | None = None,
         pass_on: PassOn = lambda *_: None,
+        traffic: ProducerTraffic | None = None,
     ) -> None:
         """`hints` adds new leaders to responses. `certain` returns True if no other node can lead this node's
         partitions by now. `read_scheduler` learns of waiting producers. `in_thread` runs long functions. `guard`
-        asks transaction coordinators. `pass_on` gets the batches for mirrors."""
+        asks transaction coordinators. `pass_on` gets the batches for mirrors. `traffic` counts what clients send."""
         self._router = router
         self._authorizer = authorizer
         self._checks_access = not isinstance(authorizer, AllowAll)
@@ -126,7 +133,7 @@ class ProduceHandlers(ApiHandlers):
         self._certain = certain
         self._request_timeouts = RequestTimeouts()
         self._read_scheduler = read_scheduler or ReadScheduler()
-        self._plain = PlainProduce(router, authorizer, now_ms, hints, self._request_timeouts, self._read_scheduler)
+        self._traffic = traffic or ProducerTraffic()
         self._in_thread = in_thread
         self._transactional = TransactionalProduce(router, authorizer, guard)
         self._pass_on = pass_on
@@ -138,16 +145,13 @@ class ProduceHandlers(ApiHandlers):
     def produce(self, context: RequestContext, request: ProduceRequest) -> Outcome:
         if request.transactional_id is not None and request.transactional_id != IMPORT:
             return self._transactional.produce(context, request, partial(self._append_request, context, request))
-        is_appending = _producer_of(context.connection or context).is_appending
-        plain = None if is_appending else self._plain.append(context, request)
-        return plain or self._append_request(context, request)
+        return self._append_request(context, request)
 
     def _append_request(self, context: RequestContext, request: ProduceRequest) -> Outcome:
         connection = context.connection or context
         producer = _producer_of(connection)
         answer = _Answer(self._request_timeouts, self._read_scheduler, context, self._hints)
-        began = asyncio.get_running_loop().time()
-        appending = self._append_all(context, request, producer.checks, answer, began)
+        appending = self._append_all(context, request, producer.checks, answer, asyncio.get_running_loop().time())
         queue, step = producer.queue, None
         if queue is None or not queue.busy:
             step = next(appending, None)
@@ -177,68 +181,95 @@ class ProduceHandlers(ApiHandlers):
     def _append_all(
         self, context: RequestContext, request: ProduceRequest, checks: ProducerChecks, answer: _Answer, began: float
     ) -> Generator[Step, Any, None]:
-        """Yields as `check_produce` does, and to wait for partitions."""
+        """Yields work for a thread, and what it must wait for. `began` is the request's arrival."""
         checks.begin_request()
+        version, now_ms = context.api_version, self._now_ms()
+        is_import = request.transactional_id == IMPORT
+        batches = records = size = 0
         for topic_data in request.topic_data:
-            answers = TopicProduceResponse(name=topic_data.name, topic_id=topic_data.topic_id)
-            answer.response.responses.append(answers)
+            answers: list[PartitionProduceResponse] = []
+            answer.response.responses.append(
+                TopicProduceResponse(name=topic_data.name, topic_id=topic_data.topic_id, partition_responses=answers)
+            )
+            is_allowed = False
             for data in topic_data.partition_data:
-                partition_answer = PartitionProduceResponse(index=data.index)
-                answers.partition_responses.append(partition_answer)
+                batches += 1
+                if batches % TURN == 0:
+                    yield Wait(partial(sleep, 0))
                 try:
-                    appended = yield from self._append(context, request, topic_data, data, checks, began)
+                    is_allowed = is_allowed or self._check_topic(context, request, topic_data)
+                    try:
+                        partition = self._router.find(topic_data.name, topic_data.topic_id, data.index)
+                    except NotYetServed as refusal:
+                        partition = yield self._until_open(request, topic_data, data.index, began, refusal)
+                        is_allowed = is_allowed or self._check_topic(context, request, topic_data)
+                    if is_import:
+                        imported = check_import(data.records, partition)
+                        appended = partition.append_imported(*((yield imported) if callable(imported) else imported))
+                    else:
+                        checked = check_produce(data.records, partition, version, now_ms, checks)
+                        batch, header = (yield checked) if callable(checked) else checked
+                        records += header.record_count
+                        size += header.size
+                        appended = self._append(context, request, partition, batch, header)
                 except ApiError as error:
-                    answer.refuse(partition_answer, error)
+                    answers.append(answer.refusal(data.index, error))
                 else:
-                    answer.expect(partition_answer, appended)
+                    answers.append(answer.promise(data.index, appended))
+        self._traffic.produced(context, batches, records, size)
+        self._read_scheduler.produced(size)
 
-    def _append(
-        self,
-        context: RequestContext,
-        request: ProduceRequest,
-        topic_data: TopicProduceData,
-        data: PartitionProduceData,
-        checks: ProducerChecks,
-        began: float,
-    ) -> Generator[Step, Any, Appended]:
+    def _check_topic(self, context: RequestContext, request: ProduceRequest, topic_data: TopicProduceData) -> bool:
+        """Raises `ApiError` if the client may not write to the topic. Returns False if its name is not known yet."""
         if not -1 <= request.acks <= 1:
             raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks must be 0, 1 or -1 (all), not {request.acks}")
         name = topic_data.name or self._router.topic_name("", topic_data.topic_id)
         if self._checks_access and name and not self._authorizer.authorize(context, Operation.WRITE, topic(name)):
             raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not write to {name}")
-        try:
-            partition = self._router.find(topic_data.name, topic_data.topic_id, data.index)
-        except NotYetServed:
-            if request.transactional_id not in (None, IMPORT):
-                raise  # the coordinator was not asked about this partition; such producers always retry
-            place, seconds = (topic_data.name, topic_data.topic_id, data.index), request.timeout_ms / 2000
-            partition = yield Wait(partial(self._router.find_once_open, *place, began, seconds))
         if name in INTERNAL_TOPICS and context.peer is None:
             check_client_may_write(name)
-        if request.transactional_id == IMPORT:
-            if not self._authorizer.authorize(context, Operation.ALTER, CLUSTER):
-                raise ApiError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"{context.principal} may not import records")
-            buffer, batches = yield from check_import(data.records, partition)
-            return partition.append_imported(buffer, batches)
-        buffer, batches = yield from check_produce(data.records, partition, context.api_version, self._now_ms(), checks)
-        if batches[0][1].attributes & TRANSACTIONAL and request.transactional_id is None:
+        if request.transactional_id == IMPORT and not self._authorizer.authorize(context, Operation.ALTER, CLUSTER):
+            raise ApiError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"{context.principal} may not import records")
+        return bool(name)
+
+    def _until_open(
+        self, request: ProduceRequest, topic_data: TopicProduceData, index: int, began: float, refusal: NotYetServed
+    ) -> Wait:
+        """Returns the wait for a partition that this node is about to lead, or raises the `refusal`."""
+        if request.transactional_id not in (None, IMPORT):
+            raise refusal  # the coordinator was not asked about this partition; such producers always retry
+        seconds = request.timeout_ms / 2000
+        return Wait(partial(self._router.find_once_open, topic_data.name, topic_data.topic_id, index, began, seconds))
+
+    def _append(
+        self,
+        context: RequestContext,
+        request: ProduceRequest,
+        partition: Partition,
+        batch: memoryview,
+        header: BatchHeader,
+    ) -> Appended:
+        """Appends a checked batch, or passes it on to another cluster. Raises `ApiError`."""
+        if header.attributes & TRANSACTIONAL and request.transactional_id is None:
             raise ApiError(
                 ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
                 f"{partition}: a transactional batch in a request without a transactional id",
             )
-        append = partial(self._append_here, partition, buffer, batches, request.acks)
         if partition.replica.accepting is None:
-            passed_on = self._pass_on(partition, buffer, batches[0][1], append, request.timeout_ms / 1000, context)
-            if passed_on is not None:
-                return passed_on
-        return append()
+            append = partial(self._append_here, partition, batch, header, request.acks, False)
+            return self._pass_on(partition, batch, header, append, request.timeout_ms / 1000, context) or append()
+        is_lone = False
+        if len(request.topic_data[0].partition_data) == 1 == len(request.topic_data):
+            is_lone = partition.latest_producer == context.connection_id
+            partition.latest_producer = context.connection_id
+        return self._append_here(partition, batch, header, request.acks, is_lone)
 
     def _append_here(
-        self, partition: Partition, buffer: memoryview, batches: list[tuple[int, BatchHeader]], acks: int
+        self, partition: Partition, batch: memoryview, header: BatchHeader, acks: int, is_lone: bool
     ) -> Appended:
         """Raises `ApiError`."""
         try:
-            return partition.append(buffer, batches, all_replicas=acks == ACKS_ALL)
+            return partition.append(batch, header, all_replicas=acks == _ACKS_ALL, at_once=is_lone)
         except ApiError as refusal:
             if refusal.code in _OF_LEADER and not self._certain():
                 raise ApiError(
@@ -289,12 +320,25 @@ class _Answer(Later):
         """Number of commits that are not settled."""
         self._has_errors = False
 
-    def refuse(self, answer: PartitionProduceResponse, error: ApiError) -> None:
-        self._has_errors = True
-        refuse_partition(answer, error)
+    def refusal(self, index: int, error: ApiError) -> PartitionProduceResponse:
+        """Returns the answer for a partition that has refused its batch."""
+        answer = PartitionProduceResponse(index=index)
+        self._refuse(answer, error)
+        return answer
 
-    def expect(self, answer: PartitionProduceResponse, appended: Appended) -> None:
+    def promise(self, index: int, appended: Appended) -> PartitionProduceResponse:
+        """Returns the answer for a partition, which is completed once the commit is settled."""
+        answer = PartitionProduceResponse(index=index)
         self._waiting.append((answer, appended))
+        return answer
+
+    def _refuse(self, answer: PartitionProduceResponse, error: ApiError) -> None:
+        self._has_errors = True
+        answer.error_code = int(error.code)
+        answer.error_message = error.message or None
+        answer.base_offset = answer.log_append_time_ms = answer.log_start_offset = -1
+        if isinstance(error, RecordsRefused):
+            answer.record_errors = [BatchIndexAndErrorMessage(batch_index=at) for at in error.wrong]
 
     def hang_up_on_failure(self) -> None:
         """Closes the connection after a refusal with acks=0, because such a client expects no answer."""
@@ -308,40 +352,37 @@ class _Answer(Later):
 
     def now_or_later(self, timeout_ms: int) -> ProduceResponse | Later:
         self._read_scheduler.producer_waits()
-        by_replicas = False
+        by_replicas, commit_settled = False, self._commit_settled
         for _, appended in self._waiting:
             commit = appended.commit
             if not commit.settled:
                 self._open += 1
                 by_replicas = by_replicas or commit.by_replicas
-                commit.when_settled(self._one_known)
+                commit.when_settled(commit_settled)
         if not self._open:
-            self._all_known()
+            self._settle()
             return self.response
         if by_replicas:
             self._request_timeouts.watch(self, timeout_ms / 1000)
         return self
 
-    def _one_known(self) -> None:
+    def _commit_settled(self) -> None:
         self._open -= 1
         if self._open == 0 and not self.settled:
-            self._all_known()
-
-    def _all_known(self) -> None:
-        for answer, appended in self._waiting:
-            self._note(answer, appended)
-        self._settle()
-
-    def _note(self, answer: PartitionProduceResponse, appended: Appended) -> None:
-        """Writes the outcome of a settled commit into the answer."""
-        if appended.commit.error is not None or appended.base_offset < 0:
-            self.refuse(answer, appended.commit.error or LONG_THERE)
-            return
-        answer.base_offset = appended.base_offset
-        answer.log_append_time_ms = appended.log_append_time_ms
-        answer.log_start_offset = appended.log_start_offset
+            self._settle()
 
     def _settle(self) -> None:
+        """Completes the answers. Commits that are not settled have timed out."""
+        for answer, appended in self._waiting:
+            commit = appended.commit
+            if not commit.settled:
+                self._refuse(answer, _TIMED_OUT)
+            elif commit.error is not None or appended.base_offset < 0:
+                self._refuse(answer, commit.error or _LONG_THERE)
+            else:
+                answer.base_offset = appended.base_offset
+                answer.log_append_time_ms = appended.log_append_time_ms
+                answer.log_start_offset = appended.log_start_offset
         if self._has_errors and self._hints is not None:
             self._hints.add_to_produce(self._context, self.response)
         self.settle(self.response)
@@ -352,11 +393,6 @@ class _Answer(Later):
         if any(not each.commit.settled and not each.commit.by_replicas for _, each in self._waiting):
             self._request_timeouts.watch(self, 0)  # until this node has done its part
             return
-        for answer, appended in self._waiting:
-            if appended.commit.settled:
-                self._note(answer, appended)
-            else:
-                self.refuse(answer, TIMED_OUT)
         self._settle()
 
 

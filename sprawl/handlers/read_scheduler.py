@@ -1,9 +1,12 @@
-"""Lets producers go first: at most one cold read passes every few milliseconds while produce requests are pending.
+"""Shares the event loop between producers and readers of records that have left the memory.
 
 One event loop serves all clients. Reading and sending old records takes a good part of the time of a produce
 request, and many readers come at once, because all that wait for the same bytes of the cloud tier get them together.
 A new record would wait behind them at each of its steps. So readers pass one by one while no producer waits, with a
 gap for the next record between them.
+
+Readers must still outrun the producers, or a consumer that has fallen behind would never catch up. So produced bytes
+earn passes that do not wait: readers get at least `_AHEAD` times as many bytes as are produced.
 """
 
 from __future__ import annotations
@@ -13,9 +16,12 @@ import math
 from collections import deque
 from typing import Final
 
+PASS_BYTES: Final = 512 * 1024
+"""Bytes that a reader may read with one pass: half a millisecond's work."""
 PATIENCE: Final = 0.005
-"""Seconds after which a reader continues even if producers never pause: then all of them together read some 100 MB a
-second."""
+"""Seconds after which a reader continues even if producers never pause."""
+_AHEAD: Final = 16
+"""A full fetch takes up to four passes for the bytes of one, and several groups may have to catch up."""
 _LATELY: Final = 0.1
 """Seconds after a produce request in which more are expected."""
 _REST: Final = 0.001
@@ -25,6 +31,8 @@ _REST: Final = 0.001
 class ReadScheduler:
     def __init__(self) -> None:
         self._producing = 0
+        self._earned = 0
+        """Bytes that readers may read without waiting."""
         self._produced = False
         """True if a record was produced since the last reader passed."""
         self._produced_at = -math.inf
@@ -36,9 +44,10 @@ class ReadScheduler:
     def producer_waits(self) -> None:
         self._producing += 1
 
-    def note_produced(self) -> None:
-        """A producer got its answer without waiting."""
-        self._produced = True
+    def produced(self, size: int) -> None:
+        self._earned = self._earned + _AHEAD * size if self._readers else 0
+        while self._earned >= PASS_BYTES and self._pass():
+            self._earned -= PASS_BYTES
 
     def producer_answered(self) -> None:
         self._producing -= 1
@@ -66,12 +75,17 @@ class ReadScheduler:
         if self._impatient is not None:
             self._impatient.cancel()
             self._impatient = None
+        if self._pass():
+            self._rest()
+
+    def _pass(self) -> bool:
+        """Lets the next reader go on. Returns False if none waits."""
         while self._readers:
             turn = self._readers.popleft()
             if not turn.done():  # readers that were cancelled
                 turn.set_result(None)
-                self._rest()
-                return
+                return True
+        return False
 
     def _rest(self) -> None:
         self._resting = True

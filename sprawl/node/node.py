@@ -53,6 +53,7 @@ from sprawl.security.logins import LoginDelays
 from sprawl.security.peers import PeerIdentity
 from sprawl.security.scram import TokenPasswords
 from sprawl.storage.manager import LogManager, StorageSettings
+from sprawl.storage.write_ahead import LAP_BYTES
 from sprawl.wire.dispatch import Dispatcher, Handler, Interceptor, RequestContext, answer_of
 from sprawl.wire.node_encryption import NodeEncryption
 from sprawl.wire.peers import PeerConnections
@@ -219,6 +220,7 @@ class BrokerNode:
             retention_check_ms=config.log_retention_check_interval_ms,
             producer_expiration_ms=config.producer_id_expiration_ms,
             tier_idle_ms=config.sprawl_tier_idle_ms,
+            lap_bytes=0 if config.sprawl_diskless_node else LAP_BYTES,
         )
         logs = LogManager(
             runtime,

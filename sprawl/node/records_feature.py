@@ -210,6 +210,7 @@ class RecordsFeature(NodeFeature):
                 runtime.in_thread,
                 guard,
                 pass_on,
+                node.producer_traffic,
             ),
         )
 

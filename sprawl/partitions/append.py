@@ -1,22 +1,22 @@
 """Validates records between receipt and log.
 
-Takes the records field of a Produce request and its partition. Returns a writable buffer and the headers of its
-batches, ready for their offsets. Raises `ApiError` with Kafka's code for each error.
+Takes the records field of a Produce request and its partition. Returns a writable batch and its header, ready for
+their offsets. Raises `ApiError` with Kafka's code for each error.
 
 The header is enough for most batches. If each record must be read and that would block the event loop, the check
-yields this part as a function. The caller runs it in a thread and sends the result back.
+returns this part as a function, which the caller runs in a thread.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Final, NoReturn
 
 from sprawl.config.topics import TopicConfig
 from sprawl.partitions.delayed_records import check_delays
 from sprawl.partitions.partition import Partition
-from sprawl_protocol.batches import CONTROL, TRANSACTIONAL
+from sprawl_protocol.batches import CODEC_MASK, CONTROL, TRANSACTIONAL
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.contents import FEW_RECORDS
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
@@ -26,7 +26,6 @@ from sprawl_protocol.produced import (
     check_records,
     limit_of,
     must_look_inside,
-    read_plain_record,
     read_produced,
 )
 from sprawl_protocol.records import (
@@ -39,9 +38,8 @@ from sprawl_protocol.records import (
     stamp_max_timestamp,
 )
 
-Checked = tuple[memoryview, list[tuple[int, BatchHeader]]]
-Check = Generator[Callable[[], Any], Any, Checked]
-"""Yields what is to be done in a thread."""
+Checked = tuple[memoryview, BatchHeader]
+Imported = tuple[memoryview, list[tuple[int, BatchHeader]]]
 
 _ZSTD_SINCE_PRODUCE = 7
 _FEW: Final = 32
@@ -56,58 +54,59 @@ _LIKE: Final = 50
 """Looking at a record takes as long as decompressing so many bytes."""
 
 
-def plain_header(records: Buffer | None, config: TopicConfig, now_ms: int) -> BatchHeader | None:
-    """Returns the header of a batch of one plain record that the topic takes as it is. None says nothing against it."""
-    if config.takes_any_record and type(records) is memoryview and not records.readonly:
-        plain = read_plain_record(records, now_ms + config.message_timestamp_after_max_ms)
-        if plain is not None and plain.size <= config.max_batch_bytes:
-            return plain
-    return None
-
-
 def check_produce(
     records: Buffer | None, partition: Partition, produce_version: int, now_ms: int, checks: ProducerChecks
-) -> Check:
-    """`checks`: of the connection that the records came by."""
-    config = partition.config
-    plain = plain_header(records, config, now_ms)
-    if plain is not None and type(records) is memoryview:
-        return records, [(0, plain)]
-    if records is None or not len(records):
+) -> Checked | Callable[[], Checked]:
+    """Returns the batch, or the rest of the check for a thread. `checks` are those of the producer's connection."""
+    if not records:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{partition}: the request holds no records for this partition")
+    config = partition.log.config
     header = read_produced(records)
-    _refuse_if_large(header, partition)
-    if header.codec_number == Codec.ZSTD and produce_version < _ZSTD_SINCE_PRODUCE:
+    if header.size > config.max_batch_bytes:
+        _refuse_as_large(header, partition)
+    codec = header.attributes & CODEC_MASK
+    if produce_version < _ZSTD_SINCE_PRODUCE and codec == Codec.ZSTD:
         raise ApiError(
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
             f"zstd needs Produce version {_ZSTD_SINCE_PRODUCE} or newer, this is version {produce_version} (KIP-110)",
         )
-    view = memoryview(records)
-    if view.readonly:
-        view = memoryview(bytearray(view))
+    batch = memoryview(records)
+    if batch.readonly:
+        batch = memoryview(bytearray(batch))
     due = checks.due()
-    delays = bool(config.sprawl_deliver_to)
-    must = must_look_inside(header, config, now_ms) or delays or (due and checks.is_new)
-    if not (must or due) and (header.record_count > _FEW or (header.codec_number and header.size > _TINY)):
-        return view, [(0, header)]
-    told = header.max_timestamp
-    content = _small_content(view, header, config, checks)
-    if content is None and not must:
-        return view, [(0, header)]
-    check = _check_delayed if delays else check_records
-    try:
+    is_tiny = header.record_count <= _FEW and (not codec or header.size <= _TINY)
+    if is_tiny or due:
+        content = _small_content(batch, header, config, checks)
         if content is not None:
-            stored, header = check(view, header, config, now_ms, content)
-        else:
-            stored, header = yield partial(check, view, header, config, now_ms)
+            return _check_records(batch, header, partition, now_ms, checks, content)
+    if not (must_look_inside(header, config, now_ms) or config.sprawl_deliver_to or (due and checks.is_new)):
+        return batch, header
+    if not (is_tiny or due) and (content := _small_content(batch, header, config, checks)) is not None:
+        return _check_records(batch, header, partition, now_ms, checks, content)
+    return partial(_check_records, batch, header, partition, now_ms, checks, None)
+
+
+def _check_records(
+    batch: memoryview,
+    header: BatchHeader,
+    partition: Partition,
+    now_ms: int,
+    checks: ProducerChecks,
+    content: memoryview | None,
+) -> Checked:
+    """Returns the batch as it is to be stored. `content`: its records, if they are decompressed. Raises `ApiError`."""
+    config, sent_timestamp = partition.log.config, header.max_timestamp
+    check = _check_delayed if config.sprawl_deliver_to else check_records
+    try:
+        stored, header = check(batch, header, config, now_ms, content)
     except ApiError:
         checks.failed()
         raise
-    if header.max_timestamp != told:
+    if header.max_timestamp != sent_timestamp:
         checks.failed()
-    if stored is not view:
-        _refuse_if_large(header, partition)
-    return stored, [(0, header)]
+    if header.size > config.max_batch_bytes:
+        _refuse_as_large(header, partition)
+    return stored, header
 
 
 def _check_delayed(
@@ -139,8 +138,7 @@ def _small_content(
     return content if len(content) <= _SMALL and checks.may_take(len(content)) else None
 
 
-def _refuse_if_large(header: BatchHeader, partition: Partition) -> None:
-    """Checks the size of a batch, as received and again as stored."""
+def _refuse_as_large(header: BatchHeader, partition: Partition) -> NoReturn:
     config = partition.config
     if header.size > config.max_message_bytes:
         raise ApiError(
@@ -148,15 +146,14 @@ def _refuse_if_large(header: BatchHeader, partition: Partition) -> None:
             f"{partition}: a batch of {header.size} bytes; max.message.bytes is {config.max_message_bytes}: "
             "send smaller batches or raise it",
         )
-    if header.size > config.max_segment_bytes:
-        raise ApiError(
-            ErrorCode.RECORD_LIST_TOO_LARGE,
-            f"{partition}: a batch of {header.size} bytes; segment.bytes is {config.max_segment_bytes}: send "
-            "smaller batches or raise it",
-        )
+    raise ApiError(
+        ErrorCode.RECORD_LIST_TOO_LARGE,
+        f"{partition}: a batch of {header.size} bytes; segment.bytes is {config.max_segment_bytes}: send "
+        "smaller batches or raise it",
+    )
 
 
-def check_import(records: Buffer | None, partition: Partition) -> Check:
+def check_import(records: Buffer | None, partition: Partition) -> Imported | Callable[[], Imported]:
     """Validates batches that keep their offsets, as `sprawl-admin topic import` sends them.
 
     The batches must continue exactly at the log's end. Checksums must be right. The leader epoch, which they do not
@@ -193,15 +190,16 @@ def check_import(records: Buffer | None, partition: Partition) -> Check:
     view = memoryview(records)
     view = memoryview(bytearray(view)) if view.readonly else view
     if any(header.max_timestamp < header.base_timestamp for _, header in batches):
-        yield partial(_correct_times, view, batches)
+        return partial(_correct_times, view, batches)
     return view, batches
 
 
-def _correct_times(view: memoryview, batches: list[tuple[int, BatchHeader]]) -> None:
+def _correct_times(view: memoryview, batches: list[tuple[int, BatchHeader]]) -> Imported:
     for position, header in batches:
         newest = newest_timestamp(view, position, header)
         if newest != header.max_timestamp:
             stamp_max_timestamp(view, position, header, newest)
+    return view, batches
 
 
 _FIRST: Final = 4
@@ -239,7 +237,7 @@ class ProducerChecks:
     def due(self) -> bool:
         """Returns True if the next batch should be compared with its header, and must be if it `is_new`."""
         self._batches += 1
-        return self.is_new or self._batches % _THEN_EVERY == 0
+        return self._batches <= _FIRST or self._batches % _THEN_EVERY == 0
 
     @property
     def is_new(self) -> bool:

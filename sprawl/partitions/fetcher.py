@@ -314,8 +314,6 @@ async def append_fetched(partition: Partition, records: Buffer, *, fills_gaps: b
     `fills_gaps`: Kafka's compaction leaves gaps between batches. An empty batch takes their place, as in compacted logs
     of this broker, so that the rest of the broker needs no rule for them.
 
-    They are written at once: the leader waits for the next fetch, which must not wait for another turn of the loop.
-
     Raises `ApiError`, `ProtocolError`: then the batches before the wrong one may be in the log.
     """
     held = memoryview(records)  # the log copies batches that would keep much more memory alive
@@ -348,8 +346,7 @@ async def append_fetched(partition: Partition, records: Buffer, *, fills_gaps: b
                 begin = position + header.size
             position += header.size
         if found:
-            partition.log.append_replicated(held[begin:position], found, write_later=False)
-            partition.log.end_turn()
+            partition.log.append_replicated(held[begin:position], found)
         if position < len(held):
             await sleep(0)
 
@@ -360,8 +357,7 @@ def fill_gap(partition: Partition, offset: int) -> None:
     while log_.log_end_offset < offset:
         end = min(offset, log_.log_end_offset + _LONGEST_GAP)
         batch = memoryview(empty_batch(log_.log_end_offset, end, max(log_.last_epoch, 0)))
-        log_.append_replicated(batch, [(0, read_header(batch, 0))], write_later=False)
-        log_.end_turn()
+        log_.append_replicated(batch, [(0, read_header(batch, 0))])
 
 
 def _is_compacted_away(header: BatchHeader) -> bool:

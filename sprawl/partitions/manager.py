@@ -408,7 +408,7 @@ class PartitionManager:
             self._fetchers.remove(partition)
         partition.close(why)
         async with partition.replica.lock:
-            await self._logs.delete(partition.log)
+            await self._logs.delete(partition.log, may_return=why.code is ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
     async def _set_stray_logs_aside(self, image: MetadataImage) -> None:
         """Logs of topics that were deleted, or of replicas that were moved elsewhere, while this node was down.

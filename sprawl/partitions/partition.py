@@ -48,7 +48,7 @@ class Partition:
         self.reads = self.bytes_out = 0
         """Answers to fetches since then, and their bytes."""
         self.latest_producer = 0
-        """Id of the connection that the latest single record came by. 0: none yet."""
+        """Id of the connection that the latest request with a single batch came by. 0: none yet."""
         self._clock = clock
         self.rejected = RejectedBatches()
 
@@ -98,10 +98,8 @@ class Partition:
 
     # -- appending ------------------------------------------------------------------------------------------
 
-    def append(
-        self, buffer: memoryview, batches: list[tuple[int, BatchHeader]], *, all_replicas: bool, at_once: bool = False
-    ) -> Appended:
-        """Append validated batches of one producer.
+    def append(self, batch: memoryview, header: BatchHeader, *, all_replicas: bool, at_once: bool = False) -> Appended:
+        """Appends a validated batch.
 
         Returns at once; `Appended.commit` is settled once the high watermark has passed the last record, or, unless
         `all_replicas`, once it is durable here and this node surely leads. A batch that this producer sent before is
@@ -109,37 +107,39 @@ class Partition:
         A batch that opens a transaction must be verified before (`TransactionGuard.admit`). Raises `ApiError` when
         nothing was appended.
 
-        `at_once`: if no other producer waits, the batches are written now, and not at the end of the loop's turn. This
-        saves a lone producer a third of the CPU time. Where 24 produce, one write for all of them saves a quarter.
+        `at_once`: with durability `disk`, and if no other producer waits, the batch is written now, and not at the end
+        of the loop's turn. This saves a lone producer a third of the CPU time.
         """
-        log, replica, header = self.log, self.replica, batches[0][1]
+        log, replica = self.log, self.replica
         if not replica.takes_records(all_replicas=all_replicas):
             self._refuse(header)
-        if header.producer_id >= 0:
-            assert len(batches) == 1, "produce validation lets one batch through"
-            duplicate = self._earlier(header)
-            if isinstance(duplicate, Forgotten):
-                commit = replica.commit_of(duplicate.before - 1, all_replicas=all_replicas)
-                return Appended(-1, -1, log.log_start_offset, commit)
-            if duplicate is not None:
-                commit = replica.commit_of(duplicate.last_offset, all_replicas=all_replicas)
-                time_ms = duplicate.timestamp if self.config.log_append_time else -1
-                return Appended(duplicate.base_offset, time_ms, log.log_start_offset, commit)
+        is_idempotent = header.producer_id >= 0
+        if is_idempotent and (duplicate := self._earlier(header)) is not None:
+            return self._repeated(duplicate, all_replicas=all_replicas)
         at_once = at_once and replica.may_write_at_once
-        needs_time = header.producer_id >= 0 or log.config.log_append_time
-        now_ms = self._clock.agreed_ms() if needs_time else 0
-        info = log.append(buffer, batches, replica.leader_epoch, now_ms, write_later=not at_once)
-        if header.producer_id >= 0:
+        stamps_time = log.config.log_append_time
+        now_ms = self._clock.agreed_ms() if is_idempotent or stamps_time else 0
+        log.append_batch(batch, header, replica.leader_epoch, now_ms)
+        if self.rejected.refused:
             self.rejected.taken(header)
         if header.attributes & TRANSACTIONAL:
             self.verifications.appended(header.producer_id)
         self.appends += 1
-        self.records_in += info.last_offset + 1 - info.base_offset
-        self.bytes_in += len(buffer)
-        commit = replica.commit_of(info.last_offset, all_replicas=all_replicas)
+        self.records_in += header.last_offset_delta + 1
+        self.bytes_in += header.size
+        commit = replica.commit_of(log.log_end_offset - 1, all_replicas=all_replicas)
         if at_once:
             log.write_pending()
-        return Appended(info.base_offset, info.log_append_time_ms, log.log_start_offset, commit)
+        return Appended(header.base_offset, now_ms if stamps_time else -1, log.log_start_offset, commit)
+
+    def _repeated(self, duplicate: Batch | Forgotten, *, all_replicas: bool) -> Appended:
+        """Returns the first place of a batch that the producer has sent again."""
+        replica, start = self.replica, self.log.log_start_offset
+        if isinstance(duplicate, Forgotten):
+            return Appended(-1, -1, start, replica.commit_of(duplicate.before - 1, all_replicas=all_replicas))
+        commit = replica.commit_of(duplicate.last_offset, all_replicas=all_replicas)
+        time_ms = duplicate.timestamp if self.config.log_append_time else -1
+        return Appended(duplicate.base_offset, time_ms, start, commit)
 
     def _refuse(self, header: BatchHeader) -> NoReturn:
         """Raises the `ApiError` for a replica that takes no records now."""
@@ -157,7 +157,7 @@ class Partition:
         """Returns the place of the batch if this producer sent it before. Raises `ApiError`."""
         try:
             earlier = self.log.producers.check(header)
-            if (header.base_sequence or self.rejected.refused) and header.producer_id not in self.log.producers:
+            if header.producer_id not in self.log.producers and (header.base_sequence or self.rejected.refused):
                 self._refuse_unless_first(header)
             if earlier is None and header.attributes & TRANSACTIONAL:
                 self._check_verified(header)

@@ -34,7 +34,6 @@ from sprawl.storage.log import Log, LogEvents
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 NO_LEADER: Final = -1
-_NEEDS_A_WRITE: Final = (Durability.DISK, Durability.FSYNC)
 _HANDOVER_SECONDS: Final = 5.0
 """Longer than the controller and this node need for a change of the leader."""
 
@@ -267,12 +266,12 @@ class Replica:
 
     @property
     def may_write_at_once(self) -> bool:
-        """Returns True if the next records need a write before anything else, and no producer waits for earlier ones.
+        """Returns True if the next records need only a write, and no producer waits for earlier ones.
 
         Answers to others might bring further requests in the midst of this one.
         """
         waiting = self.waiting
-        return self.log.config.durability in _NEEDS_A_WRITE and not (
+        return self.log.config.durability is Durability.DISK and not (
             waiting.commits or waiting.writes or waiting.durables
         )
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Collection
-from dataclasses import dataclass
 from typing import Protocol
+
+from msgspec import Struct
 
 from sprawl_protocol.errors import ApiError
 
@@ -76,8 +77,7 @@ class Commit:
             raise ApiError(self.error.code, self.error.message)
 
 
-@dataclass(slots=True, eq=False)
-class Appended:
+class Appended(Struct, eq=False):
     """Offset of appended records and their commit. `base_offset` is -1 for old duplicates whose offset is forgotten."""
 
     base_offset: int

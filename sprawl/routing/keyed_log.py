@@ -108,7 +108,7 @@ class KeyedLog:
         now_ms = self._clock.agreed_ms()
         for chunk in (records,) if len(records) == 1 else _chunks(records):
             batch = memoryview(_batch([Record(0, now_ms, key, value, []) for key, value in chunk], producer))
-            appended = target.append(batch, [(0, read_header(batch))], all_replicas=True, at_once=write)
+            appended = target.append(batch, read_header(batch), all_replicas=True, at_once=write)
         return appended.commit
 
     async def verify(

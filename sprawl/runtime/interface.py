@@ -101,7 +101,7 @@ class Network(Protocol):
 
 
 class File(Protocol):
-    """An append-only file with positioned reads. Not for concurrent appends from several tasks at one await."""
+    """A file with appends and positioned reads. Not for concurrent appends from several tasks at one await."""
 
     @property
     def path(self) -> str: ...
@@ -115,6 +115,9 @@ class File(Protocol):
 
         All or nothing: on `OSError` (ENOSPC among them) the file is cut back to its former size.
         """
+
+    def write_at(self, offset: int, data: Buffer) -> None:
+        """Overwrites bytes, or adds them at the end. `offset` is at most `size`. On `OSError` a part may be written."""
 
     def read_now(self, offset: int, size: int) -> bytes | bytearray | None:
         """Up to `size` bytes if they can be had without blocking on the disk, else None. Empty at end of file."""

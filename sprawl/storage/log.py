@@ -1,8 +1,8 @@
 """The log of one partition replica. Its offsets:
 
-    log_start_offset <= local_start_offset <= durable_offset <= written_offset <= log_end_offset
-      first record kept   first one on disk     may count towards  in the file      next record
-                                                the high watermark
+    log_start_offset <= local_start_offset <= durable_offset <= servable_offset <= log_end_offset
+      first record kept   first one on disk     may count towards  in a segment, or     next record
+                                                the high watermark in the write-ahead log
 
 Records below `local_start_offset` are in the cloud tier. Without a tier there are none.
 
@@ -10,10 +10,14 @@ Records below `local_start_offset` are in the cloud tier. Without a tier there a
 `append_replicated`. All else is done by its parts: `reader` (`log_reader.py`), `truncation` (`truncation.py`) and
 `replacement` of segments (`segment_replacement.py`).
 
-Appended batches are in memory, and in the file at the end of the event loop's turn. The topic's `sprawl.durability`
-says when they are durable: `disk` when they are written, `fsync` when they are on stable storage, `memory` at once. In
-that case they are written when enough has gathered. Records of diskless topics are durable when they are in the object
-store: the journal tells the log (`stored`). `LogEvents` tell the log's owner of each such step.
+Appended batches are in memory, and in a file at the end of the event loop's turn. Small ones are *logged*: they go to
+the node's write-ahead log (`write_ahead.py`), and to their segment within a second. Large ones go straight to their
+segment. `written_offset` is the end of the segments.
+
+The topic's `sprawl.durability` says when batches are durable: `disk` when they are in a file, `fsync` when they and all
+earlier ones are on stable storage, `memory` at once. In that case they are written when enough has gathered. Records of
+diskless topics are durable when they are in the object store: the journal tells the log (`stored`). `LogEvents` tell
+the log's owner of each such step.
 
 On a full disk the log refuses appends, takes back the records that it could not write, and resumes by itself once there
 is room. After a failed fsync the log fails for good, because it is unknown which records are on stable storage.
@@ -27,7 +31,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.config.topics import Durability, TopicConfig
+from sprawl.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.runtime.interface import is_full
 from sprawl.storage.directories import PartitionDirectory
 from sprawl.storage.index import Checkpoint
@@ -42,7 +46,9 @@ from sprawl.storage.syncing import LogSync
 from sprawl.storage.tail import MemoryBudget, Tail
 from sprawl.storage.transactions import TransactionIndexEntry
 from sprawl.storage.truncation import Truncation
-from sprawl.storage.writing import LogWriter
+from sprawl.storage.write_ahead import WriteAheadLog
+from sprawl.storage.write_ahead_frames import Entry
+from sprawl.storage.writing import LARGE_RUN, LogWriter
 from sprawl_protocol.batches import CONTROL
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, newest_timestamp, stamp, stamp_log_append_time
@@ -51,6 +57,7 @@ from sprawl_protocol.transaction_markers import read_marker
 log_ = logging.getLogger(__name__)
 
 _NO_TIME: Final = -1
+_METADATA_TOPIC: Final = "__cluster_metadata"
 _NOT_BY_SYNC: Final = (Durability.MEMORY, Durability.STORE)
 """Durabilities for which a sync of the files means nothing."""
 _MEMORY_THRESHOLD: Final = 4 * 1024 * 1024
@@ -63,6 +70,18 @@ _FEW_PRODUCERS: Final = 1000
 _READ_PER_PRODUCER: Final = 1024
 """Bytes that a start reads in the time in which a checkpoint notes one producer: 1 µs."""
 _DISK_FULL: Final = "the disk is full: delete records or add disk space; then the node accepts records again"
+
+
+def _may_log(topic: str, config: TopicConfig) -> bool:
+    """Returns True if the log's batches may go to the write-ahead log.
+
+    The metadata log has its own syncs, so that the quorum never waits behind records. So does a topic whose
+    `flush.*` settings ask for syncs of its segments."""
+    if topic == _METADATA_TOPIC:
+        return False
+    if config.durability is Durability.DISK:
+        return config.flush_ms == config.flush_messages == FOREVER
+    return config.durability is Durability.FSYNC
 
 
 def _ignore(*_: object) -> None:
@@ -112,6 +131,7 @@ class Log:
         may_use_reserve: Callable[[], bool],
         in_trouble: Callable[[Log], None],
         place: str | None,
+        write_ahead: WriteAheadLog,
     ) -> None:
         """`make_room` gives up the space that is kept in reserve for a full disk; it returns False if there is none.
         `may_use_reserve` returns True if this log may write to a full disk, because some of its records make room.
@@ -149,6 +169,17 @@ class Log:
         self.log_end_offset = end
         self.written_offset = end
         self.durable_offset = end
+        self.generation = write_ahead.generation_of(at, self.sync_logged)
+        self._write_ahead = write_ahead
+        self._logged_offset = 0
+        """End of the records that were logged last. It means nothing once `written_offset` has passed it."""
+        self._logged_durable = 0
+        """End of the logged records that are as safe in the write-ahead log as the durability asks."""
+        self._direct_offset = 0
+        """End of the records that only a sync of the segments makes durable. Later logged ones wait for this sync."""
+        self._may_log = _may_log(at.topic, config)
+        self._writes_directly = False
+        """True if the next batches must go straight to their segment, because earlier ones need its sync."""
         self.unstored: Callable[[], None] = lambda: None
         """Called when records were written that the object store lacks. It has them when `stored` is called."""
         self.may_use_reserve = may_use_reserve
@@ -158,11 +189,12 @@ class Log:
         self._events = LogEvents()
         self._files = state.files
         self._clock = state.clock
-        self._tail = Tail(budget)
+        self._budget = budget
+        self._tail = Tail(budget, self.write_logged)
         self._reading = LogFiles(segments, state.index, state.epochs, state.in_thread)
         self.reader = LogReader(self, state, self._tail, self._reading)
         self._sync = LogSync(segments, state.clock, self._checkpoint_if_due, self._became_stable, self._cannot_sync)
-        self._writer = LogWriter(state, self._tail, budget, self._sync, roll_jitter_ms, self._reading.recent)
+        self._writer = LogWriter(state, self._tail, self._sync, roll_jitter_ms, self._reading.recent)
         self.truncation = Truncation(self, state, self._reading, self._sync, self._writer)
         self.replacement = SegmentReplacement(self, state, self._reading, self._tail)
         self._changed = True
@@ -180,7 +212,7 @@ class Log:
 
     @property
     def size_bytes(self) -> int:
-        return self.segments.size_bytes
+        return self.segments.size_bytes + self._writer.logged_bytes
 
     @property
     def local_start_offset(self) -> int:
@@ -190,7 +222,9 @@ class Log:
     @property
     def servable_offset(self) -> int:
         """Exclusive. Records below it are not removed when the disk is full, because followers may have them."""
-        return self.log_end_offset if self.config.durability is Durability.MEMORY else self.written_offset
+        if self.config.durability is Durability.MEMORY:
+            return self.log_end_offset
+        return max(self.written_offset, self._logged_offset)
 
     @property
     def last_epoch(self) -> int:
@@ -227,57 +261,46 @@ class Log:
     # -- appending ------------------------------------------------------------------------------------------
 
     def append(
-        self,
-        buffer: memoryview,
-        batches: list[tuple[int, BatchHeader]],
-        leader_epoch: int,
-        now_ms: int,
-        *,
-        write_later: bool = True,
+        self, buffer: memoryview, batches: list[tuple[int, BatchHeader]], leader_epoch: int, now_ms: int
     ) -> AppendInfo:
-        """Assigns offsets to validated batches in place, and keeps a reference to `buffer`.
+        """Appends several batches, as `append_batch` does."""
+        first = self.log_end_offset
+        for pos, header in batches:
+            self.append_batch(buffer[pos : pos + header.size], header, leader_epoch, now_ms)
+        return AppendInfo(first, self.log_end_offset - 1, now_ms if self.config.log_append_time else _NO_TIME)
+
+    def append_batch(self, batch: memoryview, header: BatchHeader, leader_epoch: int, now_ms: int) -> None:
+        """Assigns offsets to a validated batch, in place and in `header`. May keep a reference to `batch`.
 
         `now_ms` is needed for batches with a producer id, and for topics with the time of the append.
-
-        They are written at the end of the loop's turn. Without `write_later`, the caller must call `write_pending`.
 
         Raises `ApiError` KAFKA_STORAGE_ERROR without any change if the log accepts nothing now. The same error is
         raised if the log has records of a newer epoch: either they are damaged, or the leader of this epoch has a
         successor.
         """
         self.refuse_if_unfit()
-        if leader_epoch < self.epochs.latest:
-            newer = (
-                f"{self} has records of leader epoch {self.epochs.latest}, and refuses records of epoch {leader_epoch}"
-            )
-            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, newer)
-        first = offset = self.log_end_offset
-        append_time = now_ms if self.config.log_append_time else _NO_TIME
-        for pos, header in batches:
-            if append_time != _NO_TIME:
-                stamp_log_append_time(buffer, pos, header, append_time)
-            stamp(buffer, pos, offset, leader_epoch)
-            header.base_offset = offset
-            header.partition_leader_epoch = leader_epoch
-            offset = header.next_offset
-        self._take(buffer, batches, offset, now_ms, write_later=write_later)
-        return AppendInfo(first, offset - 1, append_time)
+        offset = self.log_end_offset
+        if leader_epoch != (latest := self.epochs.latest):
+            if leader_epoch < latest:
+                newer = f"{self} has records of leader epoch {latest}, and refuses records of epoch {leader_epoch}"
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, newer)
+            self.epochs.assign(leader_epoch, offset)
+        if self.config.log_append_time:
+            stamp_log_append_time(batch, 0, header, now_ms)
+        stamp(batch, 0, offset, leader_epoch)
+        header.base_offset = offset
+        header.partition_leader_epoch = leader_epoch
+        self._take(batch, header, now_ms)
 
     def append_replicated(
-        self,
-        buffer: memoryview,
-        batches: list[tuple[int, BatchHeader]],
-        *,
-        after_gap: bool = False,
-        write_later: bool = True,
+        self, buffer: memoryview, batches: list[tuple[int, BatchHeader]], *, after_gap: bool = False
     ) -> None:
         """Take batches as a leader has them, checked by the caller; offsets, epochs and times stay. Keeps `buffer`.
 
         The first begins at the log's end, the others where the one before ends or behind: compaction leaves gaps.
         `after_gap`: the first, too, may begin behind the log's end, for the leader has nothing in between.
-        They are written at the end of the loop's turn. Without `write_later`, the caller must call `end_turn`.
         Raises `ValueError` if they do not fit, `ProtocolError` for an unreadable transaction marker, `ApiError` as
-        `append`; then nothing was changed.
+        `append_batch`; then nothing was changed.
         """
         self.refuse_if_unfit()
         due, epoch = self.log_end_offset, self.last_epoch
@@ -296,29 +319,30 @@ class Log:
                 read_marker(buffer, pos, header)
             due, epoch = header.next_offset, header.partition_leader_epoch
             gap = True
-        self._take(buffer, batches, due, self._clock.wall_ms(), write_later=write_later)
-
-    def _take(
-        self, buffer: memoryview, batches: list[tuple[int, BatchHeader]], end: int, now_ms: int, *, write_later: bool
-    ) -> None:
-        """`end`: the next offset behind the batches."""
-        self._changed = True
-        whole = len(batches) == 1 and batches[0][1].size == buffer.nbytes
+        now_ms = self._clock.wall_ms()
         for pos, header in batches:
-            view = buffer if whole else buffer[pos : pos + header.size]
-            self._writer.add(header, view)
+            if header.base_offset != self.log_end_offset:
+                self._writes_directly = True  # only a checkpoint confirms a gap (`syncing.py`)
             self.epochs.assign(header.partition_leader_epoch, header.base_offset)
-            if header.producer_id >= 0:
-                # A right clock would expire at once a producer that a wrong one dated.
-                heard_ms = 0 if self._clock.in_doubt else now_ms
-                if not header.attributes & CONTROL:
-                    self.producers.update(header, heard_ms)
-                elif (aborted := self.producers.note(header, view, 0, heard_ms)) is not None:
-                    self.aborted.add(aborted)
-        self.log_end_offset = end
-        if write_later and not self._write_scheduled:
+            self._take(buffer[pos : pos + header.size], header, now_ms)
+
+    def _take(self, batch: memoryview, header: BatchHeader, now_ms: int) -> None:
+        self._changed = True
+        end = self.log_end_offset = header.base_offset + header.last_offset_delta + 1
+        self._writer.add(header, batch, end)
+        if header.producer_id >= 0:
+            # A right clock would expire at once a producer that a wrong one dated.
+            heard_ms = 0 if self._clock.in_doubt else now_ms
+            if not header.attributes & CONTROL:
+                self.producers.update(header, heard_ms)
+            elif (aborted := self.producers.note(header, batch, 0, heard_ms)) is not None:
+                self.aborted.add(aborted)
+        if not self._write_scheduled:
             self._write_scheduled = True
-            asyncio.get_running_loop().call_soon(self._turn_ended)
+            if self.generation.key is not None and header.size < LARGE_RUN and self._may_log:
+                self._write_ahead.add(self, self.config.durability)
+            else:
+                asyncio.get_running_loop().call_soon(self.end_turn)
 
     def refuse_if_unfit(self) -> None:
         """Raises `ApiError` if nothing can be appended now."""
@@ -336,12 +360,9 @@ class Log:
 
     # -- writing --------------------------------------------------------------------------------------------
 
-    def _turn_ended(self) -> None:
-        self._write_scheduled = False
-        self.end_turn()
-
     def end_turn(self) -> None:
-        """Group commit: writes everything appended in this turn of the loop."""
+        """Writes everything appended in this turn of the loop straight to the segments."""
+        self._write_scheduled = False
         if self.closed:
             return
         if self.config.durability is Durability.MEMORY:
@@ -349,58 +370,78 @@ class Log:
             if self._writer.pending_bytes >= _MEMORY_THRESHOLD:
                 self.write_pending()
             self._events.advanced()
-        else:
-            self.write_pending()
+            return
+        is_small = 0 < self._writer.pending_bytes < LARGE_RUN
+        self.write_pending()
+        if is_small and self.generation.key is None and self._may_log and self._write_ahead.is_open:
+            self.generation.begin_soon()
 
     def write_pending(self) -> None:
-        """Writes the records that are only in memory."""
+        """Writes all records that the segments lack."""
         writer = self._writer
-        if not writer.pending_bytes or self.failed is not None or self.truncation.running is not None:
-            return
+        if writer.pending_bytes == writer.logged_bytes:
+            self.write_logged()
+        elif self._write(all_pending=True):
+            self._settle()
+            self._budget.shrink()
+
+    def write_logged(self) -> None:
+        """Writes the records that the write-ahead log has and the segments lack."""
+        if self._writer.logged_bytes:
+            self._write(all_pending=False)
+
+    def _write(self, *, all_pending: bool) -> bool:
+        """Returns False if the log writes nothing now."""
+        writer = self._writer
+        if self.closed or self.failed is not None or self.truncation.running is not None:
+            return False
         try:
-            while writer.pending_bytes:
+            while writer.pending_bytes if all_pending else writer.logged_bytes:
                 try:
                     writer.write_run(self.config)
                 except OSError as error:
-                    if not is_full(error) or not self.may_use_reserve() or not self._make_room():
+                    may_use_reserve = writer.logged_bytes > 0 or self.may_use_reserve()
+                    if not is_full(error) or not may_use_reserve or not self._make_room():
                         raise
             self._refused_by_disk = False
-            self.producers.commit()
+            if not writer.pending_bytes:
+                self.producers.commit()
         except OSError as error:
             self._cannot_write(error)
         writer.write_index_if_due()
         if writer.unnoted_bytes >= _NOTE_BYTES:
             self._note_written()
         self.written_offset = self.segments.active.next_offset
-        self._settle()
+        return True
 
     def _cannot_write(self, error: OSError) -> None:
-        """Removes records that did not reach the file. If the disk is not full, the log fails.
+        """Removes records that did not reach a file. If the disk is not full, the log fails.
 
-        Records that were acknowledged from memory stay there until the disk has room.
+        Records that are logged, or were acknowledged from memory, stay in memory until the disk has room.
         """
         if not is_full(error):
             self.fail(f"cannot write: {error}")
             return
-        self.was_full = self._refused_by_disk = True
+        writer, is_news = self._writer, not self._refused_by_disk
+        self.was_full = self._refused_by_disk = self._writes_directly = True
         self.no_room()
-        if self.config.durability is Durability.MEMORY:
-            log_.error(
-                "%s: %s; %d bytes wait in memory until there is room", self, _DISK_FULL, self._writer.pending_bytes
-            )
+        kept = writer.pending_bytes if self.config.durability is Durability.MEMORY else writer.logged_bytes
+        if kept and is_news:
+            log_.error("%s: %s; %d bytes wait in memory until there is room", self, _DISK_FULL, kept)
+        if kept == writer.pending_bytes:
             return
-        first = self._writer.first_pending
+        first = writer.first_unlogged
         log_.error(
             "%s: %s; %d bytes are removed from the log, and their producers get an error",
             self,
             _DISK_FULL,
-            self._writer.pending_bytes,
+            writer.pending_bytes - kept,
         )
         self.drop_unwritten(-1)
         self._events.rejected(first, ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {_DISK_FULL}"))
 
     def drop_unwritten(self, offset: int) -> None:
-        """Drops the batches that wait to be written, from the first one on that ends behind `offset`."""
+        """Drops the batches that are only in memory, from the first one on that ends behind `offset`."""
         end = self._writer.drop_behind(offset)
         if end is not None:
             self.epochs.truncate_end(end)
@@ -425,15 +466,17 @@ class Log:
         """Notes the durable end after a write, and schedules a sync if one is needed."""
         if self.failed is not None:
             return
+        self._writes_directly = self._refused_by_disk
         match self.config.durability:
             case Durability.MEMORY:
                 self.durable_offset = self.log_end_offset
             case Durability.DISK if not self.segments.active.ends_after_gap:
-                self.durable_offset = self.written_offset
+                self.durable_offset = self.servable_offset
             case Durability.STORE:
                 self._written_to_cache()
                 return
             case _:  # recovery does not believe a last batch after a gap without the checkpoint that a sync stores
+                self._direct_offset = self.written_offset
                 self._sync.soon()
                 self._events.written()
                 return
@@ -454,6 +497,55 @@ class Log:
         self._events.advanced()
         self._in_trouble(self)
 
+    # -- the write-ahead log's side ---------------------------------------------------------------------------
+
+    def new_entry(self, durability: Durability) -> Entry | None:
+        """Returns the new batches for a frame of this durability; None if `end_turn` must write them."""
+        key, config = self.generation.key, self.config
+        if key is None or self._writes_directly or config.durability is not durability or not self._is_steady:
+            return None
+        return self._writer.new_entry(key, config)
+
+    def entry_written(self) -> int:
+        """Notes that the batches of `new_entry` are logged, and returns the offset behind them."""
+        self._write_scheduled = False
+        self._writer.note_logged()
+        self.generation.has_entries = True
+        self._logged_offset = self.log_end_offset
+        return self._logged_offset
+
+    def announce_entry(self) -> None:
+        """Tells the owner of the logged batches. This is a step of its own, so that the sync need not wait for it."""
+        if self.config.durability is Durability.DISK:
+            self._logged_durable = self._logged_offset
+            self._advance_by_logged()
+        else:
+            self._events.written()
+        if self._writer.logged_bytes >= LARGE_RUN:
+            self.write_logged()
+
+    def entry_synced(self, key: bytes, offset: int) -> None:
+        """Takes the end of an entry that is on stable storage. The segments have the entries of a void key."""
+        if key is self.generation.key:
+            self._logged_durable = max(self._logged_durable, offset)
+            self._advance_by_logged()
+
+    def _advance_by_logged(self) -> None:
+        if self._logged_durable > self.durable_offset and self._sync.stable_offset >= self._direct_offset:
+            self.durable_offset = self._logged_durable
+            self._events.advanced()
+
+    async def sync_logged(self) -> None:
+        """Returns once synced segments have all records that are logged by now. Raises `ApiError`."""
+        end = self._logged_offset
+        self.write_logged()
+        while self._sync.stable_offset < min(end, self._logged_offset):
+            self.refuse_if_beyond_use()
+            if self.written_offset < end:
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {_DISK_FULL}")
+            await self._sync.one_more()
+        self.refuse_if_beyond_use()
+
     # -- syncing --------------------------------------------------------------------------------------------
 
     def sync_if_due(self, now_ms: int) -> None:
@@ -465,6 +557,7 @@ class Log:
         if self.config.durability not in _NOT_BY_SYNC and not self.closed:
             self.durable_offset = max(self.durable_offset, min(offset, self.written_offset))
             self._events.advanced()
+            self._advance_by_logged()
 
     def stored(self, offset: int) -> None:
         """The object store has all records below `offset`."""
@@ -562,6 +655,7 @@ class Log:
     def _ends(self, offset: int) -> None:
         self._changed = True
         self.log_end_offset = self.written_offset = offset
+        self._logged_offset = self._logged_durable = self._direct_offset = 0
         self.durable_offset = min(self.durable_offset, offset)
         if self.damaged is not None and offset <= self.damaged_from:
             log_.warning("%s: damaged part truncated; accepting records again from offset %d on", self, offset)
@@ -597,7 +691,7 @@ class Log:
     def roll(self) -> None:
         """Begin a new segment, unless the active one is empty, or cannot be written to now. Raises `ApiError`."""
         self.write_pending()
-        if self._is_steady and not self.segments.active.is_empty:
+        if self._is_steady and not self.segments.active.is_empty and not self._writer.logged_bytes:
             self._changed = True
             try:
                 self._writer.roll()
@@ -606,7 +700,9 @@ class Log:
                 raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: cannot create a new segment: {error}") from None
 
     def apply_config(self, config: TopicConfig) -> None:
+        self._writes_directly = self._writes_directly or config.durability is not self.config.durability
         self.config = config
+        self._may_log = _may_log(self.topic, config)
         if self._writer.pending_bytes and config.durability is not Durability.MEMORY:
             self.write_pending()
 
@@ -745,5 +841,6 @@ class Log:
         self._events = LogEvents()
         self._sync.close()
         self.truncation.close()
+        self.generation.close()
         self._tail.clear()
         self.segments.close()

@@ -1,9 +1,9 @@
 """All logs of one node: opened, kept within their limits, closed.
 
-Owns the data directory's partition directories, the index store, the memory budget, and one background task that
-checks retention, rolls segments that are old, syncs what is due, makes checkpoints, and looks for room while the disk
-is full: until there is some, what may be deleted does not wait for its time. `failed` completes when the node must not
-go on: a write or sync went wrong in a way that nothing can repair.
+Owns the data directory's partition directories, the write-ahead log, the index store and the memory budget. One
+background task checks retention, rolls segments that are old, syncs what is due, and makes checkpoints. It also looks
+for room while the disk is full: until there is some, what may be deleted does not wait for its time. `failed` completes
+when the node must not go on: a write or sync went wrong in a way that nothing can repair.
 
 Making, renaming and removing directories waits for the disk, and a topic may have hundreds: that is done in threads.
 """
@@ -46,6 +46,8 @@ from sprawl.storage.recovery import Recovered, recover
 from sprawl.storage.reserve import DiskReserve
 from sprawl.storage.segments import Segments
 from sprawl.storage.tail import MemoryBudget
+from sprawl.storage.write_ahead import GUARD_FILE, WriteAheadLog
+from sprawl.storage.write_ahead_replay import noted_damage
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.framing import ReusedMemory
 
@@ -86,6 +88,8 @@ class StorageSettings:
     producer_expiration_ms: int
     tier_idle_ms: int = -1
     """Time after which an unread segment that is also in the cloud tier leaves the disk; -1: retention decides."""
+    lap_bytes: int = 0
+    """Size of a lap of the write-ahead log; 0: each log writes and syncs its own segments."""
 
 
 class LogManager:
@@ -109,6 +113,7 @@ class LogManager:
         self._power_failed = power_failed
         self.budget = MemoryBudget(settings.memory_bytes, frames)
         self._reserve = DiskReserve(runtime.files, directory)
+        self._write_ahead = WriteAheadLog(runtime, directory, settings.lap_bytes, self.budget)
         self._keep_in_store = keep_in_store
         self._short_of_room = asyncio.Event()
         self._scarce = asyncio.Event()
@@ -152,10 +157,11 @@ class LogManager:
         self._files.make_dirs(self.directory)
         self._files.sync_dir(posixpath.dirname(self.directory.rstrip("/")) or ".")
         for name in self._files.list(self.directory):
-            if name.endswith(DELETED):
+            if name.endswith(DELETED) and name != GUARD_FILE:
                 self._files.remove_tree(f"{self.directory}/{name}")
         self._clean_ends = _take_ends(self._files, self.directory)
         self._files.sync_dir(self.directory)  # earlier releases claimed a directory before it was durable
+        await self._write_ahead.start()
         if not self._hold_reserve() and self._reserve.given_up:
             self._refuse_records()
         self._store = IndexStore(self._open_index, self._runtime.in_thread)
@@ -192,6 +198,7 @@ class LogManager:
         path = f"{self.directory}/{directory_name(topic, partition)}"
         if not self._files.may_open_many():
             raise OSError(errno.EMFILE, _TOO_MANY_FILES, path)
+        await self._replay(path)
         await self._in_thread(lambda: claim(self._files, path, topic_id))
         index = LogIndex(self._store, log_id(topic_id, partition))
         place = f"{self._boot_id} {self._files.identity(f'{path}/{METADATA_FILE}')}" if self._boot_id else None
@@ -225,6 +232,7 @@ class LogManager:
             may_use_reserve=may_use_reserve,
             in_trouble=self._note_trouble,
             place=place,
+            write_ahead=self._write_ahead,
         )
         self._logs[key] = log
         if log.full:
@@ -235,21 +243,34 @@ class LogManager:
             self._keep_in_store(log)
         return log
 
+    async def _replay(self, path: str) -> None:
+        """Replays a log that could not be written to at the start. It may use the reserve. Raises `OSError`."""
+        try:
+            await self._write_ahead.replay.finish(path)
+        except OSError as error:
+            if not is_full(error) or not self._give_up_reserve():
+                raise
+            await self._write_ahead.replay.finish(path)
+
     async def _recover(
         self, path: str, index: LogIndex, config: TopicConfig, place: str | None
     ) -> tuple[Recovered, int]:
         """Returns the content of the files and the log's start. Raises `OSError`."""
         clean_end = self._clean_ends.pop(posixpath.basename(path), None)
         unverified = self._power_failed is False and clean_end is None and config.durability is not Durability.FSYNC
+        lost = noted_damage(self._files, path)
         found = await recover(
             self._files,
             path,
             index,
             config.index_interval_bytes,
-            power_failed=self._power_failed,
+            power_failed=self._power_failed if lost is None else False,  # damage must not be cut off as a torn end
             clean_end=clean_end,
             place=place if unverified else None,
         )
+        if lost is not None:
+            log_.error("%s: %s; refusing new records until it is repaired", path, lost)
+            found.damaged = lost
         noted = noted_start(self._files, path)
         if not found.segments:
             return found, noted
@@ -271,11 +292,13 @@ class LogManager:
         log.apply_config(config)
         self._aging[log] = None
 
-    async def delete(self, log: Log) -> None:
-        """The topic is gone. The files go after `file.delete.delay.ms`."""
+    async def delete(self, log: Log, *, may_return: bool = False) -> None:
+        """The topic is gone, or its replica has moved and `may_return`. The files go after `file.delete.delay.ms`."""
         self._logs.pop((log.topic_id, log.partition), None)
         log.close()
         log.index.forget()
+        if may_return:
+            await log.index.flush()  # or a power failure could leave its checkpoint for the next log of this name
         doomed = await self._in_thread(lambda: set_aside(self._files, log.directory, log.topic_id, DELETED))
         self._later(log.config.file_delete_delay_ms, lambda: self._files.remove_tree(doomed))
 
@@ -310,6 +333,7 @@ class LogManager:
     def _forget(self, directory: PartitionDirectory) -> None:
         assert self._store is not None, "started"
         LogIndex(self._store, log_id(directory.topic_id, directory.partition)).forget()
+        self._write_ahead.replay.forget(directory.path)
 
     async def _in_thread(self, work: Callable[[], R]) -> R:
         """Runs work in a thread to its end, even if the caller is cancelled. `close` waits for it."""
@@ -437,7 +461,7 @@ class LogManager:
 
     def _give_up_reserve(self) -> bool:
         """Releases the reserve for work that frees space. No log accepts records from then on. Raises `OSError`."""
-        if not self._reserve.give_up():
+        if not any([self._write_ahead.give_up_free_file(), self._reserve.give_up()]):
             return False
         least = self._settings.disk_reserve_bytes
         log_.error("the disk is full: all logs refuse records until more than %d bytes are free", least)
@@ -463,6 +487,7 @@ class LogManager:
         """Close everything so that the next start has nothing to recover."""
         await cancel_all([self._background])
         await asyncio.gather(*self._on_disk, return_exceptions=True)
+        await self._write_ahead.close()
         if self._store is None:
             return
         await self.checkpoint()

@@ -28,7 +28,10 @@ from __future__ import annotations
 
 import struct
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sprawl.storage.transactions import EndedTransaction, TransactionIndexEntry, UnstableTransactions
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL
@@ -51,8 +54,7 @@ _ENTRY: Final = struct.Struct(">qhiqB")
 _BATCH: Final = struct.Struct(">iqiq")
 
 
-@dataclass(frozen=True, slots=True)
-class Batch:
+class Batch(Struct, frozen=True, gc=False):
     """One batch that a producer wrote."""
 
     base_sequence: int
@@ -76,8 +78,8 @@ class Forgotten:
     before: int
 
 
-class Producer(NamedTuple):
-    """Replaced with each batch, so that a former state can be restored. Made in half the time of a frozen dataclass."""
+class Producer(Struct, frozen=True, gc=False):
+    """Replaced with each batch, so that a former state can be restored."""
 
     epoch: int
     first_sequence: int
@@ -152,20 +154,20 @@ class ProducerStates:
             if header.base_sequence != 0:
                 raise _out_of_order(header, "a new epoch begins with sequence 0")
             return None
-        for batch in known.batches:
-            if batch.base_sequence == header.base_sequence and batch.offset_delta == header.last_offset_delta:
-                return batch
         if not known.batches:
             if header.base_sequence != 0:
                 raise _out_of_order(header, "after a transaction marker that raised the epoch the next one is 0")
             return None
         expected = (known.batches[-1].last_sequence + 1) & 0x7FFFFFFF
+        if header.base_sequence == expected:
+            return None
+        for batch in known.batches:
+            if batch.base_sequence == header.base_sequence and batch.offset_delta == header.last_offset_delta:
+                return batch
         oldest = known.batches[0]
         if known.first_sequence <= header.base_sequence <= header.last_sequence < oldest.base_sequence < expected:
             return Forgotten(oldest.base_offset)  # unless sequences have just wrapped around: then it is a new batch
-        if header.base_sequence != expected:
-            raise _out_of_order(header, f"the next one is {expected}")
-        return None
+        raise _out_of_order(header, f"the next one is {expected}")
 
     def check_marker(
         self, producer_id: int, producer_epoch: int, coordinator_epoch: int, transaction_version: int
@@ -232,7 +234,7 @@ class ProducerStates:
     def end_open_transactions(self) -> None:
         """Ends transactions without markers, because no coordinator would end those of a restored log."""
         for producer_id in self._open_transactions():
-            self._producers[producer_id] = self._producers[producer_id]._replace(transaction_start=_NONE)
+            self._producers[producer_id] = replace(self._producers[producer_id], transaction_start=_NONE)
         self.unstable = UnstableTransactions()
 
     def note(self, header: BatchHeader, buffer: Buffer, pos: int, now_ms: int) -> TransactionIndexEntry | None:
@@ -293,7 +295,7 @@ class ProducerStates:
         waiting = {producer_id for _, producer_id, _ in self._undo}
         for producer_id, producer in list(self._producers.items()):
             if producer.heard_ms <= 0:
-                self._producers[producer_id] = producer._replace(heard_ms=now_ms)
+                self._producers[producer_id] = replace(producer, heard_ms=now_ms)
             elif producer.is_silent_since(now_ms - expiration_ms) and producer_id not in waiting:
                 del self._producers[producer_id]
 

@@ -17,6 +17,7 @@ holds. If it dies before 4, look-ups in the segment begin at its beginning, unti
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -27,10 +28,13 @@ from sprawl.storage.log_state import LogState
 from sprawl.storage.reading import LogFiles
 from sprawl.storage.segment import CLEANED, Segment
 from sprawl.storage.tail import Tail
+from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import BatchHeader
 
 if TYPE_CHECKING:
     from sprawl.storage.log import Log
+
+log_ = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
@@ -97,7 +101,7 @@ class SegmentReplacement:
         An aborted transaction is forgotten if its marker is not in `new`: a consumer would wait for the marker, and
         drop later records of the producer. So a marker must stay until all records of its transaction are gone.
         """
-        if not self._may_swap(run, heals=heals):
+        if not await self._void_entries() or not self._may_swap(run, heals=heals):
             self.drop(new)
             return False
         self._log.write_index()
@@ -115,6 +119,15 @@ class SegmentReplacement:
         self._index.write([*new.places, *self._index.closed(base, new.facts), *self._index.swapped(base)])
         if heals:
             self._log.healed(base)
+        return True
+
+    async def _void_entries(self) -> bool:
+        """Keeps a replay from writing old batches into the new file. Returns False if the disk does not allow that."""
+        try:
+            await self._log.generation.void()
+        except (ApiError, OSError) as error:
+            log_.warning("%s: segments not replaced, retrying later: %s", self._log, error)
+            return False
         return True
 
     def _may_swap(self, run: Sequence[Segment], *, heals: bool) -> bool:

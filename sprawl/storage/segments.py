@@ -81,6 +81,9 @@ class Segments:
         taken, self.all[:count] = self.all[:count], []
         for segment in taken:
             self._files.rename(segment.file.path, segment.file.path + DELETED)
+        if any(segment.synced < segment.size for segment in taken):
+            # After a power failure such a file could return torn, and recovery would remove all later segments.
+            self._files.sync_dir(self._directory)
         return taken
 
     def replace(self, run: Sequence[Segment], new: Segment) -> None:

@@ -12,6 +12,7 @@ After `kill -9`, segments may have bytes that the former process did not sync. T
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -69,6 +70,14 @@ class LogSync:
             done = self._done = asyncio.get_running_loop().create_future()
             self._go_on(done)
         return done
+
+    async def one_more(self) -> None:
+        """Waits for the next step of `soon`, whose future does not end as long as new records are written."""
+        done = self.soon()
+        if not done.done():
+            assert self._work is not None, "a sync is under way"
+            await asyncio.wait({done, self._work}, return_when=asyncio.FIRST_COMPLETED)
+            await sleep(0)  # `_synced` comes first, also if the work had ended before this call
 
     async def idle(self) -> None:
         """Wait for the sync that is under way."""

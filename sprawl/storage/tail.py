@@ -1,7 +1,7 @@
 """The hot tail: the newest batches of each log, in memory, under one budget for the node.
 
 In: batches as they are appended. Out: runs of them, to readers. Over budget the oldest batches of all logs go first,
-but no batch that is not in its file yet.
+but no batch that is not in its file yet. A log writes such batches then, if the write-ahead log has them.
 
 Small batches lie together in pieces of up to 64 KB. With objects for each of them, Python's garbage collector stopped a
 node for 100 ms after each 30,000 records.
@@ -12,6 +12,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import deque
+from collections.abc import Callable
 from operator import attrgetter
 from typing import Final
 
@@ -98,6 +99,8 @@ class MemoryBudget:
             tail, piece = oldest[0]
             if not piece.evicted:
                 if piece.next_offset > tail.written_offset:
+                    tail.write_logged()
+                if piece.next_offset > tail.written_offset:
                     return
                 tail.evict_through(piece)
             oldest.popleft()
@@ -106,7 +109,8 @@ class MemoryBudget:
 class Tail:
     """One log's part: all batches from some offset on, up to the log end."""
 
-    def __init__(self, budget: MemoryBudget) -> None:
+    def __init__(self, budget: MemoryBudget, write_logged: Callable[[], None] = lambda: None) -> None:
+        self.write_logged = write_logged
         self.written_offset = 0
         """Records below it are in their file, and may be evicted."""
         self._budget = budget

@@ -5,7 +5,7 @@
     begin_behind_tier    all earlier records are in the cloud tier
 
 One truncation runs at a time. Meanwhile the log takes and writes no records, and its segments stay as they are for
-other tasks.
+other tasks. Before it, the log voids its entries in the write-ahead log (`generation.py`).
 
 After a crash at any point the log is a prefix of the old one that ends at or behind the target, and it has no gap.
 For that the steps have an order, and each is durable before the next:
@@ -36,6 +36,7 @@ from sprawl.storage.producers import ProducerStates
 from sprawl.storage.reading import LogFiles
 from sprawl.storage.segment import DamagedError, Segment
 from sprawl.storage.syncing import LogSync
+from sprawl.storage.write_ahead_replay import forget_damage
 from sprawl.storage.writing import LogWriter
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
@@ -108,8 +109,12 @@ class Truncation:
             self.running.cancel()
 
     async def _others_done(self) -> None:
-        while self.running is not None:
-            await asyncio.wait({self.running})
+        """Waits for other truncations, and voids the log's entries in the write-ahead log."""
+        while self.running is not None or self._log.generation.has_entries:
+            if self.running is not None:
+                await asyncio.wait({self.running})
+            else:
+                await self._log.generation.void()
         self._log.refuse_if_beyond_use()
 
     async def _run(self, work: Coroutine[Any, Any, None]) -> None:
@@ -140,6 +145,8 @@ class Truncation:
         await self._flush_index()
         try:
             self._cut_files(place)
+            if place.offset <= log.damaged_from:
+                forget_damage(self._state.files, self._state.directory)
         except OSError as error:
             raise self._half_done(error) from None
         log.end_at(place.offset, place.producers)
@@ -238,6 +245,7 @@ class Truncation:
         try:
             begin_reset(files, directory, offset)
             finish_reset(files, directory)
+            forget_damage(files, directory)
             self._segments.begin_anew(offset, self._state.clock.wall_ms())
             if start is None:
                 forget_tier_start(files, directory)

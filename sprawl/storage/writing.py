@@ -2,11 +2,13 @@
 
 In: batches as they are appended. Out: segments, written with one `writev` for all batches that wait (group commit), and
 rolled where they are full. `log.py` decides when to write, and what follows from an error.
+
+The first batches that wait may be *logged*: the write-ahead log has them, with their place in the active segment. So
+they must be written to just this place.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.topics import TopicConfig
@@ -15,20 +17,17 @@ from sprawl.storage.log_state import LogState
 from sprawl.storage.recent_places import RecentPlaces
 from sprawl.storage.segment import Segment
 from sprawl.storage.syncing import LogSync
-from sprawl.storage.tail import MemoryBudget, Tail
+from sprawl.storage.tail import Tail
+from sprawl.storage.write_ahead_frames import Entry
 from sprawl_protocol.batches import CONTROL
 from sprawl_protocol.records import BatchHeader
 
-_LARGE_RUN: Final = 64 * 1024
+LARGE_RUN: Final = 64 * 1024
+"""Bytes that are worth a write and a sync of their own. Fewer go to the write-ahead log, and gather to this size."""
 _MOST_CHANGES: Final = 64
 
-
-@dataclass(slots=True)
-class _Pending:
-    """An appended batch that is not in the file yet."""
-
-    header: BatchHeader
-    view: memoryview
+_Pending = tuple[BatchHeader, memoryview]
+"""An appended batch that is not in the file yet."""
 
 
 class LogWriter:
@@ -36,7 +35,6 @@ class LogWriter:
         self,
         state: LogState,
         tail: Tail,
-        budget: MemoryBudget,
         sync: LogSync,
         roll_jitter_ms: int,
         recent: RecentPlaces,
@@ -47,7 +45,6 @@ class LogWriter:
         self._aborted = state.aborted
         self._clock = state.clock
         self._tail = tail
-        self._budget = budget
         self._sync = sync
         self._roll_jitter_ms = roll_jitter_ms
         self._recent = recent
@@ -57,6 +54,9 @@ class LogWriter:
         self._pending: list[_Pending] = []
         self.pending_bytes = 0
         """Size of the batches that wait to be written; 0 if there are none."""
+        self._logged = 0
+        self.logged_bytes = 0
+        """Number and size of the logged batches among them."""
         self.unnoted_bytes = 0
         """Bytes written since the last checkpoint."""
         self._changes: list[Change] = []
@@ -64,49 +64,73 @@ class LogWriter:
         self._index_is_due = False
 
     @property
-    def first_pending(self) -> int:
-        """The offset of the first batch that waits."""
-        return self._pending[0].header.base_offset
+    def first_unlogged(self) -> int:
+        """The offset of the first batch that only the memory has."""
+        return self._pending[self._logged][0].base_offset
 
-    def add(self, header: BatchHeader, view: memoryview) -> None:
+    def add(self, header: BatchHeader, view: memoryview, next_offset: int) -> None:
         """Keep a batch in memory until it is written, and as long as there is room."""
-        kept = self._tail.append(header.base_offset, header.next_offset, view)
-        self._pending.append(_Pending(header, kept))
+        self._pending.append((header, self._tail.append(header.base_offset, next_offset, view)))
         self.pending_bytes += header.size
 
+    def new_entry(self, key: bytes, config: TopicConfig) -> Entry | None:
+        """Returns the batches that are not logged; None if there are none, or so many that they need their own write.
+
+        Also returns None for the first batches of a segment, because they decide when it is closed."""
+        active = self._segments.all[-1]
+        if not 0 < self.pending_bytes - self.logged_bytes < LARGE_RUN or not active.size:
+            return None
+        last, view = self._pending[-1]
+        data: bytes | memoryview = view
+        newest = last.max_timestamp
+        if len(self._pending) - self._logged > 1:
+            batches = self._pending[self._logged :]
+            data = b"".join([view for _, view in batches])
+            newest = max([header.max_timestamp for header, _ in batches])
+        last_offset = last.base_offset + last.last_offset_delta
+        if self._segments.is_full(config, self._roll_jitter_ms, self.pending_bytes, last_offset, newest):
+            return None
+        return key, active.base_offset, active.size + self.logged_bytes, data
+
+    def note_logged(self) -> None:
+        """The write-ahead log has all batches that wait."""
+        self._logged = len(self._pending)
+        self.logged_bytes = self.pending_bytes
+
     def write_run(self, config: TopicConfig) -> None:
-        """Write the batches that wait up to the end of the segment they fall in. Raises `OSError`."""
-        first = self._pending[0].header
-        if self._segments.is_full(config, self._roll_jitter_ms, first.size, first.last_offset, first.max_timestamp):
-            self.roll()
+        """Writes the logged batches, or else those up to the end of the segment they fall in. Raises `OSError`."""
+        first = self._pending[0][0]
+        if self._logged:
+            run = self._pending[: self._logged]
+        else:
+            if self._segments.is_full(config, self._roll_jitter_ms, first.size, first.last_offset, first.max_timestamp):
+                self.roll()
+            run = self._fitting(self._segments.active, config)
         active = self._segments.active
-        run = self._pending[:] if len(self._pending) == 1 else self._fitting(active, config)
-        active.file.append([pending.view for pending in run])
+        written = active.file.append([view for _, view in run])
         active.modified_ms = self._clock.wall_ms()
-        before = self.pending_bytes
-        for pending in run:
-            self._place(active, pending.header, config.index_interval_bytes)
-            self.pending_bytes -= pending.header.size
+        for header, _ in run:
+            self._place(active, header, config.index_interval_bytes)
         self._tail.written_offset = active.next_offset
         del self._pending[: len(run)]
-        written = before - self.pending_bytes
+        self._logged = self.logged_bytes = 0
+        self.pending_bytes -= written
         self.unnoted_bytes += written
-        self._index_is_due = self._index_is_due or written >= _LARGE_RUN
+        self._index_is_due = self._index_is_due or written >= LARGE_RUN
         self._sync.records += active.next_offset - first.base_offset
-        self._budget.shrink()
 
     def _fitting(self, active: Segment, config: TopicConfig) -> list[_Pending]:
         """Returns the batches that wait, up to the end of the segment."""
-        first = self._pending[0].header
+        first = self._pending[0][0]
         run = [self._pending[0]]
         size = active.size + first.size
         began = active.first_timestamp if active.first_timestamp >= 0 else first.max_timestamp
         latest = began + config.roll_ms - self._roll_jitter_ms
-        for pending in self._pending[1:]:
-            size += pending.header.size
-            if size > config.max_segment_bytes or pending.header.max_timestamp > latest:
+        for header, view in self._pending[1:]:
+            size += header.size
+            if size > config.max_segment_bytes or header.max_timestamp > latest:
                 break
-            run.append(pending)
+            run.append((header, view))
         return run
 
     def _place(self, segment: Segment, header: BatchHeader, interval: int) -> None:
@@ -127,6 +151,7 @@ class LogWriter:
 
         So there are no gaps between segments, and a missing segment shows.
         """
+        assert not self._logged, "logged batches belong to the old segment"
         old = self._segments.active
         facts = SegmentFacts.of(old)
         now_ms = self._clock.wall_ms()
@@ -149,16 +174,17 @@ class LogWriter:
             self._index.write(changes)
 
     def drop_behind(self, offset: int) -> int | None:
-        """Drop the first batch that waits and ends behind `offset`, and all later ones.
+        """Drop the first batch that waits, is not logged and ends behind `offset`, and all later ones.
 
         Returns the offset at which the log ends then; None if there is no such batch.
         """
-        first = next((at for at, one in enumerate(self._pending) if one.header.next_offset > offset), None)
+        unlogged = range(self._logged, len(self._pending))
+        first = next((at for at in unlogged if self._pending[at][0].next_offset > offset), None)
         if first is None:
             return None
         del self._pending[first:]
-        self.pending_bytes = sum(pending.header.size for pending in self._pending)
-        end = self._pending[-1].header.next_offset if self._pending else self._segments.active.next_offset
+        self.pending_bytes = sum(header.size for header, _ in self._pending)
+        end = self._pending[-1][0].next_offset if self._pending else self._segments.active.next_offset
         self._tail.truncate(end)
         return end
 

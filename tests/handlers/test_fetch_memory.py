@@ -10,7 +10,7 @@ import pytest
 from sprawl.partitions.partition import Partition
 from sprawl.runtime.real.file_parts import RealFilePart
 from sprawl.wire.memory import AnswerMemory
-from sprawl_protocol.records import Record, build_batch, headers
+from sprawl_protocol.records import Record, build_batch, headers, read_header
 from tests.handlers.test_fetch_waits import Consumer
 from tests.partitions.test_partition import partition
 
@@ -19,7 +19,7 @@ LARGE = 300_000
 
 async def write(led: Partition, size: int) -> None:
     view = memoryview(build_batch([Record(0, 1_000, b"key", bytes(size))]))
-    await led.append(view, headers(view), all_replicas=True).commit.wait()
+    await led.append(view, read_header(view), all_replicas=True).commit.wait()
     led.log.write_pending()
 
 

@@ -27,9 +27,11 @@ class Node:
     """A compacted partition, its router, and the thread in which its batches are looked at."""
 
     replica = SimpleNamespace(accepting=True)
+    latest_producer = 0
 
     def __init__(self) -> None:
         self.config = TopicConfig.of({"cleanup.policy": "compact"})
+        self.log = self
         self.taken: list[int] = []
         """Numbers of records, batch by batch."""
         self.may_work = asyncio.Event()
@@ -41,8 +43,8 @@ class Node:
     def find(self, name: str, topic_id: UUID, index: int) -> Node:
         return self
 
-    def append(self, buffer: memoryview, batches: list[Any], **_: Any) -> Appended:
-        self.taken.append(batches[0][1].record_count)
+    def append(self, batch: memoryview, header: Any, **_: Any) -> Appended:
+        self.taken.append(header.record_count)
         commit = Commit(0)
         commit.settle(None)
         return Appended(sum(self.taken[:-1]), -1, 0, commit)

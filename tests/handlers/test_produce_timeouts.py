@@ -15,9 +15,9 @@ from sprawl.handlers.produce import ProduceHandlers
 from sprawl.partitions.waiting import Appended, Commit
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.wire.dispatch import RequestContext, answer_of
-from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
+from sprawl_protocol.records import read_header
 from tests.handlers.test_produce_verdicts import BATCH
 from tests.partitions.test_partition import partition, send
 
@@ -26,11 +26,11 @@ class Node:
     """Partition 1 waits for other replicas, the others for this node alone."""
 
     replica = SimpleNamespace(accepting=True)
+    latest_producer = 0
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         def unchecked(*_: Any) -> Any:
-            yield from ()
-            return memoryview(BATCH), headers(BATCH)
+            return memoryview(BATCH), read_header(BATCH)
 
         monkeypatch.setattr(produce, "check_produce", unchecked)
         self.commits: list[Commit] = []

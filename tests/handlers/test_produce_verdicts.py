@@ -13,16 +13,16 @@ from sprawl.handlers.produce import ProduceHandlers
 from sprawl.partitions.waiting import Appended, Commit
 from sprawl.security.access import AllowAll, Principal
 from sprawl.wire.dispatch import RequestContext
-from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
-from sprawl_protocol.records import Record, build_batch
+from sprawl_protocol.records import Record, build_batch, read_header
 
 
 class Refusing:
     """A router, and the partition that it finds."""
 
     replica = SimpleNamespace(accepting=True)
+    latest_producer = 0
 
     def __init__(self, code: ErrorCode) -> None:
         self._code = code
@@ -45,8 +45,7 @@ BATCH = build_batch([Record(0, 0, None, b"v")])
 
 
 def unchecked(*_: Any) -> Any:
-    yield from ()
-    return memoryview(BATCH), headers(BATCH)
+    return memoryview(BATCH), read_header(BATCH)
 
 
 async def refusal(code: ErrorCode, monkeypatch: pytest.MonkeyPatch, *, certain: bool) -> int:

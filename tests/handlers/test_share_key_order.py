@@ -15,7 +15,7 @@ from sprawl.share.record_states import DeliverySettings
 from sprawl.share.share_sessions import CLOSING
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode
-from sprawl_protocol.records import Record, build_batch, headers, records_of
+from sprawl_protocol.records import Record, build_batch, headers, read_header, records_of
 from tests.groups.fakes import on_virtual_time
 from tests.handlers.test_share_fetch import ACCEPT, LONG_MS, REJECT, RELEASE, Member, Shared, shared
 from tests.partitions.test_transactions import begin, end
@@ -35,7 +35,7 @@ async def produce(led: Partition, *keys: str | None, size: int = 1, **batch: Any
     """Writes one batch with a record for each key."""
     records = [Record(0, 1_000, None if key is None else key.encode(), b"v" * size) for key in keys]
     view = memoryview(build_batch(records, **batch))
-    await led.append(view, headers(view), all_replicas=True).commit.wait()
+    await led.append(view, read_header(view), all_replicas=True).commit.wait()
 
 
 def offsets(acquired: Sequence[tuple[int, int, int]]) -> list[int]:

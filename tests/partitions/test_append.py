@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from sprawl.partitions.append import Check, Checked, ProducerChecks, check_import, check_produce
+from sprawl.partitions.append import ProducerChecks, check_import, check_produce
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import Appended
 from sprawl_protocol.compression import Codec
@@ -20,19 +20,14 @@ NOW = 1_700_000_000_000
 TIMES = (NOW - 3_000, NOW - 1_000, NOW - 2_000)
 
 
-def checked(check: Check) -> Checked:
-    """Returns the result of a check, with its work for threads done at once."""
-    found = None
-    try:
-        while True:
-            found = check.send(found)()
-    except StopIteration as end:
-        return end.value
+def checked(check):
+    """Does the work for a thread at once."""
+    return check() if callable(check) else check
 
 
 def produce(led: Partition, data: bytes | bytearray) -> Appended:
-    buffer, batches = checked(check_produce(data, led, 12, NOW, ProducerChecks()))
-    return led.append(buffer, batches, all_replicas=False)
+    batch, header = checked(check_produce(data, led, 12, NOW, ProducerChecks()))
+    return led.append(batch, header, all_replicas=False)
 
 
 def sent(times: tuple[int, ...] = TIMES, **settings: Any) -> bytearray:
@@ -78,11 +73,9 @@ async def test_a_producer_that_sends_old_records_is_remembered_as_long_as_any(tm
 
 async def test_many_records_are_looked_at_in_a_thread(tmp_path: Path) -> None:
     async with partition(tmp_path, compression_type="zstd") as led:
-        small = check_produce(sent(), led, 12, NOW, ProducerChecks())
-        with pytest.raises(StopIteration):
-            next(small)
+        assert not callable(check_produce(sent(), led, 12, NOW, ProducerChecks()))
         for large in (sent((NOW,) * 301), build_batch([Record(0, NOW, None, bytes(40_000))], compression=Codec.GZIP)):
-            assert callable(next(check_produce(large, led, 12, NOW, ProducerChecks())))
+            assert callable(check_produce(large, led, 12, NOW, ProducerChecks()))
 
 
 async def test_later_batches_of_a_connection_need_no_thread(tmp_path: Path) -> None:
@@ -91,7 +84,7 @@ async def test_later_batches_of_a_connection_need_no_thread(tmp_path: Path) -> N
         threads = 0
         for _ in range(200):
             check = check_produce(bytearray(large), led, 12, NOW, checks)
-            threads += next(check, None) is not None
+            threads += callable(check)
         assert threads == 4
 
 
@@ -103,11 +96,8 @@ async def test_many_batches_of_one_request_are_too_much_for_the_loop(tmp_path: P
         def at_once() -> int:
             """Batches until one is for a thread."""
             for number in range(100):
-                try:
-                    next(check_produce(data, led, 12, NOW, checks))
-                except StopIteration:
-                    continue
-                return number
+                if callable(check_produce(data, led, 12, NOW, checks)):
+                    return number
             return -1
 
         first = at_once()

@@ -272,7 +272,7 @@ async def test_records_that_a_full_disk_takes_back_are_not_acknowledged(tmp_path
         found.follow(image(4, (1, 2), (1, 2), leader=2))
         batch = memoryview(build_batch([Record(0, 1_000, None, b"x")]))
         stamp(batch, 0, 0, 4)
-        found.log.append_replicated(batch, headers(batch), write_later=False)
+        found.log.append_replicated(batch, headers(batch))
         leader = Leader()
         leader.when_prepared = found.log.write_pending
         async with following(found, leader):

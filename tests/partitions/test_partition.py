@@ -17,7 +17,7 @@ from sprawl.partitions.waiting import Appended, Commit, FetchWait
 from sprawl.quorum.image import PartitionImage
 from sprawl.runtime.clock import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.records import Record, build_batch, headers
+from sprawl_protocol.records import Record, build_batch, read_header
 from tests.storage.conftest import Disk, Faulty, disk_full
 
 
@@ -65,7 +65,7 @@ def send(led: Partition, *, all_replicas: bool = True, **batch: Any) -> Commit:
 
 def append(led: Partition, *, all_replicas: bool = True, **batch: Any) -> Appended:
     view = memoryview(build_batch([Record(0, 1_000, b"key", b"value")], **batch))
-    return led.append(view, headers(view), all_replicas=all_replicas)
+    return led.append(view, read_header(view), all_replicas=all_replicas)
 
 
 async def test_high_watermark_advances_only_after_fsync(tmp_path: Path) -> None:

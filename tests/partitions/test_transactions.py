@@ -66,7 +66,7 @@ def header(**fields: int) -> BatchHeader:
 
 def write(led: Partition, **fields: int) -> Appended:
     view = batch(**fields)
-    return led.append(view, headers(view), all_replicas=True)
+    return led.append(view, read_header(view), all_replicas=True)
 
 
 async def begin(led: Partition, support: TransactionSupport = VERIFIED, **fields: int) -> Appended:

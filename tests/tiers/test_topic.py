@@ -26,7 +26,7 @@ from sprawl_protocol.messages import (
     ListOffsetsTopicResponse,
     PartitionData,
 )
-from sprawl_protocol.records import Record, build_batch, headers
+from sprawl_protocol.records import Record, build_batch, read_header
 from tests.handlers.wired import ask
 from tests.partitions.test_partition import image, partition
 from tests.tiers.test_catalog import record
@@ -42,7 +42,7 @@ async def test_topic_is_not_read_to_its_end_before_new_leader_knows_high_waterma
     batch = build_batch([Record(0, 0, claim.key(), claim.pack())])
     fetches: asyncio.Queue[asyncio.Future[None]] = asyncio.Queue()
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
-        led.append(memoryview(batch), headers(batch), all_replicas=True)
+        led.append(memoryview(batch), read_header(batch), all_replicas=True)
         await led.replica.until_durable()
         led.lead(image(5, (1, 2), (1, 2)))
         offsets = LogOffsetHandlers(cast(Any, SimpleNamespace(find_once_open=AsyncMock(return_value=led))), AllowAll())

@@ -33,11 +33,15 @@ from sprawl.quorum.raft import Role
 from sprawl.quorum.voter_changes import wanted_size
 from sprawl.quorum.voters import KEY as QUORUM_KEY
 from sprawl.quorum.voters import NOBODY, QuorumState, ReplicaKey, state_in
+from sprawl.storage.generation import stored_generations
+from sprawl.storage.index import log_id
 from sprawl.storage.log import Log
+from sprawl.storage.write_ahead_frames import LapName, read_laps
+from sprawl.storage.write_ahead_replay import LAPS_DIRECTORY
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.identifiers import uuid_of
 from sprawl_protocol.records import headers
-from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
 
 _MOST_READ: Final = 1 << 22
 _MOST_VOTERS: Final = 3
@@ -177,16 +181,19 @@ class Invariants:
         log = partition.log
         if log.config.diskless_enable:
             return
-        if log.failed or log.damaged or log.durable_offset < log.written_offset or log.truncation.running:
+        if log.failed or log.damaged or log.durable_offset < log.servable_offset or log.truncation.running:
             return
         active = log.segments.active
         if not member.machine.disk.names.exists(active.file.path):
             return
         inode = member.machine.disk.names.get(active.file.path)
-        if inode.stable < active.size:
+        size, stable = active.size + log._writer.logged_bytes, inode.stable
+        if stable < size and log.generation.has_entries:
+            stable = _stable_with_entries(member, log, stable)
+        if stable < size:
             raise InvariantError(
-                f"{partition} on node {member.node_id} calls offset {log.durable_offset} durable: of {active.size} "
-                f"bytes only {inode.stable} are on the disk"
+                f"{partition} on node {member.node_id} calls offset {log.durable_offset} durable: of {size} "
+                f"bytes only {stable} are on the disk"
             )
 
     def _look_at_journal(self, member: SimulatedMember, writer: JournalWriter) -> None:
@@ -416,6 +423,18 @@ class Invariants:
 
 
 _Looks = tuple[object, ...]
+
+
+def _stable_with_entries(member: SimulatedMember, log: Log, stable: int) -> int:
+    """Returns the bytes of the active segment that are synced there, or in the write-ahead log behind them."""
+    names, laps_path = member.machine.disk.names, f"{DIRECTORY}/{LAPS_DIRECTORY}"
+    lap_files = names.entries(laps_path) if names.exists(laps_path) else ()
+    laps = [(LapName.parse(name), names.get(f"{laps_path}/{name}").synced_data()) for name in lap_files]
+    for generation in stored_generations(member.machine.runtime.files, log.directory):
+        for entry in read_laps(laps, None).entries.get(log_id(log.topic_id, log.partition) + generation, ()):
+            if entry.segment == log.segments.active.base_offset and entry.position <= stable:
+                stable = max(stable, entry.position + entry.size)
+    return stable
 
 
 def _looks(partition: Partition) -> _Looks:

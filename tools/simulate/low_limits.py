@@ -10,6 +10,7 @@ from unittest.mock import patch
 
 from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.delays import copier, copy_plan, delay_index
+from sprawl.node import node
 from sprawl.transactions import records, state_machine
 
 
@@ -18,7 +19,7 @@ class LowLimits:
     last_epoch: int
     """A transactional producer gets a new id after this epoch."""
     snapshot_bytes: int
-    """Coordinators compact their logs once they have grown by this much."""
+    """Coordinators compact their logs once they have grown by this much. Laps of the write-ahead log are as large."""
 
     @contextmanager
     def applied(self) -> Iterator[None]:
@@ -33,6 +34,7 @@ class LowLimits:
             patch.object(records, "LAST_EPOCH", self.last_epoch),
             patch.object(CoordinatorJournal, "__init__", begin_small),
             patch.multiple(copier, _FREE_SECONDS=3.0, _MOVED_AFTER_MS=2000),
+            patch.object(node, "LAP_BYTES", self.snapshot_bytes),
             patch.object(copy_plan, "_SPARSE", 2),
             patch.object(delay_index, "_BLOCK", 4),
         ):

@@ -104,7 +104,7 @@ MUTANTS: Final = (
     Mutant("ack-before-replication", f"{_REPLICA}.commit_of", "elif all_replicas:", "elif False:"),
     Mutant(
         "ack-of-a-duplicate-before-its-replication",
-        f"{_PARTITION}.append",
+        f"{_PARTITION}._repeated",
         "commit = replica.commit_of(duplicate.last_offset, all_replicas=all_replicas)",
         "commit = replica.commit_of(duplicate.last_offset, all_replicas=False)",
     ),
@@ -124,9 +124,9 @@ MUTANTS: Final = (
     ),
     Mutant(
         "wrong-offset-for-a-duplicate",
-        f"{_PARTITION}.append",
+        f"{_PARTITION}._repeated",
         "Appended(duplicate.base_offset,",
-        "Appended(log.log_end_offset,",
+        "Appended(self.log.log_end_offset,",
     ),
     # -- delay topics
     Mutant(

@@ -28,10 +28,23 @@ class Inode:
     be found in, drawn by seed: what was synced is there, what was not may be there, in part, or as garbage. Never less
     than what was synced, unless the disk failed (`doom`) or a test damaged it (`flip`).
 
-    `data[:stable]` is on the disk; `undone` is what the disk still has there instead of `data[stable:]`.
+    `data[:stable]` is on the disk; `undone` is what the disk still has there instead of `data[stable:]`. Bytes
+    below `stable` that were overwritten since the last sync are old or new, sector by sector.
     """
 
-    __slots__ = ("_doomed", "_stable", "_undone", "damaged", "data", "modified_ms", "number", "state", "store")
+    __slots__ = (
+        "_doomed",
+        "_overwritten",
+        "_stable",
+        "_undone",
+        "damaged",
+        "data",
+        "modified_ms",
+        "number",
+        "overwrites",
+        "state",
+        "store",
+    )
 
     def __init__(self, number: int) -> None:
         self.number = number
@@ -43,10 +56,20 @@ class Inode:
         self._stable = 0
         self._undone = b""
         self._doomed: list[tuple[int, int]] = []
+        self._overwritten: dict[int, tuple[int, bytes]] = {}
+        """Position and former bytes of each overwrite that is not synced, by its number."""
+        self.overwrites = 0
 
     @property
     def stable(self) -> int:
         return self._stable
+
+    def synced_data(self) -> bytes:
+        """Returns the bytes that surely outlast a power failure. Unsynced overwrites are left out."""
+        data = bytearray(self.data)
+        for offset, old in reversed(self._overwritten.values()):
+            data[offset : offset + len(old)] = old
+        return bytes(data[: self._stable])
 
     def truncate(self, size: int) -> None:
         if size < self._stable:
@@ -62,8 +85,18 @@ class Inode:
         if again and not self._undone:
             self._stable = min(self._stable, *again)
 
-    def synced(self, size: int) -> None:
-        """A sync that began when the file had `size` bytes has succeeded."""
+    def write_at(self, offset: int, data: bytes) -> None:
+        end = offset + len(data)
+        if offset < len(self.data):
+            self.overwrites += 1
+            self._overwritten[self.overwrites] = (offset, bytes(self.data[offset:end]))
+        self.data[offset:end] = data
+        parts = [part for low, high in self._doomed for part in ((low, min(high, offset)), (max(low, end), high))]
+        self._doomed = [(low, high) for low, high in parts if low < high]
+
+    def synced(self, size: int, overwrites: int = 0) -> None:
+        """A sync that began when the file had `size` bytes, and so many overwrites, has succeeded."""
+        self._overwritten = {number: old for number, old in self._overwritten.items() if number > overwrites}
         self._stable = max(self._stable, min(size, len(self.data)))
         self._undone = b""
 
@@ -78,11 +111,14 @@ class Inode:
         self._stable = len(data)
         self._undone = b""
         self._doomed.clear()
+        self._overwritten.clear()
 
     def flip(self, offset: int, mask: int) -> None:
         self.data[offset] ^= mask
 
     def lose_power(self, rng: random.Random, tearing: float) -> None:
+        if self._overwritten:
+            self._undo_overwrites(rng)
         unsynced = len(self.data) - self._stable
         if self._undone and rng.random() < 0.5:
             self.data[self._stable :] = self._undone
@@ -97,6 +133,20 @@ class Inode:
         self._doomed.clear()
         self._stable = len(self.data)
         self._undone = b""
+
+    def _undo_overwrites(self, rng: random.Random) -> None:
+        """Each sector keeps its writes up to a point of its own."""
+        share = rng.choice((0.0, 0.1, 0.5, 1.0))
+        kept: set[int] = set()
+        for offset, old in reversed(self._overwritten.values()):
+            end = min(offset + len(old), len(self.data))
+            for sector in range(offset // SECTOR, (end + SECTOR - 1) // SECTOR):
+                if sector in kept or rng.random() >= share:
+                    kept.add(sector)
+                    continue
+                low, high = max(offset, sector * SECTOR), min(end, (sector + 1) * SECTOR)
+                self.data[low:high] = old[low - offset : max(high - offset, 0)]
+        self._overwritten.clear()
 
     def _tear(self, rng: random.Random) -> None:
         """Sectors reach the disk in any order: some of those kept never did."""

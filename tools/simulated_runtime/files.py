@@ -53,6 +53,18 @@ class SimulatedFile:
         self._process.trace(Event.APPEND, len(data), zlib.crc32(data))
         return len(data)
 
+    def write_at(self, offset: int, data: Buffer) -> None:
+        self._check()
+        assert offset <= self.size, "files have no holes"
+        disk = self._process.node.disk
+        disk.fail_append(self._path)
+        if (growth := offset + len(data) - self.size) > 0:
+            disk.take_space(growth, self._path)
+        self._inode.write_at(offset, bytes(data))
+        self._inode.modified_ms = self._process.clock.wall_ms()
+        self._process.loop.charge(_SECONDS_PER_APPEND + len(data) * _SECONDS_PER_BYTE)
+        self._process.trace(Event.APPEND, len(data), zlib.crc32(data))
+
     def read_now(self, offset: int, size: int) -> bytes | bytearray | None:
         self._check()
         if offset >= len(self._inode.data) or size <= 0:
@@ -80,14 +92,14 @@ class SimulatedFile:
     async def sync(self) -> None:
         self._check()
         inode, disk = self._inode, self._process.node.disk
-        size = len(inode.data)
+        size, overwrites = len(inode.data), inode.overwrites
 
         def finish() -> None:
             error = disk.sync_error(self._path)
             if error is not None:
                 inode.doom(size)
                 raise error
-            inode.synced(size)
+            inode.synced(size, overwrites)
             self._process.trace(Event.SYNC, inode.stable, 0)
 
         await self._process.later(disk.sync_time(size - inode.stable), finish)

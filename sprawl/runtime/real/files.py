@@ -1,4 +1,4 @@
-"""One append-only file: gathered writes at its end, reads that do not block the loop, syncs off the loop.
+"""One file: gathered writes at its end, reads that do not block the loop, syncs off the loop.
 
 In: buffers. Out: the same bytes. Never a partial append (it is cut back), never an operation on a file descriptor
 that close() has already given back: the descriptor lives until the last sync or read in a thread has returned.
@@ -90,6 +90,18 @@ class RealFile:
         self._written_ns = time.time_ns()
         self._size += total
         return total
+
+    def write_at(self, offset: int, data: Buffer) -> None:
+        self._check_open()
+        left = memoryview(data)
+        while left:
+            wrote = os.pwrite(self._fd, left, offset)
+            if wrote == 0:
+                raise OSError(errno.EIO, "the file takes no more bytes", self.path)
+            left = left[wrote:]
+            offset += wrote
+            self._size = max(self._size, offset)
+        self._written_ns = time.time_ns()
 
     def read_now(self, offset: int, size: int) -> bytes | bytearray | None:
         self._check_open()

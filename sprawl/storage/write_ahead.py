@@ -1,0 +1,294 @@
+"""The write-ahead log of a data directory: one write and one sync for the small batches of all partitions.
+
+A log whose batches are here keeps them in memory, and writes them to its segment later, in large pieces. Whenever the
+write-ahead log cannot take batches, their log writes and syncs its segment instead. That is slower, and as safe.
+
+Two files take turns. While one takes frames (`write_ahead_frames.py`), the logs of the other one sync their segments.
+That file then gets the name of a new lap, and is overwritten later, so that a sync changes no metadata.
+
+`docs/inside/storage-design.md` has the invariants. `write_ahead_replay.py` reads the files after a crash.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from sprawl.config.topics import Durability
+from sprawl.runtime import File, Runtime
+from sprawl.runtime.interface import is_full
+from sprawl.runtime.pauses import set_within
+from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.turns import in_turns
+from sprawl.storage.directories import DELETED, PartitionDirectory
+from sprawl.storage.generation import Generation
+from sprawl.storage.index import log_id
+from sprawl.storage.tail import MemoryBudget
+from sprawl.storage.write_ahead_frames import SALT_BYTES, Entry, LapName, Synced, pack_frame
+from sprawl.storage.write_ahead_replay import LAPS_DIRECTORY, Replay, boot_of
+from sprawl_protocol.errors import ApiError
+
+if TYPE_CHECKING:
+    from sprawl.storage.log import Log
+
+log_ = logging.getLogger(__name__)
+
+LAP_BYTES: Final = 64 * 1024 * 1024
+"""Size at which the next lap begins. A start after a crash reads up to three times as much."""
+GUARD_FILE: Final = "needs-sprawl-0.2-or-later.do-not" + DELETED
+"""Exists while the write-ahead log does. Earlier releases take it for a deleted partition, fail to remove it as a
+directory, and so do not start without the newest records."""
+_LAP_SECONDS: Final = 30.0
+"""Age at which the next lap begins, so that the files of a quiet node stay small."""
+_WRITE_SECONDS: Final = 1.0
+"""Longest time for which a segment lacks batches that the write-ahead log has."""
+_LOGS_AT_ONCE: Final = 16
+"""Segments that are written in one turn of the event loop: about a millisecond."""
+
+
+@dataclass(slots=True)
+class _Lap:
+    name: LapName
+    file: File
+    size: int = 0
+    """Bytes of this lap's frames. The file may be longer."""
+    logs: dict[Log, None] = field(default_factory=dict)
+    """Logs that have entries in it."""
+
+
+class WriteAheadLog:
+    def __init__(self, runtime: Runtime, directory: str, lap_bytes: int, budget: MemoryBudget) -> None:
+        """With `lap_bytes` 0, it only replays what a former process left."""
+        self._runtime = runtime
+        self._files = runtime.files
+        self._directory = directory
+        self._laps_directory = f"{directory}/{LAPS_DIRECTORY}"
+        self._lap_bytes = lap_bytes
+        self._budget = budget
+        self.replay = Replay(runtime, directory)
+        self._lap: _Lap | None = None
+        """The lap that takes frames; None until the files are made."""
+        self._other: _Lap | None = None
+        """The next lap, or the last one while it has logs."""
+        self._lap_number = 0
+        self._lap_is_due = asyncio.Event()
+        self._synced = Synced(0, 0)
+        self._failed = False
+        self._due: dict[Durability, list[Log]] = {Durability.FSYNC: [], Durability.DISK: []}
+        """Logs with batches for the next frame. Those of `disk` get frames of their own, and never wait for a sync."""
+        self._syncing: asyncio.Future[None] | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._in_thread: asyncio.Future[None] | None = None
+
+    async def start(self) -> None:
+        """Raises `OSError` if the files of the former process cannot be read."""
+        await self.replay.run()
+        self._task = asyncio.create_task(self._run(), name="write-ahead log")
+
+    def generation_of(self, directory: PartitionDirectory, sync_entries: Callable[[], Awaitable[None]]) -> Generation:
+        return Generation(self._runtime, directory.path, log_id(directory.topic_id, directory.partition), sync_entries)
+
+    # -- frames ---------------------------------------------------------------------------------------------
+
+    @property
+    def is_open(self) -> bool:
+        """Returns True if it takes frames. It does so only while the disk has room for all that may follow from them.
+
+        A lap may grow to one and a half times its size while the other one is not free yet."""
+        lap = self._lap
+        if lap is None or self._failed or 2 * lap.size >= 3 * self._lap_bytes:
+            return False
+        try:
+            return self._files.free_bytes(self._directory) > 4 * self._lap_bytes
+        except OSError:
+            return False  # the logs report what their own writes find
+
+    def add(self, log: Log, durability: Durability) -> None:
+        """Asks the log for its new batches at the end of this turn, or once the running sync has ended."""
+        due = self._due[durability]
+        if not due and (self._syncing is None or durability is Durability.DISK):
+            asyncio.get_running_loop().call_soon(self._write, durability)
+        due.append(log)
+
+    def _write(self, durability: Durability) -> None:
+        due, self._due[durability] = self._due[durability], []
+        entries = {log: entry for log in due if (entry := log.new_entry(durability)) is not None}
+        if entries and self._write_frame(entries):
+            ends = [(log, entry[0], log.entry_written()) for log, entry in entries.items()]
+            if durability is Durability.FSYNC:
+                self._sync(ends)
+            for log in entries:
+                log.announce_entry()
+            self._budget.shrink()
+            due = [log for log in due if log not in entries]
+        for log in due:
+            log.end_turn()
+
+    def _write_frame(self, entries: dict[Log, Entry]) -> bool:
+        """Returns False if the frame was not written."""
+        lap = self._lap
+        if lap is None:
+            return False
+        if not self.is_open:
+            if lap.logs:
+                self._lap_is_due.set()  # so that the segments get their batches while there is room
+            return False
+        frame = pack_frame(lap.name.salt, self._synced, entries.values())
+        try:
+            lap.file.write_at(lap.size, frame)
+        except OSError as error:
+            if not is_full(error):
+                self._fail(list(entries), f"cannot write to the write-ahead log: {error}")
+            return False
+        lap.size += len(frame)
+        lap.logs.update(dict.fromkeys(entries))
+        if lap.size >= self._lap_bytes:
+            self._lap_is_due.set()
+        return True
+
+    def _sync(self, ends: list[tuple[Log, bytes, int]]) -> None:
+        """`ends`: each log of the last frame, with the key and the end offset of its entry."""
+        lap = self._lap
+        assert lap is not None, "it has just taken a frame"
+        self._syncing = asyncio.ensure_future(lap.file.sync())
+        self._syncing.add_done_callback(partial(self._sync_ended, Synced(lap.name.number, lap.size), ends))
+
+    def _sync_ended(self, synced: Synced, ends: list[tuple[Log, bytes, int]], sync: asyncio.Future[None]) -> None:
+        if sync.cancelled():
+            return
+        self._syncing = None
+        if self._due[Durability.FSYNC]:
+            asyncio.get_running_loop().call_soon(self._write, Durability.FSYNC)
+        if (error := sync.exception()) is not None:
+            self._fail([log for log, _, _ in ends], f"sync of the write-ahead log failed: {error}")
+            return
+        self._synced = synced
+        for log, key, offset in ends:
+            log.entry_synced(key, offset)
+
+    def _fail(self, logs: list[Log], reason: str) -> None:
+        self._failed = True
+        for log in logs:
+            log.fail(reason)
+
+    # -- laps -----------------------------------------------------------------------------------------------
+
+    async def _run(self) -> None:
+        clock = self._runtime.clock
+        lap_began = clock.monotonic()
+        problem = ""
+        while True:
+            try:
+                if self._lap is None:
+                    await self._make_files()
+                else:
+                    async for log in in_turns(list(self._lap.logs), _LOGS_AT_ONCE):
+                        log.write_logged()
+                    if self._lap_is_due.is_set() or clock.monotonic() - lap_began >= _LAP_SECONDS:
+                        await self._next_lap()
+                        lap_began = clock.monotonic()
+                problem = ""
+                await set_within(self._lap_is_due, _WRITE_SECONDS)
+            except (ApiError, OSError) as error:
+                if not problem:
+                    log_.error("the write-ahead log cannot begin a lap, so writes take longer; retrying: %s", error)
+                problem = str(error)
+                await sleep(_WRITE_SECONDS)
+
+    async def _make_files(self) -> None:
+        """Replaces the files of the former process, once all its entries are replayed. Raises `OSError`."""
+        if not self.replay.is_complete:
+            return
+        names = [self._new_name(), self._new_name()]
+
+        def make() -> None:
+            self._remove_files()
+            if self._lap_bytes:
+                self._files.open(f"{self._directory}/{GUARD_FILE}", create=True).close()
+                self._files.make_dirs(self._laps_directory)
+                self._files.sync_dir(self._directory)
+                for name in names:
+                    self._files.open(f"{self._laps_directory}/{name}", create=True).close()
+                self._files.sync_dir(self._laps_directory)
+
+        await self._to_its_end(make)
+        if not self._lap_bytes:
+            await asyncio.Event().wait()
+        self._lap, self._other = [_Lap(name, self._files.open(f"{self._laps_directory}/{name}")) for name in names]
+
+    async def _next_lap(self) -> None:
+        """Changes to the other file, and frees the present one. Raises `ApiError`, `OSError`."""
+        assert self._lap is not None and self._other is not None, "the files are made"
+        if not self._other.size:
+            self._lap_is_due.clear()
+            if not self._lap.size:
+                return
+            self._lap, self._other = self._other, self._lap
+        ended = self._other
+        await _sync_segments(ended)
+        name = self._new_name()
+        self._files.rename(f"{self._laps_directory}/{ended.name}", f"{self._laps_directory}/{name}")
+        ended.name = name
+        await self._to_its_end(partial(self._files.sync_dir, self._laps_directory))
+        ended.size = 0
+        ended.logs.clear()
+
+    def _new_name(self) -> LapName:
+        self._lap_number += 1
+        return LapName(self._lap_number, self._runtime.token_bytes(SALT_BYTES), boot_of(self._runtime) or 0)
+
+    async def _to_its_end(self, work: Callable[[], None]) -> None:
+        """Runs work in a thread, even if the caller is cancelled. `close` waits for it."""
+        self._in_thread = asyncio.ensure_future(self._runtime.in_thread(work))
+        await asyncio.shield(self._in_thread)
+
+    def give_up_free_file(self) -> bool:
+        """Frees the disk space of the next lap. Returns False if it has none. Raises `OSError`."""
+        if self._other is None or self._other.size or not self._other.file.size:
+            return False
+        self._other.file.truncate(0)
+        return True
+
+    async def close(self) -> None:
+        """Removes the files if synced segments have all entries. Call it while the logs are open."""
+        await cancel_all([self._task])
+        await asyncio.gather(*filter(None, [self._in_thread, self._syncing]), return_exceptions=True)
+        laps = [lap for lap in (self._lap, self._other) if lap is not None]
+        self._lap = self._other = None
+        try:
+            for lap in laps:
+                await _sync_segments(lap)
+            if self._task is not None and self.replay.is_complete:
+                self._remove_files()
+        except (ApiError, OSError) as error:
+            log_.error("the write-ahead log keeps records for the next start, which needs this version: %s", error)
+        finally:
+            for lap in laps:
+                lap.file.close()
+
+    def _remove_files(self) -> None:
+        """Raises `OSError`."""
+        files, doomed = self._files, self._laps_directory + DELETED
+        if files.exists(self._laps_directory):
+            files.rename(self._laps_directory, doomed)  # in one step, because a single file counts as damage
+        if files.exists(doomed):
+            files.sync_dir(self._directory)
+            files.remove_tree(doomed)
+        if files.exists(guard := f"{self._directory}/{GUARD_FILE}"):
+            files.remove(guard)
+            files.sync_dir(self._directory)
+
+
+async def _sync_segments(lap: _Lap) -> None:
+    """Syncs one log at a time, so that the syncs of producers find the disk nearly idle. Raises `ApiError`."""
+    async for log in in_turns(list(lap.logs)):
+        try:
+            await log.sync_logged()
+        except ApiError:
+            if not log.closed:  # or else it was deleted
+                raise

@@ -1,0 +1,142 @@
+"""Replays the write-ahead log after a crash: writes each entry to its place in its segment, and syncs the segment.
+
+The files then are as if each log had synced its own writes, and `recovery.py` derives all state from them as usual.
+An entry always puts the same bytes in the same place, so an interrupted replay can be repeated.
+
+A log whose entries are damaged gets a note in its directory. It counts as damaged until a repair truncates it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from itertools import groupby
+from typing import Final
+
+from crc32c import crc32c
+
+from sprawl.runtime import Buffer, File, FileSystem, Runtime
+from sprawl.storage.directories import PartitionDirectory, partition_directories
+from sprawl.storage.generation import GENERATION_BYTES, remove_generations, stored_generations
+from sprawl.storage.index import log_id
+from sprawl.storage.segment import file_name
+from sprawl.storage.write_ahead_frames import LapContents, LapName, StoredEntry, read_laps
+
+log_ = logging.getLogger(__name__)
+
+LAPS_DIRECTORY: Final = "write-ahead"
+_DAMAGE_FILE: Final = "records-lost"
+_AT_ONCE: Final = 8
+"""Logs that are replayed side by side, because a disk syncs several files as fast as one."""
+
+
+def boot_of(runtime: Runtime) -> int | None:
+    """Returns the checksum of the boot id; None if the system reports none."""
+    return crc32c(runtime.boot_id.encode()) if runtime.boot_id else None
+
+
+class Replay:
+    def __init__(self, runtime: Runtime, directory: str) -> None:
+        self._runtime = runtime
+        self._files = runtime.files
+        self._directory = directory
+        self._contents = LapContents()
+        self._left: dict[str, PartitionDirectory] = {}
+        """Logs that are not replayed yet, by path."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Returns True if the files of the former process are not needed any more."""
+        return not self._left
+
+    async def run(self) -> None:
+        """Replays all logs that can be written to. `finish` tries the others again. Raises `OSError`."""
+        self._contents = contents = await self._runtime.in_thread(self._read)
+        if not contents.entries and contents.unreadable is None:
+            return
+        named = {key[:-GENERATION_BYTES] for key in contents.entries}
+        directories = await self._runtime.in_thread(lambda: partition_directories(self._files, self._directory))
+        self._left = {
+            directory.path: directory
+            for directory in directories
+            if contents.unreadable is not None or log_id(directory.topic_id, directory.partition) in named
+        }
+        log_.info("replaying the write-ahead log into %d partitions", len(self._left))
+        paths = iter(list(self._left))
+        await asyncio.gather(*(self._finish_all(paths) for _ in range(_AT_ONCE)))
+
+    def _read(self) -> LapContents:
+        path = f"{self._directory}/{LAPS_DIRECTORY}"
+        names = self._files.list(path) if self._files.exists(path) else []
+        laps = [lap for name in names if (lap := LapName.parse(name)) is not None]
+        return read_laps([(lap, self._files.read_bytes(f"{path}/{lap}")) for lap in laps], boot_of(self._runtime))
+
+    async def _finish_all(self, paths: Iterator[str]) -> None:
+        for path in paths:
+            try:
+                await self.finish(path)
+            except OSError as error:
+                log_.error("%s: its newest records stay in the write-ahead log until it opens: %s", path, error)
+
+    async def finish(self, path: str) -> None:
+        """Replays the log in a directory, unless that is done. Raises `OSError`."""
+        directory = self._left.get(path)
+        if directory is None:
+            return
+        for generation in stored_generations(self._files, path):
+            entries = self._contents.entries.get(log_id(directory.topic_id, directory.partition) + generation, [])
+            damage = await self._write(path, entries) or self._contents.unreadable
+            if damage is not None:
+                note = f"acknowledged records may be missing, because of damage in the write-ahead log: {damage}\n"
+                self._files.write_atomic(f"{path}/{_DAMAGE_FILE}", note.encode())
+        remove_generations(self._files, path)
+        await self._runtime.in_thread(lambda: self._files.sync_dir(path))
+        self.forget(path)
+
+    def forget(self, path: str) -> None:
+        """Drops the entries of a log that is replayed, or whose replica has left this node."""
+        self._left.pop(path, None)
+        if not self._left:
+            self._contents = LapContents()
+
+    async def _write(self, path: str, entries: Sequence[StoredEntry]) -> str | None:
+        """Returns a description of damage that the segments cannot make good; None if there is none."""
+        damage = None
+        for segment, segment_entries in groupby(entries, key=lambda entry: entry.segment):
+            segment_path = f"{path}/{file_name(segment)}"
+            if not self._files.exists(segment_path):
+                continue  # retention has deleted it
+            with closing(self._files.open(segment_path)) as file:
+                for entry in segment_entries:
+                    if entry.position > file.size:
+                        break  # earlier batches were not synced, so these were never acknowledged as synced
+                    data = await _intact_data(file, entry)
+                    if data is None:
+                        damage = f"{entry.size} bytes for position {entry.position} of {file_name(segment)}"
+                    file.write_at(entry.position, entry.data if data is None else data)
+                await file.sync()
+        return damage
+
+
+async def _intact_data(file: File, entry: StoredEntry) -> Buffer | None:
+    """Returns the bytes of an entry, from the segment if the entry is damaged; None if both copies are."""
+    if not entry.damaged:
+        return entry.data
+    data = await file.read(entry.position, entry.size)
+    return data if len(data) == entry.size and crc32c(data) == entry.checksum else None
+
+
+def noted_damage(files: FileSystem, directory: str) -> str | None:
+    """Returns the note that a replay left in the directory of a damaged log. Raises `OSError`."""
+    path = f"{directory}/{_DAMAGE_FILE}"
+    return files.read_bytes(path).decode(errors="replace").strip() if files.exists(path) else None
+
+
+def forget_damage(files: FileSystem, directory: str) -> None:
+    """Removes the note, because a repair has truncated the log. Raises `OSError`."""
+    path = f"{directory}/{_DAMAGE_FILE}"
+    if files.exists(path):
+        files.remove(path)
+        files.sync_dir(directory)
