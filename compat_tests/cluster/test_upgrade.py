@@ -1,4 +1,4 @@
-"""Upgrades clusters of released versions node by node under load."""
+"""Upgrades clusters of released versions node by node under load, and takes them back to the last release."""
 
 from __future__ import annotations
 
@@ -16,12 +16,28 @@ from sprawl.operations.listings import list_broker_versions
 from tools.earlier_version import NoHistoryError, earlier_version
 
 PARTITIONS = 6
+PAUSE = 0.002
+"""Seconds between records: each stop meets requests in flight."""
 RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6")
 
 
 def versions(cluster: Cluster) -> list[str]:
     brokers = run(Target(tuple(cluster.bootstrap.split(",")), 30.0), list_broker_versions)
     return [broker["version"] for broker in brokers]
+
+
+def until_in_sync(cluster: Cluster) -> None:
+    until("all in sync", lambda: in_sync(cluster.bootstrap, "orders", 3), 60, pause=0.2)
+
+
+def replace_nodes(cluster: Cluster, load: Load, program: Path) -> None:
+    for node in cluster.nodes:
+        load.flows()
+        node.stop()
+        node.program = program
+        node.start()
+        until_in_sync(cluster)
+        assert versions(cluster) == [__version__ if other.program == SPRAWL else "0.1.0" for other in cluster.nodes]
 
 
 @pytest.mark.parametrize("commit", RELEASED)
@@ -35,15 +51,14 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Pa
         create_topic(cluster.bootstrap, "orders", PARTITIONS)
         with (
             Witness(cluster.bootstrap, "orders", PARTITIONS) as witness,
-            Load(cluster.bootstrap, "orders", PARTITIONS) as load,
+            Load(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as load,
         ):
-            for node in cluster.nodes:
-                load.flows()
-                node.stop()
-                node.program = SPRAWL
-                node.start()
-                until("all in sync", lambda: in_sync(cluster.bootstrap, "orders", 3), 60, pause=0.2)
-                upgraded = [other.program == SPRAWL for other in cluster.nodes]
-                assert versions(cluster) == [__version__ if is_new else "0.1.0" for is_new in upgraded]
+            replace_nodes(cluster, load, SPRAWL)
+            if commit == RELEASED[-1]:
+                crashed = cluster.nodes[0]
+                crashed.kill()  # what its recovery writes must suit the earlier version, too
+                crashed.start()
+                until_in_sync(cluster)
+                replace_nodes(cluster, load, released)
             load.flows()
         assert load.check(witness) > 100

@@ -9,6 +9,7 @@ import pytest
 from tools.bench.versus_kafka.keyed import highest_rate
 from tools.bench.versus_kafka.keyed_report import KeyedReport
 from tools.keyed.load import KeyedLoad, KeyedResult
+from tools.keyed.overload import consumer_delays
 
 
 @pytest.mark.parametrize("limit", [700, 39_000, 40_000, 250_000])
@@ -29,3 +30,9 @@ def test_the_tables_show_medians_ranges_and_missed_aims():
     assert lines[2].startswith("| Java, 10,000 a second | Kafka | 5.0 (4.0 to 9.0) |")
     assert "falls behind" in lines[3]
     assert lines[-1] == "| Java, 10,000 a second | 1.60 | 1.00 | 2.00 **misses 1.5** | inf **misses 2** | 0.50 | 0.50 |"
+
+
+def test_a_consumer_is_as_late_as_its_slowest_partition():
+    ends = [(1.0, [0, 0]), (2.0, [5, 5]), (3.0, [9, 9])]
+    positions = [(0.5, [0, 0]), (2.1, [9, 4]), (4.5, [9, 5])]
+    assert list(consumer_delays(ends, positions)) == [0.0, 2.5, math.inf]

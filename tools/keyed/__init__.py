@@ -4,7 +4,7 @@
 - `KeyedTraffic.java` makes the traffic. `KeyedLatency.java` times it, and `KeyedLedger.java` looks for lost records.
 - `librdkafka`: the same as `KeyedLatency.java` with librdkafka.
 - `kills`: kills a node under the load, again and again.
-- `overload`: offers twice what a node takes, and times everything else.
+- `overload`: offers more than a cluster takes, and times everything else.
 
 `tools.bench.versus_kafka.keyed` compares Sprawl and Apache Kafka under these loads.
 """

@@ -58,21 +58,21 @@ class KeyedResult:
     client_cores: float
 
 
-class ClientProcess:
+class KeyedClients:
     """A process with clients that takes orders line by line."""
 
     def __init__(self, command: list[str]) -> None:
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
 
     @classmethod
-    def java(cls, dist: KafkaDist, main_class: str) -> ClientProcess:
+    def java(cls, dist: KafkaDist, main_class: str) -> KeyedClients:
         classes = dist.compiled(*sorted(Path(__file__).parent.glob("*.java")))
         quiet = "-Dlog4j2.level=OFF"
         options = ["-Xms1G", "-Xmx2G", "-XX:+UseSerialGC", "-XX:+ExitOnOutOfMemoryError", quiet]
         return cls([dist.java, *options, "-cp", f"{dist.classpath}:{classes}", main_class])
 
     @classmethod
-    def librdkafka(cls) -> ClientProcess:
+    def librdkafka(cls) -> KeyedClients:
         return cls([sys.executable, "-m", "tools.keyed.librdkafka"])
 
     def close(self) -> None:

@@ -23,7 +23,7 @@ from tools.bench.versus_kafka.contenders import Contender
 from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
 from tools.bench.versus_kafka.keyed_report import CONSUMED_WITHIN_MS, SPRAWL, KeyedReport
 from tools.certificates import Authority
-from tools.keyed.load import JAVA, LIBRDKAFKA, ClientProcess, KeyedLoad, KeyedResult
+from tools.keyed.load import JAVA, LIBRDKAFKA, KeyedClients, KeyedLoad, KeyedResult
 from tools.ports import free_port
 
 LOADS: Final = {
@@ -76,7 +76,7 @@ class KeyedComparison:
         self._options = options
         self._dist = dist
         self._directory = directory
-        self._clients: dict[str, ClientProcess] = {}
+        self._clients: dict[str, KeyedClients] = {}
         self._tls_ports: dict[str, int] = {}
         authority = Authority()
         self._authority_file = authority.file(directory / "ca.pem")
@@ -87,8 +87,8 @@ class KeyedComparison:
         loads = [self._at_chosen_rate(LOADS[name]) for name in names if name != HIGHEST]
         sizes = {load.replicas for load in loads} | ({1} if HIGHEST in names else set())
         with (
-            closing(ClientProcess.java(self._dist, "KeyedLatency")) as java,
-            closing(ClientProcess.librdkafka()) as librdkafka,
+            closing(KeyedClients.java(self._dist, "KeyedLatency")) as java,
+            closing(KeyedClients.librdkafka()) as librdkafka,
         ):
             self._clients = {JAVA: java, LIBRDKAFKA: librdkafka}
             for nodes in sorted(sizes):
