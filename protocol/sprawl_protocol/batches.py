@@ -213,7 +213,7 @@ def in_a_row(buf: memoryview, pos: int, end: int, due: int, epoch: int, until: i
 
 
 def end_of_whole(buf: memoryview, pos: int) -> int:
-    """Returns the end of the last whole batch in `buf`, of those that follow each other from `pos` on."""
+    """Returns the end of the last whole batch in `buf`, reading from `pos` on."""
     while len(buf) - pos >= HEADER_SIZE:
         _, length, _, magic, _, _, delta = _PLACE.unpack_from(buf, pos)
         if magic != MAGIC or delta < 0 or not HEADER_SIZE <= LOG_OVERHEAD + length <= len(buf) - pos:

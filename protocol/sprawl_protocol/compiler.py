@@ -75,7 +75,7 @@ def compile_builder(cls: type[Struct], version: int) -> Callable[[Any], list[Buf
 
 
 def compile_framer(cls: type[Response], version: int) -> Callable[[Any, int], list[Buffer]]:
-    """As `compile_builder`, for a response behind its length and header: 1 us less than to put them before it later."""
+    """Compiles a builder that also writes the length and header of a response, which saves a copy."""
     compiled: Callable[[Any, int], list[Buffer]] = _BuilderEmitter().framer(
         construct_of(cls, version), cls.header_version(version), f"{cls.__name__} v{version}, framed"
     )

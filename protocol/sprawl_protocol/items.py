@@ -45,7 +45,7 @@ class Items:
     """The last version in which items are refused one by one although the response has a code for all."""
 
     def of(self, request: Any) -> Iterator[Any]:
-        """The items themselves, or their names where a request lists only those."""
+        """Yields the items of a request. An item is a name if the request lists only names."""
         first, *deeper = self.asked.split(".")
         items = iter(getattr(request, first) or ())
         for name in deeper:

@@ -47,7 +47,7 @@ def keyed_records(content: bytes, count: int) -> Iterator[KeyedRecords]:
 
 
 def with_times_from(content: bytes, count: int, earlier: int) -> Buffer:
-    """The same records for a batch whose base timestamp is `earlier` milliseconds before that of theirs."""
+    """Re-encodes records for a batch whose base timestamp is `earlier` milliseconds lower."""
     out = bytearray()
     for some in keyed_records(content, count):
         for time, behind, end in zip(some.times, some.behind_times, some.begins[1:], strict=True):
@@ -60,7 +60,7 @@ def with_times_from(content: bytes, count: int, earlier: int) -> Buffer:
 
 
 def _read_in_columns(content: bytes, at: int, count: int) -> KeyedRecords | None:
-    """None where the loop must read them, or without numpy."""
+    """Reads records with numpy. Returns None if numpy is missing, or if the records need the plain loop."""
     try:
         from sprawl_protocol.contents_in_columns import UnusualError, column_of, read_piece
     except ImportError:

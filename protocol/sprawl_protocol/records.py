@@ -238,7 +238,7 @@ def _record_headers_of(record: Record) -> bytes:
 
 
 def varint(value: int) -> bytes:
-    """Zigzagged; what is beyond 64 bits wraps around."""
+    """Encodes a zigzag varint. Values beyond 64 bits wrap around."""
     zigzag = (value << 1) ^ (value >> 63)
     if zigzag < 0x80:
         return _ONE_BYTE[zigzag]

@@ -92,7 +92,7 @@ class ModuleGroup(CommandGroup):
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
         self._modules = [self.first_module]
-        """Those that are not imported yet."""
+        """Modules that are not imported yet."""
         self._declared: dict[str, Any] = {}
         """Commands by verb. Typer takes milliseconds to build one, and so builds only those that are looked for."""
 

@@ -47,7 +47,7 @@ _chosen: ContextVar[ClusterOptions] = ContextVar("chosen", default=ClusterOption
 
 
 class Root(ModuleGroup):
-    """Takes its own options from wherever they stand, and gives a command those of its own that stand before it."""
+    """Accepts global options anywhere in the line, and passes on a command's options that precede the command."""
 
     first_module = SCREENS
 

@@ -21,7 +21,7 @@ SAFE: Final = ("GET", "HEAD")
 
 class HttpService(Protocol):
     changes: str
-    """What its requests change, as a page of another site may not; empty: nothing."""
+    """Names the things that its requests change, for the refusal of cross-site requests; empty if none."""
 
     def serves(self, path: str) -> bool: ...
 

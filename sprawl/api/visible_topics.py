@@ -44,7 +44,7 @@ class _Listing:
 
     topics: Mapping[str, TopicImage]
     scope: Scope | None
-    """None: the rights of the caller cannot be compared."""
+    """The topics that the caller may see; None if its permissions cannot be compared."""
     found: Sequence[TopicHealth]
 
 

@@ -24,7 +24,7 @@ _ASSIGNORS: Final = {
     f"{_JAVA_PACKAGE}.UniformAssignor": "uniform",
     f"{_JAVA_PACKAGE}.RangeAssignor": "range",
 }
-"""Names of the assignors, and those of Kafka's classes, which were its default up to version 3.9."""
+"""Assignors by name, and by the name of Kafka's class. Kafka's default had class names up to version 3.9."""
 
 
 _ONE: Final = at_least(1)

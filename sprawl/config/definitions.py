@@ -22,7 +22,7 @@ Value = bool | int | float | str | tuple[str, ...] | None
 
 
 class ConfigType(IntEnum):
-    """The numbers are those of DescribeConfigs answers."""
+    """Type of a setting, numbered as in DescribeConfigs responses."""
 
     BOOLEAN = 1
     STRING = 2
@@ -39,7 +39,7 @@ BOOLEAN, STRING, INT, SHORT, LONG, DOUBLE, LIST, CLASS, PASSWORD = ConfigType
 
 
 class InvalidValueError(ValueError):
-    """A value that its key cannot have. The text says why, and what is allowed."""
+    """An invalid value of a setting. The message names the reason and the allowed values."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,7 +222,7 @@ def setting(
 
 
 def definitions_of(settings: type[Any]) -> dict[str, Definition]:
-    """Every key that a settings dataclass declares, by name, in order; its own before those it inherits."""
+    """Returns the definitions that a settings dataclass declares, by key. Inherited keys come last."""
     fields = {field.name: field for field in dataclasses.fields(settings)}
     definitions: dict[str, Definition] = {}
     for attribute in (name for kind in settings.__mro__ for name in inspect.get_annotations(kind)):
@@ -238,7 +238,7 @@ def attribute(name: str) -> str:
 
 
 class ConfigError(ValueError):
-    """Key, value, what is allowed and where the value came from, each also as an attribute."""
+    """An invalid setting. The message and the attributes have its key, value, allowed values and source."""
 
     def __init__(self, key: str, value: str | None, problem: str, source: str = "") -> None:
         self.key = key

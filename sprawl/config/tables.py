@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 TABLES_EXTRA: Final = "sprawl-broker[tables]"
 TABLES_FILE: Final = "tables.json"
-"""File in the data directory of a node that writes tables: lists those that go with their topics."""
+"""File in the data directory that lists the tables that are deleted together with their topics."""
 OTHER_TABLES: Final = ("automq.table.topic.", "redpanda.iceberg.")
 """Beginnings of the same settings in other products."""
 _TYPES: Final = {

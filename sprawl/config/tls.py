@@ -15,7 +15,7 @@ TLS_VERSIONS: Final = ("TLSv1.2", "TLSv1.3")
 OUTDATED_TLS: Final = frozenset({"SSLv2Hello", "SSLv3", "TLSv1", "TLSv1.1"})
 """Versions that Java knows and old settings name. Browsers and operating systems do not speak them any more."""
 _STORE_TYPES: Final = Allowed("JKS, PKCS12 or PEM", lambda value: value.upper() in ("JKS", "PKCS12", "PEM"))
-"""In any case, as in Java."""
+"""Types of key stores. Upper and lower case are equal, as in Java."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -106,7 +106,7 @@ class CoordinatorJournal:
         await self.put(records, apply, producer).wait()
 
     def put(self, records: Sequence[KeyValue], apply: Apply, producer: TransactionalProducer | None = None) -> Commit:
-        """As `commit`, for callers without a task. The result is settled after `apply`."""
+        """Commits like `commit`, but returns a future. The future is settled after `apply`."""
         self.check_room()
         written = Commit(-1)
         entry = _JournalEntry(records, _settling(written.settle, apply), _size(records), producer=producer)
@@ -119,7 +119,7 @@ class CoordinatorJournal:
         await self.put_built(build, apply).wait()
 
     def put_built(self, build: Build, apply: Apply, producer: TransactionalProducer | None = None) -> Commit:
-        """As `commit_built`, for callers without a task."""
+        """Commits like `commit_built`, but returns a future."""
         self.check_room()
         written = Commit(-1)
         self._put(_JournalEntry((), _settling(written.settle, apply), build=build, producer=producer))
@@ -285,7 +285,7 @@ class CoordinatorJournal:
         return client_error(append.error)
 
     def _take_batch(self) -> deque[_JournalEntry]:
-        """Takes entries whose records are known now: one that builds its records is taken alone."""
+        """Takes the next entries that have their records. An entry that still builds its records is taken alone."""
         taken: deque[_JournalEntry] = deque()
         size = 0
         while self._queue and (not taken or size + self._queue[0].size + _ENTRY_COST <= _BATCH_BYTES):

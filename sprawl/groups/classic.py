@@ -168,7 +168,7 @@ class ClassicGroup:
         self._rebalance.stored = None
 
     def is_subscribed_to(self, topic: str) -> bool:
-        """Also true if the metadata of a consumer group cannot be read."""
+        """Returns True if a member subscribes to the topic, or if the subscriptions cannot be parsed."""
         if self.subscribed_topics is None:
             return self.is_consumer_group
         return topic in self.subscribed_topics

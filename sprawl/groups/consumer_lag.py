@@ -218,11 +218,11 @@ class ConsumerLag:
         return lags
 
     async def ends(self, keys: Iterable[PartitionKey]) -> dict[PartitionKey, int]:
-        """Returns high watermarks, without those of leaders that did not answer."""
+        """Returns high watermarks. Omits partitions whose leader did not answer."""
         return await self._offsets(keys, LATEST)
 
     async def _offsets(self, keys: Iterable[PartitionKey], at: int) -> dict[PartitionKey, int]:
-        """Returns the first or the next offsets of logs, without those of leaders that did not answer."""
+        """Returns log start or end offsets. Omits partitions whose leader did not answer."""
         offsets: dict[PartitionKey, int] = {}
         elsewhere: dict[PartitionKey, Leader] = {}
         topics = self._cluster.image.topics

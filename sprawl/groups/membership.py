@@ -33,7 +33,7 @@ C = TypeVar("C", bound=Any)
 
 
 class GroupConfig(Generic[C]):
-    """The settings of one group: its own ones, those that all brokers were given while running, and this broker's."""
+    """The settings of one group. Its own settings override dynamic broker settings, which override static ones."""
 
     __slots__ = ("_defaults", "_group_id", "_own", "_wide", "current")
 

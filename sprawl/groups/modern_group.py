@@ -154,7 +154,7 @@ class ModernGroup(Generic[S, M]):
     group_type: ClassVar[str]
     """The type and the protocol type in ListGroups."""
     pending_members: ClassVar[Collection[str]] = ()
-    """Only classic groups have them."""
+    """Always empty, because only classic groups have pending members."""
 
     state_type: ClassVar[type[Any]]
     membership_type: ClassVar[type[Any]]

@@ -283,7 +283,7 @@ class Shard:
         return [*self._without_offsets(group_id), *_tombstones(group)]
 
     def _without_offsets(self, group_id: str) -> list[GroupsRecord]:
-        """Also needed for a share group, because offsets may be committed while it is created."""
+        """Returns records that delete a group's offsets. A share group may get offsets while it is created."""
         known = dict.fromkeys([*(at for at, _ in self.offsets(group_id)), *self.pending_offsets(group_id)])
         return [OffsetRecord(group_id, at.topic, at.partition, None) for at in known]
 

@@ -14,7 +14,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 
 def ids_of(topics: Iterable[str], image: MetadataImage) -> frozenset[UUID]:
-    """Returns the ids of those topics that exist."""
+    """Returns the ids of the existing topics among `topics`."""
     return frozenset(image.topics[name].id for name in topics if name in image.topics)
 
 

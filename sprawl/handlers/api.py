@@ -47,7 +47,7 @@ class Access(Enum):
     PER_ITEM = auto()
     """The handler asks the authorizer for each item: topic, group, transactional id or resource."""
     EVERYONE = auto()
-    """None: every connected client may ask."""
+    """Every connected client may send the request."""
 
 
 class ServedBy(Protocol):

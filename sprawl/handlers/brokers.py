@@ -89,7 +89,7 @@ class BrokerHandlers(ApiHandlers):
         return _heartbeat_response(outcome)
 
     def _watch_connection(self, connection: RequestContext | None, broker_id: int) -> None:
-        """A process that dies closes its connections; one that is paused does not."""
+        """Notices the death of a broker by its closed connection. A paused process keeps its connections open."""
         if connection is None or self._connections.get(broker_id) is connection:
             return
         self._connections[broker_id] = connection

@@ -314,7 +314,7 @@ class TopicActivityQueries:
 
 
 class QuotaQueries:
-    """The clients that use their quotas on this node, and those that are throttled."""
+    """Answers queries about quota use and throttled clients on this node."""
 
     def __init__(self, node_id: int, quotas: ClientQuotas, authorizer: Authorizer, clock: Clock) -> None:
         self._node_id = node_id

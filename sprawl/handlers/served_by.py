@@ -175,7 +175,7 @@ def _index(partition: Any) -> int:
 
 
 def _share(request: Any, topics: Items, partitions: Items, items: Sequence[tuple[Any, Any]]) -> Any:
-    """The same request about some of its partitions."""
+    """Returns a copy of the request with only some of its partitions."""
     share = copy.copy(request)
     copies: dict[int, Any] = {}
     for topic, partition in items:

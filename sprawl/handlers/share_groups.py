@@ -87,7 +87,7 @@ from sprawl_protocol.messages.share_state import (
 _LONGEST_MEMBER_ID: Final = 36
 
 LogEnds = Callable[[Iterable[tuple[str, int]]], Awaitable[Mapping[tuple[str, int], int]]]
-"""Returns high watermarks by topic and partition, without those of leaders that do not answer."""
+"""Returns high watermarks by topic and partition. Omits partitions whose leader does not answer."""
 
 
 def _moved_offsets(request: Any, answer: Any) -> Iterator[str]:

@@ -126,7 +126,7 @@ class StreamsGroupHandlers(ApiHandlers):
         check_topics_visible(self._authorizer, context, names)
 
     async def _create_missing(self, context: RequestContext, group_id: str, missing: Sequence[InternalTopic]) -> str:
-        """Creates topics with the rights of the member. Returns the reasons for those that cannot be created."""
+        """Creates topics with the member's permissions. Returns the reason for each topic that cannot be created."""
         if not missing:
             return ""
         lock = self._creating.get(group_id)

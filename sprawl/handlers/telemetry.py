@@ -21,7 +21,7 @@ from sprawl_protocol.messages import (
 )
 
 _COMPRESSION: Final = [int(codec) for codec in (Codec.ZSTD, Codec.LZ4, Codec.GZIP, Codec.SNAPPY)]
-"""Clients take the first one that they have."""
+"""Accepted codecs. A client takes the first codec that it supports."""
 
 
 class TelemetryHandlers(ApiHandlers):

@@ -305,7 +305,7 @@ def _new_topic(requested: CreatableTopic) -> WantedTopic:
 
 
 def _asked_for(image: MetadataImage, name: str | None, topic_id: UUID) -> TopicImage | None:
-    """None if no topic has this name. Raises `ApiError`."""
+    """Returns the requested topic, or None if no topic has this name. Raises `ApiError`."""
     if name is None and topic_id == NO_ID:
         raise ApiError(ErrorCode.INVALID_REQUEST, "Neither topic name nor id were specified.")
     if name is not None and topic_id != NO_ID:

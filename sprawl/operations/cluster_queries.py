@@ -44,7 +44,7 @@ class ClusterQueries(Protocol):
         ...
 
     async def silent(self, brokers: Sequence[int]) -> list[int]:
-        """Returns those of these brokers that do not answer within two seconds."""
+        """Returns the brokers among `brokers` that do not answer within two seconds."""
         ...
 
     async def coordinator(self, group: str) -> int:

@@ -150,7 +150,7 @@ class Return:
     letter: Letter
     into: str
     line: RecordLine | None
-    """None: it cannot go back."""
+    """The record to send back; None if it cannot be sent back."""
     problem: str = ""
 
     def row(self) -> dict[str, Any]:

@@ -22,7 +22,7 @@ from sprawl.operations.record_reading import Reader, StartPosition, begins
 
 TOPIC: Final = "__sprawl_events"
 _SEARCHED: Final = 10_000
-"""Latest events among which those of some kinds are looked for."""
+"""Number of latest events that a filter by kind searches."""
 _REMEMBERED: Final = 1000
 _LOOK_EVERY: Final = 1.0
 
@@ -65,7 +65,7 @@ async def read_events(
 
 
 async def _place(cluster: ClusterQueries, begin: StartPosition) -> dict[Partition, int] | None:
-    """None: there is no such topic yet."""
+    """Returns the positions to read events from, or None if the events topic does not exist yet."""
     try:
         return await begins(cluster, TOPIC, None, begin)
     except ClusterRefusedError as problem:

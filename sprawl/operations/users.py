@@ -110,7 +110,7 @@ _DEFAULT: Final = 1
 async def alter_quota(
     cluster: ClusterQueries, whom: Whom, changes: Mapping[str, float | None], *, only_check: bool
 ) -> None:
-    """None: no limit of this kind any more."""
+    """Changes quotas. A value of None removes its limit."""
     unknown = sorted(set(changes) - set(LIMITS))
     if unknown:
         raise ClusterRefusedError(f"{unknown[0]}: a limit is one of {', '.join(LIMITS)}", USAGE)

@@ -173,7 +173,7 @@ def _use(key: QuotaKey, shared_by: tuple[str | None, str | None], meter: _QuotaM
 
 
 class _Measured(Generic[K, V]):
-    """Measurements by client. The one that was used least recently makes room for a new one."""
+    """Measurements by client. A new client evicts the least recently used client."""
 
     def __init__(self, new: Callable[[], V]) -> None:
         self._new = new

@@ -75,7 +75,7 @@ class TokenBucket:
     def __init__(self, windows: Windows) -> None:
         self._windows = windows
         self._tokens: float | None = None
-        """None: full, whatever the limit."""
+        """Remaining tokens; None while the bucket is full."""
         self._filled_at = 0.0
 
     def debt_seconds(self, limit: float, now: float) -> float:

@@ -210,7 +210,7 @@ class _Left:
 
     until: float
     waiting: set[int] = field(default_factory=set)
-    """Its present connections that wait until then."""
+    """Open connections of the client that are throttled until then."""
 
 
 class _ChargedWork:

@@ -45,7 +45,7 @@ class AvroNode:
     fields: list[AvroNodeField] = field(default_factory=list)
     symbols: list[str] = field(default_factory=list)
     default: str | None = None
-    """The symbol for those that a reader does not know."""
+    """The enum symbol that replaces symbols which the reader does not know."""
     size: int = 0
 
     @property

@@ -268,7 +268,7 @@ class RegistryChanges:
     def find(
         self, subject: str, given: GivenSchema, parsed: ParsedSchema, among: Sequence[RegisteredSchema]
     ) -> RegisteredSchema | None:
-        """Returns the version that says just the same, or else the newest one that equals a schema."""
+        """Returns the version that is identical to the submitted schema, or else the newest equivalent version."""
         alike = [schema for schema in reversed(among) if schema.kind == given.kind and given.id in (-1, schema.id)]
         details = given.text, given.references, given.metadata, given.rules
         for candidate in alike:
@@ -312,7 +312,7 @@ class RegistryChanges:
 
     @staticmethod
     def _reserved_problems(given: GivenSchema, parsed: ParsedSchema, older: Sequence[RegisteredSchema]) -> list[str]:
-        """Metadata may reserve names of fields, so that nobody uses a removed one again."""
+        """Checks the field names that metadata reserves, so that a new version cannot reuse a removed field."""
         reserved = reserved_fields(given.metadata)
         removed = reserved_fields(older[-1].metadata) - reserved if older else set()
         used = reserved.intersection(parsed.fields())

@@ -227,7 +227,7 @@ class _JsonComparison:
                 yield f"DEPENDENCY_ARRAY_{'EXTENDED' if set(before) < set(needed) else 'CHANGED'}", path
 
     def _further(self, new: JsonShape, old: JsonShape, name: str) -> Iterator[Difference]:
-        """Compares what is said about properties or items that have no schema of their own."""
+        """Compares the rules for additional properties or items."""
         present, former = _further_schema(new, name), _further_schema(old, name)
         if former is False or present is True:
             return

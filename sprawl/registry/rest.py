@@ -483,7 +483,7 @@ class RegistryApi:
         return call.flag("normalize") or bool(self._state.config(subject).get("normalize"))
 
     def _in_contexts(self, subject: str) -> list[str]:
-        """Returns the subject, and those of its name in other contexts if it names none."""
+        """Returns the subject. A subject without a context also stands for the same name in every other context."""
         if SubjectName.of(subject).context != DEFAULT_CONTEXT:
             return [subject]
         return [subject, *(str(SubjectName(context, subject)) for context in sorted(self._state.contexts))]

@@ -10,7 +10,7 @@ from typing import Final
 
 DEFAULT_CONTEXT: Final = "."
 GLOBAL_CONTEXT: Final = ".__GLOBAL"
-"""Its configuration and mode apply to all contexts that have none of their own."""
+"""Context whose configuration and mode are the defaults of all other contexts."""
 EVERY_CONTEXT: Final = ":*:"
 """The prefix that selects the subjects of all contexts."""
 _RESERVED: Final = frozenset({"__GLOBAL", "__EMPTY"})

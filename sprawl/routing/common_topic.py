@@ -107,7 +107,7 @@ class CommonTopic:
         self._codec = codec
         self._topic = TopicClient(NodeLane(dependencies, name, _TIMEOUT), name)
         self._waiting = TopicClient(NodeLane(dependencies, f"{name}, reading", _TIMEOUT), name)
-        """For long reads, which must not delay writes."""
+        """Client for long reads, which must not delay writes."""
 
     @property
     def exists(self) -> bool:

@@ -257,7 +257,7 @@ class Cluster:
     # -- groups -------------------------------------------------------------------------------------------------------
 
     def groups(self) -> list[GroupView]:
-        """Returns all groups by name, of every kind. Leaves out those whose coordinator is just changing."""
+        """Returns the groups of every kind, sorted by name. Omits groups whose coordinator is changing."""
         views: list[GroupView] = []
         for node in self.nodes:
             if node.serving:

@@ -29,7 +29,7 @@ class NodeBatches(Generic[ItemT]):
         self._most = most
         self._queues: dict[int, list[ItemT]] = {}
         self._workers: dict[tuple[int, int], asyncio.Task[None]] = {}
-        """By node and lane."""
+        """Worker tasks by node id and lane."""
 
     def put(self, node_id: int, item: ItemT) -> None:
         queue = self._queues.get(node_id)

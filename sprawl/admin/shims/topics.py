@@ -75,7 +75,7 @@ async def _create(session: Session, given: argparse.Namespace) -> list[str]:
 
 
 async def meant(session: Session, given: argparse.Namespace, *, may_be_none: bool) -> list[str]:
-    """The topic of that name; if there is none, those whose names the pattern fits. Raises `ClusterRefusedError`."""
+    """Returns the named topic, or else all topics that match it as a pattern. Raises `ClusterRefusedError`."""
     there = [row["name"] for row in await list_topics(session, internal=not given.exclude_internal)]
     if given.topic is None or given.topic in there:
         return there if given.topic is None else [given.topic]

@@ -22,7 +22,7 @@ class AssignorMember:
     topics: frozenset[UUID]
     """Existing topics that the member subscribes to."""
     target: Partitions = frozenset()
-    """Its last target assignment."""
+    """The member's last target assignment."""
 
 
 AssignorMembers = Mapping[str, AssignorMember]

@@ -96,7 +96,7 @@ class StreamsHeartbeat:
     rack_id: str | None = None
     rebalance_timeout_ms: int | None = None
     topology: StreamsTopology | None = None
-    """Only joining members send it."""
+    """The topology, which only joining members send."""
     owned: AssignedTasks | None = None
     process_id: str | None = None
     endpoint: Endpoint | None = None
