@@ -23,10 +23,10 @@ from sprawl.security.access import Operation, ResourceType, word
 from sprawl.security.acl import AclEntry, Pattern, Permission
 from sprawl.security.scram import LEAST_ITERATIONS
 
-_TYPES: Final = {word(each): each for each in ResourceType if each is not ResourceType.ANY}
-_PATTERNS: Final = {word(each): each for each in (Pattern.LITERAL, Pattern.PREFIXED)}
-_OPERATIONS: Final = {word(each): each for each in Operation if each is not Operation.ANY}
-_PERMISSIONS: Final = {word(each): each for each in (Permission.ALLOW, Permission.DENY)}
+_TYPES: Final = {word(kind): kind for kind in ResourceType if kind is not ResourceType.ANY}
+_PATTERNS: Final = {word(pattern): pattern for pattern in (Pattern.LITERAL, Pattern.PREFIXED)}
+_OPERATIONS: Final = {word(operation): operation for operation in Operation if operation is not Operation.ANY}
+_PERMISSIONS: Final = {word(permission): permission for permission in (Permission.ALLOW, Permission.DENY)}
 
 ACL = obj(
     {
@@ -58,8 +58,8 @@ class AclRoutes(HttpRoutes):
     @route("GET", "/v1/acls", array(ACL), problems=(501,))
     async def list_acls(self, call: ApiCall) -> list[dict[str, str]]:
         """All ACLs."""
-        found = await entries(self._cluster.of(call.caller), [Rule(EVERYTHING)])
-        return [_acl(each) async for each in in_turns(found)]
+        acls = await entries(self._cluster.of(call.caller), [Rule(EVERYTHING)])
+        return [_acl(acl) async for acl in in_turns(acls)]
 
     @route("POST", "/v1/acls", ACL, status=201, body=ACL, problems=(501,))
     async def create_acl(self, call: ApiCall) -> dict[str, Any]:
@@ -110,8 +110,8 @@ def _rule(acl: Mapping[str, str]) -> Rule:
     )
 
 
-_ENTITY: Final = obj({}, {each: text("`*` stands for all others.") for each in ("user", "client-id", "ip")})
-_LIMITS: Final = {each: nullable("number", "Per second; null: no limit of this kind.") for each in LIMITS}
+_ENTITY: Final = obj({}, {kind: text("`*` stands for all others.") for kind in ("user", "client-id", "ip")})
+_LIMITS: Final = {limit: nullable("number", "Per second; null: no limit of this kind.") for limit in LIMITS}
 QUOTA = obj({"name": text("The clients it is for, such as `user=alice,client-id=app`."), **_LIMITS})
 QUOTA_CHANGE = obj({"entity": _ENTITY, "limits": obj({}, _LIMITS)})
 QUOTA_USE_ROW = obj(
@@ -134,7 +134,7 @@ PASSWORD = obj(
         "mechanism": text(enum=list(MECHANISMS)),
         "new": boolean("True: create the user. False: change the password."),
     },
-    {"grant": obj({}, {name: each for name, each in GRANT["properties"].items() if name != "principal"})},
+    {"grant": obj({}, {name: shape for name, shape in GRANT["properties"].items() if name != "principal"})},
 )
 
 
@@ -165,10 +165,10 @@ class QuotaRoutes(HttpRoutes):
     @route("POST", "/v1/users", body=PASSWORD, problems=(404, 409))
     async def set_password(self, call: ApiCall) -> None:
         """Create a user, or change a password. With `grant`, the user may also read and write topics."""
-        cluster, given = self._cluster.of(call.caller), dict(call.body)
-        grant = given.pop("grant", None)
-        rules = [] if grant is None else _grant(grant).rules(f"User:{given['name']}")  # refuses before anything changes
-        await set_password(cluster, **given, iterations=LEAST_ITERATIONS)
+        cluster, body = self._cluster.of(call.caller), dict(call.body)
+        grant = body.pop("grant", None)
+        rules = [] if grant is None else _grant(grant).rules(f"User:{body['name']}")  # refuses before anything changes
+        await set_password(cluster, **body, iterations=LEAST_ITERATIONS)
         if rules:
             await create_acls(cluster, rules)
 

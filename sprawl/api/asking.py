@@ -102,7 +102,7 @@ class ClusterClient:
     def leaders(self, caller: Caller, name: str) -> dict[Partition, int]:
         """Returns the leader of each partition of a topic; -1: none. Raises `Problem`."""
         partitions = self.visible.one(caller, name).topic.partitions
-        return {(name, each.index): each.leader for each in partitions}
+        return {(name, partition.index): partition.leader for partition in partitions}
 
     async def offsets(
         self, caller: Caller, leaders: Mapping[Partition, int], timestamp: int, *, committed: bool = False
@@ -111,8 +111,8 @@ class ClusterClient:
 
         `committed`: the latest offset is that of the first record of an open transaction.
         """
-        found = await known_offsets(self.of(caller), leaders, timestamp, committed=committed)
-        return {partition: offset for (_, partition), offset in found.items()}
+        known = await known_offsets(self.of(caller), leaders, timestamp, committed=committed)
+        return {partition: offset for (_, partition), offset in known.items()}
 
     def silences(self) -> tuple[AlertSilence, ...]:
         settings = self.services.settings.broker(self.services.image())
@@ -123,10 +123,10 @@ class ClusterClient:
 
     def coordinator_of(self, kind: CoordinatorKind, key: str) -> int:
         """Raises `ClusterRefusedError` while there is none."""
-        found = self._forwarder.coordinator_of(kind, key)
-        if found == NOBODY:
+        node_id = self._forwarder.coordinator_of(kind, key)
+        if node_id == NOBODY:
             raise ClusterRefusedError.of(key, ErrorCode.COORDINATOR_NOT_AVAILABLE, None)
-        return found
+        return node_id
 
     async def ask(self, caller: Caller, request: Request, expect: type[R]) -> R:
         """Raises `ApiError`, `ClientError`."""
@@ -203,7 +203,7 @@ class ClusterClient:
         async with self._asking_all:
             now = self.runtime.clock.monotonic()
             if now >= self._asked_at + _SILENCE_KEPT:
-                others = [each for each in self.active_nodes() if each != self._me]
+                others = [node_id for node_id in self.active_nodes() if node_id != self._me]
                 answers = await asyncio.gather(*map(self._answers, others))
                 self._silent = frozenset(node for node, answer in zip(others, answers, strict=True) if not answer)
                 self._asked_at = self.runtime.clock.monotonic()
@@ -222,7 +222,7 @@ class ClusterClient:
         """Asks all nodes for the share partitions of the group that they serve. Returns these partitions, and the nodes
         that did not answer. Raises `ApiError`."""
         answers, silent = await self.every_node(caller, DELIVERIES, timeout=_TIMEOUT, group=group)
-        return sorted(itertools.chain(*answers), key=lambda each: (each["topic"], each["partition"])), silent
+        return sorted(itertools.chain(*answers), key=lambda row: (row["topic"], row["partition"])), silent
 
     async def waiting(self, caller: Caller, group: str, most: int) -> tuple[list[dict[str, Any]], list[int]]:
         """Asks all nodes for the records of a share group that wait: at most `most` of each partition.
@@ -231,7 +231,7 @@ class ClusterClient:
         """
         answers, silent = await self.every_node(caller, WAITING, timeout=_TIMEOUT, group=group, most=most)
         in_order = itertools.chain(*answers)
-        return sorted(in_order, key=lambda each: (each["topic"], each["partition"], each["offset"])), silent
+        return sorted(in_order, key=lambda row: (row["topic"], row["partition"], row["offset"])), silent
 
     async def segments(self, caller: Caller, topic: str, partition: int) -> Any:
         """Asks the leader of the partition. Raises `ApiError`, `ClientError`."""
@@ -241,9 +241,9 @@ class ClusterClient:
         return await self._ask_node(leader, caller, SEGMENTS, topic=topic, partition=partition)
 
     async def _ask_node(
-        self, node: int, caller: Caller, method: str, *, timeout: float = _TIMEOUT, **given: Any
+        self, node: int, caller: Caller, method: str, *, timeout: float = _TIMEOUT, **arguments: Any
     ) -> Any:
-        request = envelope_of(caller.principal, caller.client_host, method, given)
+        request = envelope_of(caller.principal, caller.client_host, method, arguments)
         if node == self._me:
             me = self.services.identity
             context = self._context(caller, ApiKey.ENVELOPE)
@@ -297,13 +297,13 @@ class CallerQueries:
 
     async def silent(self, brokers: Sequence[int]) -> list[int]:
         silent = await self._cluster.silent()
-        return [each for each in brokers if each in silent]
+        return [broker for broker in brokers if broker in silent]
 
     async def coordinator(self, group: str) -> int:
         """Raises `ClusterRefusedError`."""
         if OFFSETS_TOPIC not in self._cluster.services.image().topics:
-            told = f"group {group!r} does not exist: this cluster has had no group yet"
-            raise ClusterRefusedError.of(f"group {group}", ErrorCode.GROUP_ID_NOT_FOUND, told)
+            message = f"group {group!r} does not exist: this cluster has had no group yet"
+            raise ClusterRefusedError.of(f"group {group}", ErrorCode.GROUP_ID_NOT_FOUND, message)
         return self._cluster.coordinator_of(CoordinatorKind.GROUP, group)
 
     async def coordinator_of_transaction(self, name: str) -> int:

@@ -105,8 +105,8 @@ class BalancerRoutes(HttpRoutes):
         """Moves made by the balancer, oldest first."""
         return await self._order(call, "history", limit=call.query["limit"])
 
-    async def _order(self, call: ApiCall, order: str, **given: Any) -> Any:
-        return await self._cluster.controller(call.caller, "balancer", order=order, **given)
+    async def _order(self, call: ApiCall, order: str, **arguments: Any) -> Any:
+        return await self._cluster.controller(call.caller, "balancer", order=order, **arguments)
 
 
 HOT = obj(

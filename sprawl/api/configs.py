@@ -35,26 +35,26 @@ CHANGES = settings("New values by name; null restores the default. Other setting
 class ConfigRoutes(HttpRoutes):
     def operations(self) -> list[HttpOperation]:
         """Returns two operations for each kind of resource, which is the name of the parameter in their path."""
-        found = []
+        routes = []
         for kind in ("topic", "broker", "group"):
             path, what = f"/v1/{kind}s/{{{kind}}}/configs", kind.capitalize()
-            told = f"All settings of a {kind}, including defaults."
-            read = HttpOperation("GET", path, f"describe{what}Configs", told, self._describe, array(CONFIG))
+            summary = f"All settings of a {kind}, including defaults."
+            read = HttpOperation("GET", path, f"describe{what}Configs", summary, self._describe, array(CONFIG))
             change = HttpOperation("PATCH", path, f"alter{what}Configs", f"Change settings of a {kind}.", self._alter)
-            found += [replace(read, problems=(404,)), replace(change, body=CHANGES, problems=(404, 422))]
-        return found
+            routes += [replace(read, problems=(404,)), replace(change, body=CHANGES, problems=(404, 422))]
+        return routes
 
     async def _describe(self, call: ApiCall) -> list[dict[str, Any]]:
         ((kind, name),) = call.path.items()
         return [
             {
-                "name": each.name,
-                "value": None if each.is_sensitive else each.value,
-                "source": _SOURCES.get(each.config_source, "unknown"),
-                "read_only": each.read_only,
-                "sensitive": each.is_sensitive,
+                "name": setting.name,
+                "value": None if setting.is_sensitive else setting.value,
+                "source": _SOURCES.get(setting.config_source, "unknown"),
+                "read_only": setting.read_only,
+                "sensitive": setting.is_sensitive,
             }
-            for each in await settings_of(self._cluster.of(call.caller), kind, str(name))
+            for setting in await settings_of(self._cluster.of(call.caller), kind, str(name))
         ]
 
     async def _alter(self, call: ApiCall) -> None:

@@ -56,9 +56,9 @@ class RecordDecoder:
         with suppress(TimeoutError):
             async with asyncio.timeout(_SECONDS):
                 for record, parts in zip(records, found, strict=True):
-                    for part, each in (await self.schemas.contents(topic, record)).items():
-                        decoded = {"json": write_json(each.json), "schema": each.schema}
-                        parts[str(part)] = decoded if each.schema else {"problem": each.problem}
+                    for part, content in (await self.schemas.contents(topic, record)).items():
+                        decoded = {"json": write_json(content.json), "schema": content.schema}
+                        parts[str(part)] = decoded if content.schema else {"problem": content.problem}
         return found
 
 
@@ -85,7 +85,7 @@ class RecordMasks:
 
     def hides_key(self, caller: Caller, name: str) -> bool:
         """Returns True if the caller may not see all of the keys in a topic."""
-        hidden = any(each.part == "key" and each.is_in(name) for each in self._rules())
+        hidden = any(rule.part == "key" and rule.is_in(name) for rule in self._rules())
         return hidden and not self._may_alter(caller, name)
 
     def _rules(self) -> list[MaskedField]:
@@ -100,7 +100,7 @@ class RecordMasks:
         if mask is None:
             return records
         codecs = LoadedCodecs(partial(schema_topic, name))
-        return await self.repeated(codecs, lambda: [mask.masked(each, codecs) for each in records])
+        return await self.repeated(codecs, lambda: [mask.masked(record, codecs) for record in records])
 
     async def repeated(self, codecs: LoadedCodecs, work: Callable[[], T], *, short: bool = False) -> T:
         """Does the work with records again until it has the codecs and the rights that it needs. A thread does it

@@ -31,7 +31,7 @@ FINDING = obj(
         "check": text(enum=list(CHECKS)),
         "level": text(
             "`critical`: clients are affected, or will be by the next failure. `unknown`: the check was not possible.",
-            enum=[str(each) for each in Level],
+            enum=[str(level) for level in Level],
         ),
         "subject": text("The affected brokers, partitions, topics or groups."),
         "message": text(),
@@ -76,7 +76,7 @@ class DiagnosisRoutes(HttpRoutes):
     )
     async def examine_cluster(self, call: ApiCall) -> list[dict[str, Any]]:
         """Problems of the cluster, the worst first; at least one finding for each check."""
-        return [asdict(each) for each in await self.findings(call)]
+        return [asdict(finding) for finding in await self.findings(call)]
 
     async def findings(self, call: ApiCall) -> list[Finding]:
         """Raises `Problem`."""
@@ -97,20 +97,29 @@ class DiagnosisRoutes(HttpRoutes):
         """Returns what `layout` would ask for. The image has it already."""
         topics = (health.topic for health in await self._cluster.visible.all(caller))
         return [
-            Placed(of.name, of.id, each.index, each.leader, each.leader_epoch, each.replicas, each.isr, of.internal)
-            async for of, each in in_turns((of, each) for of in topics for each in of.partitions)
+            Placed(
+                of.name,
+                of.id,
+                partition.index,
+                partition.leader,
+                partition.leader_epoch,
+                partition.replicas,
+                partition.isr,
+                of.internal,
+            )
+            async for of, partition in in_turns((of, each) for of in topics for each in of.partitions)
         ]
 
     async def _settings(self, caller: Caller) -> dict[str, dict[str, str]]:
         """Returns what `topic_settings` would ask for, without a question about each topic."""
-        services, found = self._cluster.services, {}
+        services, settings = self._cluster.services, {}
         image, may = services.image(), services.metadata.authorizer.authorize
         async for health in in_turns(await self._cluster.visible.all(caller)):
             name = health.topic.name
             if may(caller, Operation.DESCRIBE_CONFIGS, topic(name), quiet=True):
                 config = services.settings.topic(image, name)
-                found[name] = {key: text_of(config.value_of(key)) or "" for key in BEARING}
-        return found
+                settings[name] = {key: text_of(config.value_of(key)) or "" for key in BEARING}
+        return settings
 
     @route("GET", "/v1/incidents", array(INCIDENT), query=(CHECKS_QUERY,))
     async def list_incidents(self, call: ApiCall) -> list[dict[str, Any]]:
@@ -120,7 +129,7 @@ class DiagnosisRoutes(HttpRoutes):
             events = await RecordRoutes(self._cluster).list_events(replace(call, query={"limit": _EVENTS}))
         except ClusterRefusedError:
             events = []  # only the time is missing: the caller may not read events, or their leader is away
-        return [incident_json(each) for each in incidents_of(findings, events)]
+        return [incident_json(incident) for incident in incidents_of(findings, events)]
 
 
 def incident_json(incident: Incident) -> dict[str, Any]:
@@ -132,7 +141,7 @@ ALERT = obj(
     {
         "node": integer("Node on which the alert fires."),
         "name": text(),
-        "severity": text(enum=[str(each) for each in Severity]),
+        "severity": text(enum=[str(severity) for severity in Severity]),
         "subject": text("Subject of the alert: `node`, `cluster`, or a group and a topic."),
         "for_seconds": number("Time for which the condition has held."),
         "value": number(),
@@ -154,7 +163,7 @@ PAST_ALERT = obj(
         "node": integer("Node on which the alert fired."),
         "state": text(enum=["firing", "resolved"]),
         "name": text(),
-        "severity": text(enum=[str(each) for each in Severity]),
+        "severity": text(enum=[str(severity) for severity in Severity]),
         "subject": text(),
         "text": text("Cause and remedy."),
     }
@@ -179,9 +188,9 @@ class AlertRoutes(HttpRoutes):
         """Firing alerts, critical ones first, then the oldest."""
         cluster = self._cluster.of(call.caller)
         if call.query["of"] == "cluster":
-            found = await list_alerts(cluster)
+            alerts = await list_alerts(cluster)
             call.silent.update(cluster.missed)
-            return found
+            return alerts
         return merged([await self._cluster.this_node(call.caller, ALERTS)], self._cluster.silences(), cluster.now_ms())
 
     @route(

@@ -43,8 +43,8 @@ _SPECIAL = {
 
 def document(operations: Iterable[HttpOperation], version: str) -> dict[str, Any]:
     paths: dict[str, dict[str, Any]] = {}
-    for each in operations:
-        paths.setdefault(each.path, {})[each.method.lower()] = _operation(each)
+    for operation in operations:
+        paths.setdefault(operation.path, {})[operation.method.lower()] = _operation(operation)
     return {
         "openapi": "3.1.0",
         "info": {
@@ -66,16 +66,18 @@ def _operation(operation: HttpOperation) -> dict[str, Any]:
         "tags": [operation.path.split("/")[2]],
         "responses": {str(operation.status if operation.answer else 204): _done(operation)},
     }
-    for status, words in {**_ALWAYS, **{each: _SPECIAL[each] for each in operation.problems}}.items():
+    for status, words in {**_ALWAYS, **{problem: _SPECIAL[problem] for problem in operation.problems}}.items():
         schema = {"$ref": "#/components/schemas/Problem"}
         declared["responses"][str(status)] = {"description": words, "content": {CONTENT_TYPE: {"schema": schema}}}
     parameters = [
         {"name": name, "in": "path", "required": True, "schema": path_parameter(name)}
         for name in re.findall(r"{(\w+)}", operation.path)
     ]
-    for each in operation.query:
-        with_default = {**each.schema, "default": each.default}
-        parameters.append({"name": each.name, "in": "query", "description": each.text, "schema": with_default})
+    for parameter in operation.query:
+        with_default = {**parameter.schema, "default": parameter.default}
+        parameters.append(
+            {"name": parameter.name, "in": "query", "description": parameter.text, "schema": with_default}
+        )
     if parameters:
         declared["parameters"] = parameters
     if operation.body is not None:

@@ -92,7 +92,7 @@ REBALANCE = obj(
         ),
         "outcome": text(
             "`interrupted`: the next rebalance began before all members had their assignment.",
-            enum=[str(each) for each in RebalanceOutcome],
+            enum=[str(outcome) for outcome in RebalanceOutcome],
         ),
         "reason": text("Empty if another node coordinated the rebalance."),
         "members": integer(),
@@ -136,33 +136,33 @@ class GroupRoutes(HttpRoutes):
         call.silent.update(silent)
         return [
             {
-                "id": each.group_id,
-                "state": each.group_state,
-                "type": each.group_type,
-                "protocol_type": each.protocol_type,
+                "id": group.group_id,
+                "state": group.group_state,
+                "type": group.group_type,
+                "protocol_type": group.protocol_type,
             }
-            async for each in in_turns(await all_groups(self._cluster.of(call.caller), silent))
+            async for group in in_turns(await all_groups(self._cluster.of(call.caller), silent))
         ]
 
     @route("GET", "/v1/groups/{group}", DESCRIBED, problems=(404,))
     async def describe_group(self, call: ApiCall) -> dict[str, Any]:
         """One group."""
-        name, found = call.path["group"], await self._members(call)
+        name, group = call.path["group"], await self._members(call)
         return {
             "id": name,
-            "type": found.type,
-            "state": found.state,
-            "protocol_type": found.protocol,
-            "assignor": found.assignor,
+            "type": group.type,
+            "state": group.state,
+            "protocol_type": group.protocol,
+            "assignor": group.assignor,
             "members": [
                 {
-                    "id": each.id,
-                    "instance_id": each.instance,
-                    "client_id": each.client,
-                    "host": each.host,
-                    "assigned": [{"topic": topic, "partitions": some} for topic, some in each.assigned.items()],
+                    "id": member.id,
+                    "instance_id": member.instance,
+                    "client_id": member.client,
+                    "host": member.host,
+                    "assigned": [{"topic": topic, "partitions": some} for topic, some in member.assigned.items()],
                 }
-                for each in found.members
+                for member in group.members
             ],
         }
 
@@ -177,7 +177,7 @@ class GroupRoutes(HttpRoutes):
     @route("GET", "/v1/groups/{group}/lag", array(LAG), problems=(404,))
     async def describe_lag(self, call: ApiCall) -> list[dict[str, Any]]:
         """Lag of a group, by partition."""
-        found = await group_progress(self._cluster.of(call.caller), call.path["group"])
+        progress = await group_progress(self._cluster.of(call.caller), call.path["group"])
         seconds = await self._lag_seconds(call)
         return [
             {
@@ -188,7 +188,7 @@ class GroupRoutes(HttpRoutes):
                 "lag": position.lag,
                 "lag_seconds": seconds.get(part),
             }
-            async for part, position in in_turns(found.positions.items())
+            async for part, position in in_turns(progress.positions.items())
         ]
 
     async def _lag_seconds(self, call: ApiCall) -> dict[tuple[str, int], float]:
@@ -204,9 +204,9 @@ class GroupRoutes(HttpRoutes):
         """Records that members of a share group have, by partition. Other groups have none."""
         if (await self._members(call)).type != SHARE:
             return []
-        found, silent = await self._cluster.deliveries(call.caller, call.path["group"])
+        deliveries, silent = await self._cluster.deliveries(call.caller, call.path["group"])
         call.silent.update(silent)
-        return found
+        return deliveries
 
     @route(
         "GET",
@@ -219,12 +219,12 @@ class GroupRoutes(HttpRoutes):
         """Records of a share group that wait for an earlier one of their key, or pause after a delivery that failed."""
         if (await self._members(call)).type != SHARE:
             return []
-        found, silent = await self._cluster.waiting(call.caller, call.path["group"], call.query["limit"])
+        waiting, silent = await self._cluster.waiting(call.caller, call.path["group"], call.query["limit"])
         call.silent.update(silent)
         hidden = {
-            name for name in {each["topic"] for each in found} if self._cluster.masks.hides_key(call.caller, name)
+            name for name in {row["topic"] for row in waiting} if self._cluster.masks.hides_key(call.caller, name)
         }
-        return [{**each, "key": None} if each["topic"] in hidden else each for each in found]
+        return [{**row, "key": None} if row["topic"] in hidden else row for row in waiting]
 
     @route("GET", "/v1/groups/{group}/rebalances", array(REBALANCE, maxItems=KEPT), problems=(404,))
     async def list_rebalances(self, call: ApiCall) -> Any:
@@ -242,9 +242,9 @@ class GroupRoutes(HttpRoutes):
                 raise Problem(400, f"give `{name}` with to={name}, and only then", ErrorCode.INVALID_REQUEST.name)
         if "partitions" in call.body and only is None:
             raise Problem(400, "`partitions` need a `topic`", ErrorCode.INVALID_REQUEST.name)
-        found = await group_progress(cluster, group)
-        share = found.group.type == SHARE
-        read = {topic for (topic, _), position in found.positions.items() if share or position.offset is not None}
+        progress = await group_progress(cluster, group)
+        share = progress.group.type == SHARE
+        read = {topic for (topic, _), position in progress.positions.items() if share or position.offset is not None}
         there = sorted(read & self._cluster.services.image().topics.keys() if only is None else read & {only})
         if not there:
             raise Problem(404, f"group {group} has committed no offsets" + (f" of topic {only}" if only else ""))

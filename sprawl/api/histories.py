@@ -62,7 +62,7 @@ class HistoryRoutes(HttpRoutes):
         """Latest measured lag of all groups."""
         answers, silent = await self._cluster.every_node(call.caller, LAGS, with_unknown=True)
         call.silent.update(silent)
-        found = {group: measured for answer in answers for group, *measured in answer}
+        lags = {group: measured for answer in answers for group, *measured in answer}
         return [
             {
                 "group": group,
@@ -70,14 +70,14 @@ class HistoryRoutes(HttpRoutes):
                 "seconds": None if seconds is None else round(seconds, 3),
                 "unknown_partitions": sum(unknown),  # an older node does not tell
             }
-            for group, (records, seconds, *unknown) in sorted(found.items())
+            for group, (records, seconds, *unknown) in sorted(lags.items())
         ]
 
     @route("GET", "/v1/groups/{group}/lag/history", array(LAG_POINT))
     async def list_past_lags(self, call: ApiCall) -> list[dict[str, Any]]:
         """Lag of a group over time, since its coordinator took over. Empty for a group without offsets."""
-        found = await self._cluster.coordinator(call.caller, call.path["group"], LAG_HISTORY)
-        return [{"time": int(at), "records": records, "seconds": round(seconds, 3)} for at, records, seconds in found]
+        history = await self._cluster.coordinator(call.caller, call.path["group"], LAG_HISTORY)
+        return [{"time": int(at), "records": records, "seconds": round(seconds, 3)} for at, records, seconds in history]
 
 
 def _sums(known: Sequence[Sequence[float]]) -> Sequence[float | None]:

@@ -215,7 +215,10 @@ class HttpLogins:
         known = self._security().scram
         scram = (known.get((user, mechanism)) for mechanism in ScramMechanism)
         plain = (listener.users.get(user, "") for _, listener in sorted(self._listeners.items()))
-        parts = [*(b"" if each is None else each.stored_key for each in scram), *(each.encode() for each in plain)]
+        parts = [
+            *(b"" if credential is None else credential.stored_key for credential in scram),
+            *(password.encode() for password in plain),
+        ]
         return hashlib.sha256(b"".join(hashlib.sha256(part).digest() for part in parts)).digest()
 
     async def _check(self, user: str, password: str, client_host: str, challenge: str = _CHALLENGE) -> None:
@@ -262,17 +265,17 @@ class HttpLogins:
             salted = salted_password(mechanism, password, expected.salt, expected.iterations)
             return credential_of(mechanism, salted, expected.salt, expected.iterations).stored_key
 
-        found = hmac.compare_digest(await self._runtime.in_thread(stored_key), expected.stored_key)
-        if found and known is not None:
+        is_equal = hmac.compare_digest(await self._runtime.in_thread(stored_key), expected.stored_key)
+        if is_equal and known is not None:
             self._verified[user, mechanism] = known, digest
             if len(self._verified) > _REMEMBERED:
                 self._verified.popitem(last=False)
-        return found and known is not None
+        return is_equal and known is not None
 
 
 def _cookie_in(headers: Mapping[str, str], wanted: str) -> str:
     """Returns an empty text if the request has no such cookie."""
-    cookies = (each.strip().partition("=") for each in headers.get("cookie", "").split(";"))
+    cookies = (cookie.strip().partition("=") for cookie in headers.get("cookie", "").split(";"))
     return next((value for name, _, value in cookies if name == wanted), "")
 
 
@@ -333,13 +336,13 @@ class HttpSessions:
         """Returns None if the token is not valid, or not any more."""
         signed, _, signature = token.partition(".")
         try:
-            content, given = _bytes(signed), _bytes(signature)
+            content, signature_bytes = _bytes(signed), _bytes(signature)
             session = HttpSession(*json.loads(content))
         except (ValueError, TypeError, RecursionError):
             return None
         if not isinstance(session.user, str):
             return None
-        if not hmac.compare_digest(given, self._signature(session.user, content)):
+        if not hmac.compare_digest(signature_bytes, self._signature(session.user, content)):
             return None
         ended = now_ms - session.began_ms > LIFETIME_MS or now_ms - session.used_ms > IDLE_MS
         return None if ended or session.id in self._closed else session
@@ -353,11 +356,11 @@ class HttpSessions:
         """Returns None if the token is not valid, or not any more."""
         encoded, _, signature = token.partition(".")
         try:
-            name, given = _bytes(encoded), _bytes(signature)
+            name, signature_bytes = _bytes(encoded), _bytes(signature)
             user = name.decode()
         except ValueError:
             return None
-        return user if hmac.compare_digest(given, self._signature(user, _BEARER + name)) else None
+        return user if hmac.compare_digest(signature_bytes, self._signature(user, _BEARER + name)) else None
 
     def close(self, session: HttpSession) -> None:
         self._closed[session.id] = None

@@ -51,7 +51,7 @@ class NodeRoutes(HttpRoutes):
         """The newest log entries of the node that answers, the oldest first, without secrets."""
         self._cluster.require(call.caller, Operation.DESCRIBE_CONFIGS)
         lines = newest_lines()
-        return await self._cluster.runtime.in_thread(lambda: [redacted(each) for each in lines])
+        return await self._cluster.runtime.in_thread(lambda: [redacted(line) for line in lines])
 
     @route("GET", "/v1/node/store", STORE, problems=(404,))
     async def describe_store_use(self, call: ApiCall) -> dict[str, int]:

@@ -129,23 +129,23 @@ class RecordRoutes(HttpRoutes):
         name = call.path["topic"]
         leaders = self._cluster.leaders(call.caller, name)
         await self._check_schemas(call)
-        given = call.body["records"]
+        records = call.body["records"]
         lines = await self._cluster.runtime.in_thread(
-            lambda: [_line(each, f"the body.records[{at}]") for at, each in enumerate(given)]
+            lambda: [_line(record, f"the body.records[{at}]") for at, record in enumerate(records)]
         )
         for at, line in enumerate(lines):
             if line.contents:
                 lines[at] = await self._encoded(name, line, f"the body.records[{at}]")
         if call.body.get("validate_only", False):
             if not self._cluster.authorizer.authorize(call.caller, Operation.WRITE, topic(name), quiet=True):
-                told = f"{call.caller.principal} may not write to {name}"
-                raise Problem(403, told, "TOPIC_AUTHORIZATION_FAILED")
+                message = f"{call.caller.principal} may not write to {name}"
+                raise Problem(403, message, "TOPIC_AUTHORIZATION_FAILED")
             return []
         writer = Writer(self._cluster.of(call.caller), name, Codec.NONE, leaders, self._cluster.runtime.in_thread)
         placed = {
-            place: {"partition": each.partition, "offset": offset}
-            for each in await writer.write(lines)
-            for offset, place in enumerate(each.places, each.offset)
+            place: {"partition": written.partition, "offset": offset}
+            for written in await writer.write(lines)
+            for offset, place in enumerate(written.places, written.offset)
         }
         return [placed[at] for at in sorted(placed)]
 
@@ -160,11 +160,13 @@ class RecordRoutes(HttpRoutes):
 
     async def _check_schemas(self, call: ApiCall) -> None:
         """Raises `Problem` if the caller may not see a schema that a record names."""
-        parts = ((part, each.get(part)) for each in call.body["records"] for part in RecordPart)
-        for part, schema in dict.fromkeys((part, each["schema"]) for part, each in parts if names_schema(each)):
+        parts = ((part, record.get(part)) for record in call.body["records"] for part in RecordPart)
+        for part, schema in dict.fromkeys(
+            (part, content["schema"]) for part, content in parts if names_schema(content)
+        ):
             if not await self._cluster.decoder.admits(call.caller, schema, f"{call.path['topic']}-{part}"):
-                told = f"{call.caller.principal} may not describe a subject that has schema {schema}"
-                raise Problem(403, told, "TOPIC_AUTHORIZATION_FAILED")
+                message = f"{call.caller.principal} may not describe a subject that has schema {schema}"
+                raise Problem(403, message, "TOPIC_AUTHORIZATION_FAILED")
 
     @route(
         "GET",
@@ -180,10 +182,10 @@ class RecordRoutes(HttpRoutes):
         if part not in leaders:
             raise Problem(404, f"topic {topic!r} has no partition {partition}", "UNKNOWN_TOPIC_OR_PARTITION")
         if begin in _ENDS:
-            found = await self._cluster.offsets(call.caller, {part: leaders[part]}, _ENDS[begin])
-            if partition not in found:
+            offsets = await self._cluster.offsets(call.caller, {part: leaders[part]}, _ENDS[begin])
+            if partition not in offsets:
                 raise Problem(503, f"{topic}-{partition}: the leader does not answer", Retry_After="1")
-            offset = found[partition]
+            offset = offsets[partition]
         else:
             offset = min(int(begin), INT64)
         data = await read_partition(self._cluster.of(call.caller), leaders[part], part, offset, call.query["wait_ms"])
@@ -219,8 +221,8 @@ class RecordRoutes(HttpRoutes):
         """Automatic actions of the cluster with their reasons, latest last."""
         if EVENTS_TOPIC not in self._cluster.services.image().topics:
             return []
-        found = read_events(self._cluster.of(call.caller), last=call.query["limit"], follow=False, kinds=())
-        return [each async for each in found]
+        events = read_events(self._cluster.of(call.caller), last=call.query["limit"], follow=False, kinds=())
+        return [event async for event in events]
 
 
 async def read_partition(
@@ -237,8 +239,10 @@ async def read_partition(
     name = f"{part[0]}-{part[1]}"
     if leader < 0:
         raise problem_of(ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name} has no leader now"))
-    found = await fetch_of(cluster, {part: Leader(leader)}, {part: offset}, wait_ms=wait_ms, partition_bytes=most_bytes)
-    data = found[part]
+    fetched = await fetch_of(
+        cluster, {part: Leader(leader)}, {part: offset}, wait_ms=wait_ms, partition_bytes=most_bytes
+    )
+    data = fetched[part]
     if code := ErrorCode(data.error_code):
         raise problem_of(ApiError(code, f"{name} at offset {offset}: {code.name}"))
     return data
@@ -246,39 +250,41 @@ async def read_partition(
 
 def page_of(data: PartitionData, offset: int, limit: int) -> list[Record]:
     """Returns committed records from `offset` on. Raises `Problem`."""
-    found: list[Record] = []
+    page: list[Record] = []
     size = 0
     try:
         for record in visible_records(data, offset):
             size += len(record.key or b"") + len(record.value or b"")
-            if found and size > PAGE_BYTES:
-                return found
-            found.append(record)
-            if len(found) == limit:
-                return found
+            if page and size > PAGE_BYTES:
+                return page
+            page.append(record)
+            if len(page) == limit:
+                return page
     except ProtocolError as problem:
-        if not found:
+        if not page:
             raise Problem(500, f"record batch at offset {offset} cannot be read: {problem}") from problem
-    return found
+    return page
 
 
-def _line(given: dict[str, Any], position: str) -> RecordLine:
+def _line(record: dict[str, Any], position: str) -> RecordLine:
     """Parts that name a schema are still to be encoded. Raises `Problem`."""
     contents = {
-        part: _content(given[part], f"{position}.{part}") for part in RecordPart if names_schema(given.get(part))
+        part: _content(record[part], f"{position}.{part}") for part in RecordPart if names_schema(record.get(part))
     }
-    key, value = (None if part in contents else _bytes(given.get(part), f"{position}.{part}") for part in RecordPart)
-    headers = tuple((each["name"], _bytes(each["value"], f"{position}.headers")) for each in given.get("headers", ()))
-    return RecordLine(key, value, headers, given.get("partition"), given.get("timestamp"), contents)
+    key, value = (None if part in contents else _bytes(record.get(part), f"{position}.{part}") for part in RecordPart)
+    headers = tuple(
+        (header["name"], _bytes(header["value"], f"{position}.headers")) for header in record.get("headers", ())
+    )
+    return RecordLine(key, value, headers, record.get("partition"), record.get("timestamp"), contents)
 
 
 def names_schema(given: Any) -> bool:
     return isinstance(given, dict) and "schema" in given
 
 
-def _content(given: dict[str, str], position: str) -> Content:
+def _content(fields: dict[str, str], position: str) -> Content:
     try:
-        return Content(json.loads(given["text"], parse_float=exact_number), given["schema"])
+        return Content(json.loads(fields["text"], parse_float=exact_number), fields["schema"])
     except (ValueError, RecursionError) as problem:
         raise Problem(422, f"{position} is invalid JSON: {problem}") from None
 
@@ -293,18 +299,18 @@ def record_json(record: Record) -> dict[str, Any]:
     }
 
 
-def _bytes(given: Any, position: str) -> bytes | None:
-    if given is None:
+def _bytes(value: Any, position: str) -> bytes | None:
+    if value is None:
         return None
     try:
-        if isinstance(given, dict) and "json" in given:
-            plain = write_json(given["json"], COMPACT, allow_nan=False)
+        if isinstance(value, dict) and "json" in value:
+            plain = write_json(value["json"], COMPACT, allow_nan=False)
             return plain.encode(errors="backslashreplace")  # half a surrogate pair can only be written as an escape
-        return bytes_of_json(given)
+        return bytes_of_json(value)
     except UnicodeEncodeError:
-        told = "contains half a surrogate pair, which is invalid text"
+        reason = "contains half a surrogate pair, which is invalid text"
     except RecursionError:
-        told = "is nested too deeply"
+        reason = "is nested too deeply"
     except ValueError as problem:
-        told = "contains a number that JSON does not have: NaN or infinity" if "json" in given else f"is {problem}"
-    raise Problem(400, f"{position} {told}")
+        reason = "contains a number that JSON does not have: NaN or infinity" if "json" in value else f"is {problem}"
+    raise Problem(400, f"{position} {reason}")

@@ -34,7 +34,7 @@ class RightsRoutes(HttpRoutes):
     async def describe_rights(self, call: ApiCall) -> dict[str, Any]:
         """Permissions of the caller. Denials are not audited."""
         authorizer, caller = self._cluster.authorizer, call.caller
-        found: dict[str, Any] = {
+        rights: dict[str, Any] = {
             "cluster": self._allowed(call, CLUSTER),
             "create_topics": authorizer.authorize(caller, Operation.CREATE, CLUSTER, quiet=True)
             or authorizer.authorize_any(caller, Operation.CREATE, ResourceType.TOPIC),
@@ -43,14 +43,18 @@ class RightsRoutes(HttpRoutes):
             "sees_all_groups": self._sees_all(call, ResourceType.GROUP),
         }
         if call.query["topic"]:
-            found["topic"] = self._allowed(call, topic(call.query["topic"]))
+            rights["topic"] = self._allowed(call, topic(call.query["topic"]))
         if call.query["group"]:
-            found["group"] = self._allowed(call, group(call.query["group"]))
-        return found
+            rights["group"] = self._allowed(call, group(call.query["group"]))
+        return rights
 
     def _allowed(self, call: ApiCall, resource: Resource) -> list[str]:
         may = self._cluster.authorizer.authorize
-        return [word(each) for each in OPERATIONS_ON[resource.type] if may(call.caller, each, resource, quiet=True)]
+        return [
+            word(operation)
+            for operation in OPERATIONS_ON[resource.type]
+            if may(call.caller, operation, resource, quiet=True)
+        ]
 
     def _sees_all(self, call: ApiCall, kind: ResourceType) -> bool:
         """Unknown counts as no: then a rule for any name may hide it."""

@@ -82,14 +82,16 @@ class ApiService:
 
     def set_operations(self, operations: Iterable[HttpOperation]) -> None:
         """Sets the operations. Before this call or the next one, every request gets status 503."""
-        given = tuple(operations)
-        self._open = frozenset((each.method, each.path) for each in given if not each.needs_login)
+        declared = tuple(operations)
+        self._open = frozenset((route.method, route.path) for route in declared if not route.needs_login)
         by_path: dict[str, dict[str, HttpOperation]] = {}
-        for each in given:
-            assert each.method not in by_path.setdefault(each.path, {}), f"{each.method} {each.path} is declared twice"
-            by_path[each.path][each.method] = each
+        for operation in declared:
+            assert operation.method not in by_path.setdefault(operation.path, {}), (
+                f"{operation.method} {operation.path} is declared twice"
+            )
+            by_path[operation.path][operation.method] = operation
         self._paths = [(path.split("/"), by_method) for path, by_method in by_path.items()]
-        self._operations = given
+        self._operations = declared
 
     def make_operations_when_asked(self, make: MakeOperations) -> None:
         """Makes the operations for the first request. Most nodes never get one, and save the memory."""
@@ -190,15 +192,15 @@ def _name(encoded: str) -> str:
 
 
 def _query(operation: HttpOperation, query: str) -> dict[str, Any]:
-    known = {each.name: each for each in operation.query}
-    found = {name: each.default for name, each in known.items()}
+    known = {parameter.name: parameter for parameter in operation.query}
+    values = {name: parameter.default for name, parameter in known.items()}
     for name, value in parse_qsl(query, keep_blank_values=True):
         if name not in known:
             if operation.other_query:
                 continue
             raise Problem(400, f"unknown parameter {name!r}; available: {', '.join(known) or 'none'}")
-        found[name] = _value(known[name].schema, value, f"the parameter {name}")
-    return found
+        values[name] = _value(known[name].schema, value, f"the parameter {name}")
+    return values
 
 
 def _value(schema: Schema, value: str, position: str) -> Any:

@@ -24,15 +24,15 @@ _TYPES: Final[Mapping[str, tuple[type, ...]]] = {
 def validate(schema: Schema, value: Any, position: str = "the body") -> None:
     """Raises a `Problem` that names the invalid place."""
     if "oneOf" in schema:
-        if not any(_fits(each, value) for each in schema["oneOf"]):
+        if not any(_fits(choice, value) for choice in schema["oneOf"]):
             raise _wrong(
-                position, f"must be {' or '.join(each.get('title', 'something else') for each in schema['oneOf'])}"
+                position, f"must be {' or '.join(choice.get('title', 'something else') for choice in schema['oneOf'])}"
             )
         return
     kind = schema.get("type")
     if kind is not None:
         kinds = [kind] if isinstance(kind, str) else list(kind)
-        if not any(_is(each, value) for each in kinds):
+        if not any(_is(kind, value) for kind in kinds):
             raise _wrong(position, f"must be {' or '.join(kinds)}")
     if "enum" in schema and value not in schema["enum"]:
         raise _wrong(position, f"must be one of {', '.join(map(str, schema['enum']))}")
@@ -55,12 +55,12 @@ def _must_have_fields(schema: Schema, value: dict[str, Any], position: str) -> N
         if name not in value:
             raise _wrong(position, f"must have {name!r}")
     others = schema.get("additionalProperties", True)
-    for name, each in value.items():
+    for name, field_value in value.items():
         inner = properties.get(name, others)
         if inner is False:
             raise _wrong(position, f"has the unknown field {name!r}; available: {', '.join(properties)}")
         if inner is not True:
-            validate(inner, each, f"{position}.{name}")
+            validate(inner, field_value, f"{position}.{name}")
 
 
 def _must_be_within(schema: Schema, size: float, position: str, least: str, most: str, unit: str) -> None:

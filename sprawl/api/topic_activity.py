@@ -67,7 +67,7 @@ class TopicActivity:
 
     def of(self, health: TopicHealth) -> TopicSums | None:
         """Returns None if a leader of the topic did not answer."""
-        if self.silent and any(each.leader in self.silent for each in health.topic.partitions):
+        if self.silent and any(partition.leader in self.silent for partition in health.topic.partitions):
             return None
         return self.sums.get(health.topic.name, _NOTHING)
 
@@ -115,25 +115,25 @@ class TopicActivityRoutes(HttpRoutes):
         if sort not in _IN_IMAGE:  # the order depends on all topics
             known = await self._recent.of(call.caller, partial(self._collect, call.caller))
         value, in_order = _SORTS[sort], sort == "name" and not is_down
-        found = []
-        async for each in self._cluster.visible.by_name(call.caller):
-            if each.is_wanted(search, only):
-                found.append((value(each, known), each))
-                if in_order and len(found) == end:
+        matching = []
+        async for health in self._cluster.visible.by_name(call.caller):
+            if health.is_wanted(search, only):
+                matching.append((value(health, known), health))
+                if in_order and len(matching) == end:
                     break
         if not in_order:
-            found.sort(key=itemgetter(0), reverse=is_down)
-        shown = [each for _, each in found[first:end]]
+            matching.sort(key=itemgetter(0), reverse=is_down)
+        shown = [shown_health for _, shown_health in matching[first:end]]
         if sort in _IN_IMAGE:
-            known = await self._collect(call.caller, [each.topic.name for each in shown])
+            known = await self._collect(call.caller, [shown_health.topic.name for shown_health in shown])
         call.silent.update(known.silent)
         return [
             {
-                **topic_json(each),
-                **_fields(known.of(each)),
-                "groups": list(known.groups.get(each.topic.name, ())),
+                **topic_json(shown_health),
+                **_fields(known.of(shown_health)),
+                "groups": list(known.groups.get(shown_health.topic.name, ())),
             }
-            for each in shown
+            for shown_health in shown
         ]
 
     @route("GET", "/v1/topics/{topic}/clients", TOPIC_CLIENTS, problems=(404,))
@@ -145,9 +145,9 @@ class TopicActivityRoutes(HttpRoutes):
         answers, silent = await self._cluster.every_node(call.caller, TOPIC_WRITERS, topic=name)
         call.silent.update(silent, known.silent)
         latest: dict[tuple[str, ...], dict[str, Any]] = {}
-        for writer in sorted((each for answer in answers for each in answer), key=lambda each: int(each["latest"])):
+        for writer in sorted((row for answer in answers for row in answer), key=lambda row: int(row["latest"])):
             latest[writer["client_id"], writer["principal"], writer["host"]] = writer
-        writers = sorted(latest.values(), key=lambda each: -int(each["latest"]))
+        writers = sorted(latest.values(), key=lambda row: -int(row["latest"]))
         return {"groups": list(known.groups.get(name, ())), "writers": writers}
 
     async def _collect(self, caller: Caller, names: Sequence[str] | None = None) -> TopicActivity:

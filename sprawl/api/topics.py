@@ -92,13 +92,13 @@ class TopicRoutes(HttpRoutes):
     async def list_topics(self, call: ApiCall) -> list[dict[str, Any]]:
         """All topics, by name."""
         search, after, only = call.query["search"], call.query["after"], call.query["only"]
-        found: list[dict[str, Any]] = []
-        async for each in self._cluster.visible.by_name(call.caller):
-            if each.topic.name > after and each.is_wanted(search, only):
-                found.append(topic_json(each))
-                if len(found) == call.query["limit"]:
+        rows: list[dict[str, Any]] = []
+        async for health in self._cluster.visible.by_name(call.caller):
+            if health.topic.name > after and health.is_wanted(search, only):
+                rows.append(topic_json(health))
+                if len(rows) == call.query["limit"]:
                     break
-        return found
+        return rows
 
     @route("POST", "/v1/topics", TOPIC, status=201, body=NEW_TOPIC, problems=(409, 422))
     async def create_topic(self, call: ApiCall) -> dict[str, Any]:
@@ -114,9 +114,9 @@ class TopicRoutes(HttpRoutes):
     @route("GET", "/v1/topics/{topic}", ONE_TOPIC, problems=(404,))
     async def describe_topic(self, call: ApiCall) -> dict[str, Any]:
         """One topic."""
-        found = topic_json(self._cluster.visible.one(call.caller, call.path["topic"]))
-        target = target_of(self._cluster.services.image().config(ConfigKind.TOPIC, found["name"]))
-        return {**found, "delivers_to": target} if target else found
+        description = topic_json(self._cluster.visible.one(call.caller, call.path["topic"]))
+        target = target_of(self._cluster.services.image().config(ConfigKind.TOPIC, description["name"]))
+        return {**description, "delivers_to": target} if target else description
 
     @route("DELETE", "/v1/topics/{topic}", problems=(404,))
     async def delete_topic(self, call: ApiCall) -> None:
@@ -128,25 +128,25 @@ class TopicRoutes(HttpRoutes):
         """Partitions of a topic, with their first and next offsets."""
         name, first = call.path["topic"], call.query["first"]
         shown = self._cluster.visible.one(call.caller, name).topic.partitions[first : first + call.query["limit"]]
-        leaders = {(name, each.index): each.leader for each in shown}
+        leaders = {(name, shown_partition.index): shown_partition.leader for shown_partition in shown}
         oldest = await self._cluster.offsets(call.caller, leaders, EARLIEST)
         newest = await self._cluster.offsets(call.caller, leaders, LATEST)
         is_diskless = self._cluster.services.image().is_diskless(name)
         tiered = await self._cluster.offsets(call.caller, leaders, LATEST_TIERED) if is_diskless else {}
         described = []
-        async for each in in_turns(shown):
-            one: dict[str, Any] = {
-                "id": each.index,
-                "leader": each.leader,
-                "leader_epoch": each.leader_epoch,
-                "replicas": list(each.replicas),
-                "in_sync": list(each.isr),
+        async for partition in in_turns(shown):
+            row: dict[str, Any] = {
+                "id": partition.index,
+                "leader": partition.leader,
+                "leader_epoch": partition.leader_epoch,
+                "replicas": list(partition.replicas),
+                "in_sync": list(partition.isr),
             }
-            if each.index in oldest and each.index in newest:
-                one |= {"oldest_offset": oldest[each.index], "next_offset": newest[each.index]}
+            if partition.index in oldest and partition.index in newest:
+                row |= {"oldest_offset": oldest[partition.index], "next_offset": newest[partition.index]}
                 if is_diskless:
-                    one["in_segments_to"] = max(tiered.get(each.index, -1) + 1, oldest[each.index])
-            described.append(one)
+                    row["in_segments_to"] = max(tiered.get(partition.index, -1) + 1, oldest[partition.index])
+            described.append(row)
         return described
 
     @route(
@@ -172,7 +172,7 @@ class TopicRoutes(HttpRoutes):
         """Change the number of replicas of each partition. Returns the partitions that get others."""
         queries, execute = self._cluster.of(call.caller), not call.body.get("plan", False)
         moves = await set_replicas(queries, call.path["topic"], call.body["count"], execute=execute)
-        return [{name: each[name] for name in MOVE["properties"]} for each in moves]
+        return [{name: move[name] for name in MOVE["properties"]} for move in moves]
 
 
 def topic_json(health: TopicHealth) -> dict[str, Any]:
@@ -196,7 +196,7 @@ SEGMENT = obj(
         "end_offset": integer("Offset after the last record."),
         "bytes": integer(),
         "newest": nullable("integer", "Time of the newest record, in milliseconds since 1970; null: no records."),
-        "tier": text("Location of the segment.", enum=[str(each) for each in Tier]),
+        "tier": text("Location of the segment.", enum=[str(tier) for tier in Tier]),
         "active": boolean("True for the segment that receives new records."),
     }
 )
@@ -289,17 +289,17 @@ class TopicSchemaRoutes(HttpRoutes):
         """The newest schemas of the subjects `TOPIC-key` and `TOPIC-value`, as far as the registry has them."""
         name = call.path["topic"]
         self._cluster.visible.one(call.caller, name)  # raises a problem if the caller may not see the topic
-        found = []
+        schemas = []
         for part in ("key", "value"):
             newest = await self._cluster.decoder.schemas.newest(f"{name}-{part}")
             if newest is None or newest[0].id is None:
                 continue
             schema = newest[0]
             messages = [
-                {"name": each, "fields": [asdict(one) for one in fields]}
-                for each, fields in (await self._cluster.runtime.in_thread(partial(messages_of, *newest))).items()
+                {"name": message, "fields": [asdict(field) for field in fields]}
+                for message, fields in (await self._cluster.runtime.in_thread(partial(messages_of, *newest))).items()
             ]
             first = messages[0]["fields"] if messages else []
             about = {"part": part, "schema": str(schema.id), "format": schema.kind, "fields": first}
-            found.append(about | {"messages": messages if schema.kind == "PROTOBUF" else []})
-        return found
+            schemas.append(about | {"messages": messages if schema.kind == "PROTOBUF" else []})
+        return schemas

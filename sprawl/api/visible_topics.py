@@ -58,7 +58,7 @@ class VisibleTopics:
 
     async def all(self, caller: Caller) -> Sequence[TopicHealth]:
         """Returns the topics that the caller may describe, by name."""
-        return self._known(caller) or [each async for each in self.by_name(caller)]
+        return self._known(caller) or [health async for health in self.by_name(caller)]
 
     async def by_name(self, caller: Caller) -> AsyncIterator[TopicHealth]:
         """Yields the topics that the caller may describe, by name. The first ones cost no look at all others."""
@@ -66,14 +66,14 @@ class VisibleTopics:
             async for health in in_turns(known):
                 yield health
             return
-        topics, scope, found = self._image().topics, self._scope(caller), []
+        topics, scope, healths = self._image().topics, self._scope(caller), []
         async for name in in_turns(sorted(topics)):
             if name in scope if scope is not None else self._may_see(caller, name, quiet=True):
-                found.append(self._health(topics[name]))
-                yield found[-1]
+                healths.append(self._health(topics[name]))
+                yield healths[-1]
         if len(self._healths) > 2 * len(topics):
-            self._healths = {name: each for name, each in self._healths.items() if name in topics}
-        self._latest = _Listing(topics, scope, found)
+            self._healths = {name: known_health for name, known_health in self._healths.items() if name in topics}
+        self._latest = _Listing(topics, scope, healths)
 
     def _known(self, caller: Caller) -> Sequence[TopicHealth]:
         latest = self._latest
@@ -89,11 +89,11 @@ class VisibleTopics:
         if not self._may_see(caller, name):
             message = f"{caller.principal} may not describe topic {name!r}"
             raise problem_of(ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, message))
-        found = self._image().topics.get(name)
-        if found is None:
+        topic = self._image().topics.get(name)
+        if topic is None:
             message = f"topic {name!r}: unknown topic or partition"
             raise problem_of(ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message))
-        return self._health(found)
+        return self._health(topic)
 
     async def duties(self) -> BrokerDuties:
         """Counts the partitions that each broker leads and stores."""
@@ -101,7 +101,7 @@ class VisibleTopics:
         if self._duties is None or self._duties[0] is not topics:
             leaders: Counter[int] = Counter()
             replicas: Counter[int] = Counter()
-            async for partition in in_turns(each for found in topics.values() for each in found.partitions):
+            async for partition in in_turns(partition for topic in topics.values() for partition in topic.partitions):
                 leaders[partition.leader] += 1
                 replicas.update(partition.replicas)
             self._duties = topics, BrokerDuties(leaders, replicas)
@@ -110,12 +110,12 @@ class VisibleTopics:
     def _may_see(self, caller: Caller, name: str, *, quiet: bool = False) -> bool:
         return self._authorizer.authorize(caller, Operation.DESCRIBE, topic(name), quiet=quiet)
 
-    def _health(self, found: TopicImage) -> TopicHealth:
-        known = self._healths.get(found.name)
-        if known is None or known.topic is not found:
-            known = self._healths[found.name] = TopicHealth(
-                found,
-                sum(each.leader < 0 for each in found.partitions),
-                sum(len(each.isr) < len(each.replicas) for each in found.partitions),
+    def _health(self, topic: TopicImage) -> TopicHealth:
+        known = self._healths.get(topic.name)
+        if known is None or known.topic is not topic:
+            known = self._healths[topic.name] = TopicHealth(
+                topic,
+                sum(partition.leader < 0 for partition in topic.partitions),
+                sum(len(partition.isr) < len(partition.replicas) for partition in topic.partitions),
             )
         return known

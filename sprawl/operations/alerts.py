@@ -46,8 +46,8 @@ _STEP: Final = re.compile(r"(.*)[:;] (.+)", re.DOTALL)
 
 def cause_and_step(alert: Mapping[str, Any]) -> tuple[str, str]:
     """Splits the text of an alert. The step is empty if the text has none."""
-    found = None if alert["name"] in STEPLESS else _STEP.fullmatch(alert["text"])
-    return (alert["text"], "") if found is None else (found[1], found[2])
+    matched = None if alert["name"] in STEPLESS else _STEP.fullmatch(alert["text"])
+    return (alert["text"], "") if matched is None else (matched[1], matched[2])
 
 
 def unwatched_alert(node: int) -> dict[str, Any]:
@@ -67,32 +67,32 @@ def merged(
 ) -> list[dict[str, Any]]:
     """Combines the answers of nodes: audible alerts first, then the critical ones, then the oldest."""
     known = tuple(silences)
-    found = [
+    alerts = [
         {
-            **each,
-            "docs": f"docs/operations.md#{each['name'].lower()}",
-            "silenced_until": silenced_until(known, each["name"], each["subject"], now_ms),
+            **alert,
+            "docs": f"docs/operations.md#{alert['name'].lower()}",
+            "silenced_until": silenced_until(known, alert["name"], alert["subject"], now_ms),
         }
-        for each in chain(*answers)
+        for alert in chain(*answers)
     ]
     return sorted(
-        found,
-        key=lambda each: (
-            each["silenced_until"] is not None,
-            each["severity"] != Severity.CRITICAL,
-            -each["for_seconds"],
+        alerts,
+        key=lambda alert: (
+            alert["silenced_until"] is not None,
+            alert["severity"] != Severity.CRITICAL,
+            -alert["for_seconds"],
         ),
     )
 
 
 async def list_alerts(cluster: ClusterQueries) -> list[dict[str, Any]]:
     """Returns the firing alerts of all nodes."""
-    found = await cluster.alerts()
-    if found is None:
+    firing = await cluster.alerts()
+    if firing is None:
         raise ClusterRefusedError(
             "no broker serves HTTP, so none lists alerts: start them with --http HOST:PORT", USAGE
         )
-    return found
+    return firing
 
 
 async def unknown_alerts(cluster: ClusterQueries) -> str:
@@ -112,10 +112,10 @@ async def silence_alert(cluster: ClusterQueries, name: str, subject: str, minute
     if name not in names:
         raise ClusterRefusedError(f"there is no alert {name}; there are: {', '.join(names)}", NOT_FOUND)
     present = await setting_of(cluster, "broker", _ALL_BROKERS, SETTING) or ""
-    silences = [AlertSilence.parse(each) for each in present.split(",") if each]
+    silences = [AlertSilence.parse(text) for text in present.split(",") if text]
     now = cluster.now_ms()
-    valid = [each for each in silences if each.until_ms > now]
-    kept = [each for each in valid if (each.name, each.subject) != (name, subject)]
+    valid = [silence for silence in silences if silence.until_ms > now]
+    kept = [silence for silence in valid if (silence.name, silence.subject) != (name, subject)]
     if minutes:
         kept.append(AlertSilence(name, subject, now + minutes * 60_000))
     elif kept == valid:
@@ -128,17 +128,17 @@ async def silence_alert(cluster: ClusterQueries, name: str, subject: str, minute
 
 async def alert_history(cluster: ClusterQueries, limit: int) -> list[dict[str, Any]]:
     """Returns the latest changes of alerts, newest last."""
-    found = read_events(cluster, last=limit, follow=False, kinds=(STARTED, ENDED))
+    changes = read_events(cluster, last=limit, follow=False, kinds=(STARTED, ENDED))
     rows = [
         {
-            "time": time_text(each["time"]),
-            "node": each["node"],
-            "state": "firing" if each["kind"] == STARTED else "resolved",
-            "name": each.get("alert"),
-            "severity": each.get("severity", str(Severity.CRITICAL)),
-            "subject": each["subject"],
-            "text": each["reason"],
+            "time": time_text(change["time"]),
+            "node": change["node"],
+            "state": "firing" if change["kind"] == STARTED else "resolved",
+            "name": change.get("alert"),
+            "severity": change.get("severity", str(Severity.CRITICAL)),
+            "subject": change["subject"],
+            "text": change["reason"],
         }
-        async for each in found
+        async for change in changes
     ]
     return rows[-limit:]

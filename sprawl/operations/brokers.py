@@ -33,21 +33,21 @@ async def describe_broker(cluster: ClusterQueries, broker: int) -> dict[str, Any
     """Describes a broker. Values that only the broker itself knows are empty if it is not active. Raises
     `ClusterRefusedError`."""
     rows = await list_brokers(cluster)
-    found = next((row for row in rows if row["id"] == broker), None)
-    if found is None:
+    listed = next((row for row in rows if row["id"] == broker), None)
+    if listed is None:
         raise _unknown(broker, [row["id"] for row in rows])
-    if found["state"] != "active":
-        return {**found, "settings": {}, "directories": []}
+    if listed["state"] != "active":
+        return {**listed, "settings": {}, "directories": []}
     settings = await describe_settings(cluster, "broker", str(broker), everything=False)
     return {
-        **found,
+        **listed,
         "settings": {row["name"]: row["value"] for row in settings},
         "directories": [
             {
                 "path": disk.path,
                 "state": "failed" if disk.failed else "ok",
                 "partitions": len(disk.held),
-                "bytes": sum(each.size for each in disk.held),
+                "bytes": sum(replica.size for replica in disk.held),
                 "total": disk.total,
                 "usable": disk.usable,
             }
@@ -94,9 +94,9 @@ async def check_drain(cluster: ClusterQueries, broker: int) -> list[Placed]:
     _, brokers = await registered_brokers(cluster)
     placed = await layout(cluster)
     _refuse_if_unknown(broker, brokers)
-    others = sum(each.broker_id != broker and not each.is_fenced for each in brokers)
-    held = (each for each in placed if broker in each.replicas)
-    widest = max(held, key=lambda each: len(each.replicas), default=None)
+    others = sum(other.broker_id != broker and not other.is_fenced for other in brokers)
+    held = (partition for partition in placed if broker in partition.replicas)
+    widest = max(held, key=lambda partition: len(partition.replicas), default=None)
     if widest is not None and len(widest.replicas) > others:  # each replica needs a broker of its own
         raise ClusterRefusedError(
             f"{widest.topic}-{widest.partition} has {len(widest.replicas)} replicas, and without broker {broker} "
@@ -122,9 +122,9 @@ async def unregister(cluster: ClusterQueries, broker: int, *, execute: bool) -> 
     """
     _, brokers = await registered_brokers(cluster)
     _refuse_if_unknown(broker, brokers)
-    if any(each.broker_id == broker and not each.is_fenced for each in brokers):
+    if any(other.broker_id == broker and not other.is_fenced for other in brokers):
         raise ClusterRefusedError(f"broker {broker} is active: `broker drain {broker}`, then stop it", CONFLICT)
-    left = [row_of(each) for each in await layout(cluster) if broker in each.replicas]
+    left = [row_of(partition) for partition in await layout(cluster) if broker in partition.replicas]
     if execute:
         answer = await cluster.ask(UnregisterBrokerRequest(broker_id=broker), UnregisterBrokerResponse)
         must_succeed(f"broker {broker}", answer)
@@ -132,7 +132,7 @@ async def unregister(cluster: ClusterQueries, broker: int, *, execute: bool) -> 
 
 
 def _refuse_if_unknown(broker: int, brokers: list[DescribeClusterBroker]) -> None:
-    ids = [each.broker_id for each in brokers]
+    ids = [broker.broker_id for broker in brokers]
     if broker not in ids:
         raise _unknown(broker, ids)
 

@@ -43,17 +43,17 @@ async def describe_settings(cluster: ClusterQueries, kind: str, name: str, *, ev
     log.retention.ms, too, which has no value."""
     rows = [
         {
-            "name": one.name,
-            "value": None if one.is_sensitive else one.value,
-            "default": _default(kind, one),
-            "set_by": _SOURCES.get(one.config_source, str(one.config_source)),
-            "read_only": one.read_only,
+            "name": setting.name,
+            "value": None if setting.is_sensitive else setting.value,
+            "default": _default(kind, setting),
+            "set_by": _SOURCES.get(setting.config_source, str(setting.config_source)),
+            "read_only": setting.read_only,
         }
-        for one in await settings_of(cluster, kind, name)
-        if everything or (one.config_source != DEFAULT and (one.value is not None or one.is_sensitive))
+        for setting in await settings_of(cluster, kind, name)
+        if everything or (setting.config_source != DEFAULT and (setting.value is not None or setting.is_sensitive))
     ]
     # Brokers have a value of min.insync.replicas for all of them from the first start on: it says nothing as it is.
-    return [each for each in rows if everything or each["set_by"] != _ALL_BROKERS or each["value"] != each["default"]]
+    return [row for row in rows if everything or row["set_by"] != _ALL_BROKERS or row["value"] != row["default"]]
 
 
 async def settings_of(cluster: ClusterQueries, kind: str, name: str) -> list[DescribeConfigsResourceResult]:
@@ -62,12 +62,12 @@ async def settings_of(cluster: ClusterQueries, kind: str, name: str) -> list[Des
     request = DescribeConfigsRequest(resources=[wanted], include_synonyms=True)
     (result,) = (await cluster.ask(request, DescribeConfigsResponse, _whom(kind, name))).results
     must_succeed(f"{kind} {name}", result)
-    return sorted(result.configs, key=lambda one: one.name)
+    return sorted(result.configs, key=lambda setting: setting.name)
 
 
 async def setting_of(cluster: ClusterQueries, kind: str, name: str | int, key: str) -> str | None:
     """Returns None for a setting that the broker does not know or does not reveal."""
-    return next((one.value for one in await settings_of(cluster, kind, str(name)) if one.name == key), None)
+    return next((setting.value for setting in await settings_of(cluster, kind, str(name)) if setting.name == key), None)
 
 
 async def alter_settings(
@@ -95,15 +95,15 @@ async def alter_settings(
     must_succeed(f"{kind} {name}", result)
 
 
-def _default(kind: str, one: DescribeConfigsResourceResult) -> str | None:
+def _default(kind: str, setting: DescribeConfigsResourceResult) -> str | None:
     """Returns the default value. Brokers leave it out for topics and brokers if it has another name, such as
     `log.retention.hours`."""
-    known_as = next((each for each in one.synonyms if each.source == DEFAULT), None)
+    known_as = next((synonym for synonym in setting.synonyms if synonym.source == DEFAULT), None)
     if known_as is None:
-        known = (TOPIC_DEFINITIONS if kind == "topic" else BROKER_DEFINITIONS).get(one.name)
+        known = (TOPIC_DEFINITIONS if kind == "topic" else BROKER_DEFINITIONS).get(setting.name)
         return None if known is None else text_of(known.default)
     unit = _UNITS.get(known_as.name.rpartition(".")[2])
-    if one.name.endswith(".ms") and unit is not None and known_as.value is not None:
+    if setting.name.endswith(".ms") and unit is not None and known_as.value is not None:
         return str(int(known_as.value) * unit)
     return known_as.value
 
@@ -118,7 +118,7 @@ async def topic_settings(
 ) -> dict[str, dict[str, str]]:
     """Returns these settings of each topic that still exists."""
     names = sorted(set(topics))
-    found: dict[str, dict[str, str]] = {}
+    settings: dict[str, dict[str, str]] = {}
     for at in range(0, len(names), _AT_ONCE):
         resources = [
             DescribeConfigsResource(resource_type=KINDS["topic"], resource_name=name, configuration_keys=list(keys))
@@ -127,8 +127,8 @@ async def topic_settings(
         answer = await cluster.ask(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
         for result in answer.results:
             if not result.error_code:
-                found[result.resource_name] = {one.name: one.value or "" for one in result.configs}
-    return found
+                settings[result.resource_name] = {config.name: config.value or "" for config in result.configs}
+    return settings
 
 
 async def list_subscriptions(cluster: ClusterQueries) -> list[dict[str, Any]]:
@@ -136,8 +136,8 @@ async def list_subscriptions(cluster: ClusterQueries) -> list[dict[str, Any]]:
     answer = await cluster.ask(request, ListConfigResourcesResponse)
     must_succeed("client metrics", answer)
     rows = []
-    for name in sorted(each.resource_name for each in answer.config_resources):
-        values = {each.name: each.value for each in await settings_of(cluster, CLIENT_METRICS, name)}
+    for name in sorted(resource.resource_name for resource in answer.config_resources):
+        values = {setting.name: setting.value for setting in await settings_of(cluster, CLIENT_METRICS, name)}
         rows.append(
             {
                 "name": name,
@@ -151,9 +151,11 @@ async def list_subscriptions(cluster: ClusterQueries) -> list[dict[str, Any]]:
 
 async def delete_subscription(cluster: ClusterQueries, name: str, *, execute: bool) -> list[dict[str, Any]]:
     """Returns the settings that would be deleted, or were."""
-    own = [each for each in await settings_of(cluster, CLIENT_METRICS, name) if each.config_source == _ITS_OWN]
+    own = [setting for setting in await settings_of(cluster, CLIENT_METRICS, name) if setting.config_source == _ITS_OWN]
     if not own:
         raise ClusterRefusedError(f"there is no subscription {name}", NOT_FOUND)
     if execute:
-        await alter_settings(cluster, CLIENT_METRICS, name, dict.fromkeys(each.name for each in own), only_check=False)
-    return [{"name": each.name, "value": each.value} for each in own]
+        await alter_settings(
+            cluster, CLIENT_METRICS, name, dict.fromkeys(setting.name for setting in own), only_check=False
+        )
+    return [{"name": setting.name, "value": setting.value} for setting in own]

@@ -31,16 +31,16 @@ async def disks_of(cluster: ClusterQueries, broker: int) -> list[Disk]:
     must_succeed(f"broker {broker}", answer)
     return [
         Disk(
-            each.log_dir,
-            each.total_bytes,
-            each.usable_bytes,
-            bool(each.error_code),
+            result.log_dir,
+            result.total_bytes,
+            result.usable_bytes,
+            bool(result.error_code),
             tuple(
-                Held(topic.name, one.partition_index, one.partition_size, one.offset_lag)
-                for topic in each.topics
-                for one in topic.partitions
-                if not one.is_future_key
+                Held(topic.name, partition.partition_index, partition.partition_size, partition.offset_lag)
+                for topic in result.topics
+                for partition in topic.partitions
+                if not partition.is_future_key
             ),
         )
-        for each in answer.results
+        for result in answer.results
     ]

@@ -24,10 +24,10 @@ async def obstacle_of(cluster: ClusterQueries, broker: int, placed: Sequence[Pla
     if await moves(cluster):
         return ""
     controller, brokers = await registered_brokers(cluster)
-    active = [each.broker_id for each in brokers if not each.is_fenced]
-    others = [each for each in active if each != broker and not await is_drained(cluster, each)]
-    disks = {each: await disks_of(cluster, each) for each in active}
-    return obstacle([each for each in placed if broker in each.replicas], broker, others, disks) or (
+    active = [broker.broker_id for broker in brokers if not broker.is_fenced]
+    others = [other for other in active if other != broker and not await is_drained(cluster, other)]
+    disks = {node_id: await disks_of(cluster, node_id) for node_id in active}
+    return obstacle([partition for partition in placed if broker in partition.replicas], broker, others, disks) or (
         f"no replica moves although other brokers have room: read the log of the controller, broker {controller}"
     )
 
@@ -37,21 +37,25 @@ def obstacle(left: Sequence[Placed], broker: int, others: Collection[int], disks
 
     `disks` has all active brokers.
     """
-    nodes = {node: _whole(each) for node, each in disks.items()}
+    nodes = {node: _whole(directories) for node, directories in disks.items()}
     stuck = ""
-    for each in left:
-        free = [node for node in others if node not in each.replicas]
-        name = f"{each.topic}-{each.partition}"
-        if disks.keys().isdisjoint(each.in_sync):
-            holder = next(iter(each.in_sync), broker)
+    for partition in left:
+        free = [node for node in others if node not in partition.replicas]
+        name = f"{partition.topic}-{partition.partition}"
+        if disks.keys().isdisjoint(partition.in_sync):
+            holder = next(iter(partition.in_sync), broker)
             reason = f"{name} cannot be copied, because no broker with all its records is active: start broker {holder}"
         elif not free:
-            reason = f"{name} has {len(each.replicas)} replicas, and no other active broker can take one: add a broker"
+            reason = (
+                f"{name} has {len(partition.replicas)} replicas, and no other active broker can take one: add a broker"
+            )
         else:
-            wanted = [ReplicaCopy(each.topic, each.partition, node) for node in free]
+            wanted = [ReplicaCopy(partition.topic, partition.partition, node) for node in free]
             if any(not without_room(nodes, (), [copy]) for copy in wanted):
                 return ""
-            size = max((disk.sizes.get((each.topic, each.partition), 0) for disk in nodes.values()), default=0)
+            size = max(
+                (disk.sizes.get((partition.topic, partition.partition), 0) for disk in nodes.values()), default=0
+            )
             reason = (
                 f"{name} has {size / _MB:,.0f} MB, and the disk of {_named(free)} has no room for it ({SPARE:.0%} of a "
                 "disk stay free): free or add disk space there, or add a broker"
@@ -62,11 +66,11 @@ def obstacle(left: Sequence[Placed], broker: int, others: Collection[int], disks
 
 def _whole(disks: Sequence[Disk]) -> NodeDisk:
     """A broker that does not tell its free space counts as one with room, as for the controller."""
-    told = [each for each in disks if not each.failed and each.usable >= 0]
+    measured = [disk for disk in disks if not disk.failed and disk.usable >= 0]
     return NodeDisk(
-        {(held.topic, held.partition): held.size for each in disks for held in each.held},
-        sum(each.usable for each in told) if told else 1 << 62,
-        sum(each.total for each in told),
+        {(held.topic, held.partition): held.size for disk in disks for held in disk.held},
+        sum(disk.usable for disk in measured) if measured else 1 << 62,
+        sum(disk.total for disk in measured),
     )
 
 

@@ -98,8 +98,8 @@ class ClusterRefusedError(Exception):
         return cls(
             "; ".join(map(str, refused)),
             refused[0].exit_code if all_of_them else PARTIAL,
-            passing=all_of_them and all(each.passing for each in refused),
-            kinds={each.exit_code for each in refused},
+            passing=all_of_them and all(refusal.passing for refusal in refused),
+            kinds={refusal.exit_code for refusal in refused},
         )
 
 
@@ -111,10 +111,12 @@ def must_succeed(subject: str, answer: Any) -> None:
 
 def must_all_succeed(answers: Iterable[tuple[str, Any]], harmless: ErrorCode = ErrorCode.NONE) -> None:
     """Takes the parts of an answer with their subjects. Raises `ClusterRefusedError` that names all refused ones."""
-    asked = list(answers)
-    refused = [_refusal(subject, one) for subject, one in asked if one.error_code not in (ErrorCode.NONE, harmless)]
+    outcomes = list(answers)
+    refused = [
+        _refusal(subject, answer) for subject, answer in outcomes if answer.error_code not in (ErrorCode.NONE, harmless)
+    ]
     if refused:
-        raise ClusterRefusedError.of_several(refused, len(asked))
+        raise ClusterRefusedError.of_several(refused, len(outcomes))
 
 
 def _refusal(subject: str, answer: Any) -> ClusterRefusedError:

@@ -31,10 +31,10 @@ async def events(
     cluster: ClusterQueries, *, last: int, follow: bool, kinds: tuple[str, ...]
 ) -> AsyncGenerator[dict[str, Any], None]:
     """Returns the events of `read_events` with the fields that all events have."""
-    async with aclosing(read_events(cluster, last=last, follow=follow, kinds=kinds)) as found:
-        async for each in found:
-            row = {name: each.get(name) for name in ("id", "time", "node", "kind", "subject", "reason")}
-            yield {**row, "time": time_text(each["time"])}
+    async with aclosing(read_events(cluster, last=last, follow=follow, kinds=kinds)) as stream:
+        async for event in stream:
+            row = {name: event.get(name) for name in ("id", "time", "node", "kind", "subject", "reason")}
+            yield {**row, "time": time_text(event["time"])}
 
 
 async def read_events(
@@ -54,14 +54,14 @@ async def read_events(
     reader = Reader(cluster, position, committed=True)
     async with aclosing(reader.records(follow=follow)) as records:
         async for _, record in records:
-            found = parsed_event(bytes(record.value or b"{}"))
-            if found is None or ("id" in found and str(found["id"]) in known):
+            event = parsed_event(bytes(record.value or b"{}"))
+            if event is None or ("id" in event and str(event["id"]) in known):
                 continue
-            known[str(found.get("id"))] = None
+            known[str(event.get("id"))] = None
             if len(known) > _REMEMBERED:
                 del known[next(iter(known))]
-            if not kinds or found.get("kind") in kinds:
-                yield found
+            if not kinds or event.get("kind") in kinds:
+                yield event
 
 
 async def _place(cluster: ClusterQueries, begin: StartPosition) -> dict[Partition, int] | None:
@@ -82,18 +82,18 @@ async def _refuse_if_never(cluster: ClusterQueries) -> None:
         if problem.exit_code != DENIED:
             raise
         return  # who may not read settings may still ask for events
-    if not any(each["name"].startswith("sprawl.") for each in settings):
+    if not any(setting["name"].startswith("sprawl.") for setting in settings):
         raise ClusterRefusedError("this cluster has no events, because its brokers are not Sprawl", USAGE)
 
 
 def parsed_event(value: bytes) -> dict[str, Any] | None:
     """Returns None for a record that is no event."""
     try:
-        given: dict[str, Any] = json.loads(value)
-        time_text(given["time"])
+        fields: dict[str, Any] = json.loads(value)
+        time_text(fields["time"])
     except (*MALFORMED_JSON, OSError):
         return None
-    return given
+    return fields
 
 
 def time_text(ms: int) -> str:

@@ -30,9 +30,9 @@ async def list_features(cluster: ClusterQueries) -> list[dict[str, Any]]:
     for broker in await cluster.brokers():
         answer = await cluster.ask(request, ApiVersionsResponse, broker)
         levels = {each.name: each.max_version_level for each in answer.finalized_features}
-        for each in answer.supported_features:
-            least, most = ranges.get(each.name, (each.min_version, each.max_version))
-            ranges[each.name] = max(least, each.min_version), min(most, each.max_version)
+        for feature in answer.supported_features:
+            least, most = ranges.get(feature.name, (feature.min_version, feature.max_version))
+            ranges[feature.name] = max(least, feature.min_version), min(most, feature.max_version)
     return [
         {"name": name, "level": levels.get(name, 0), "lowest": least, "highest": most}
         for name, (least, most) in sorted(ranges.items())
@@ -41,11 +41,11 @@ async def list_features(cluster: ClusterQueries) -> list[dict[str, Any]]:
 
 async def set_levels(cluster: ClusterQueries, wanted: Mapping[str, int], *, execute: bool) -> list[dict[str, Any]]:
     """Returns the changes. Without any wanted level, each feature gets the highest."""
-    known = {each["name"]: each for each in await list_features(cluster)}
+    known = {feature["name"]: feature for feature in await list_features(cluster)}
     for name in wanted:
         if name not in known:
             raise ClusterRefusedError(f"there is no feature {name}; there are: {', '.join(known)}", NOT_FOUND)
-    targets = wanted or {name: each["highest"] for name, each in known.items()}
+    targets = wanted or {name: feature["highest"] for name, feature in known.items()}
     plan = [
         {"name": name, "level": known[name]["level"], "target": level}
         for name, level in targets.items()
@@ -55,11 +55,11 @@ async def set_levels(cluster: ClusterQueries, wanted: Mapping[str, int], *, exec
         return plan
     updates = [
         FeatureUpdateKey(
-            feature=each["name"],
-            max_version_level=each["target"],
-            upgrade_type=_UPGRADE if each["target"] > each["level"] else _DOWNGRADE,
+            feature=change["name"],
+            max_version_level=change["target"],
+            upgrade_type=_UPGRADE if change["target"] > change["level"] else _DOWNGRADE,
         )
-        for each in plan
+        for change in plan
     ]
     request = UpdateFeaturesRequest(timeout_ms=cluster.timeout_ms, feature_updates=updates)
     answer = await cluster.ask(request, UpdateFeaturesResponse)

@@ -71,10 +71,10 @@ class Read:
 
 async def group_lags(cluster: ClusterQueries) -> list[GroupLagSummary]:
     groups = await read_by_groups(cluster)
-    topics = {topic for each in groups for topic, _ in (*each.commits, *each.assigned)}
-    placed = leaders([each for each in await layout(cluster) if each.topic in topics]) if topics else {}
+    topics = {topic for group in groups for topic, _ in (*group.commits, *group.assigned)}
+    placed = leaders([partition for partition in await layout(cluster) if partition.topic in topics]) if topics else {}
     partitions = by_topic(placed)
-    new = set[Partition]().union(*(each.new(partitions) for each in groups))
+    new = set[Partition]().union(*(group.new(partitions) for group in groups))
     begins, ends = await asyncio.gather(
         known_offsets(cluster, {part: placed.get(part, -1) for part in new}, EARLIEST),
         known_offsets(cluster, placed, LATEST),
@@ -90,12 +90,12 @@ def lags_of(
 ) -> list[GroupLagSummary]:
     """`begins` and `ends`: offsets of logs, as far as their leaders have answered."""
     found = []
-    for each in groups:
-        lags = list(_lags(each, partitions, begins, ends))
+    for group in groups:
+        lags = list(_lags(group, partitions, begins, ends))
         known = [lag for lag in lags if lag is not None]
         whole = sum(known) if lags and len(known) == len(lags) else None
         found.append(
-            GroupLagSummary(each.name, each.state, each.type, each.coordinator, len(lags), whole, least=sum(known))
+            GroupLagSummary(group.name, group.state, group.type, group.coordinator, len(lags), whole, least=sum(known))
         )
     return found
 
@@ -116,22 +116,22 @@ def _lags(
 
 async def read_by_groups(cluster: ClusterQueries) -> list[Read]:
     """All groups, by name."""
-    found: dict[str, Read] = {}
+    reads: dict[str, Read] = {}
     async for broker, groups in groups_by_coordinator(cluster):
         names = [each.group_id for each in groups if each.group_type.lower() in _WITH_COMMITS]
         commits: dict[str, dict[Partition, int]] = {}
         for at in range(0, len(names), _AT_ONCE):
             for name, some in (await committed(cluster, broker, names[at : at + _AT_ONCE])).items():
-                commits[name] = {part: one.committed_offset for part, one in some.items()}
+                commits[name] = {part: commit.committed_offset for part, commit in some.items()}
         shared = [each.group_id for each in groups if each.group_type.lower() == SHARE]
         left: dict[str, dict[Partition, int | None]] = {}
         for at in range(0, len(shared), _AT_ONCE):
             for name, starts in (await share_offsets(cluster, broker, shared[at : at + _AT_ONCE])).items():
                 left[name] = await share_lags(cluster, name, starts)
         busy: defaultdict[str, list[str]] = defaultdict(list)
-        for each in groups:
-            if each.group_state not in (EMPTY, DEAD):
-                busy[each.group_type.lower() or "classic"].append(each.group_id)
+        for group in groups:
+            if group.group_state not in (EMPTY, DEAD):
+                busy[group.group_type.lower() or "classic"].append(group.group_id)
         sizes: dict[str, int] = {}
         assigned: dict[str, frozenset[Partition]] = {}
         for kind in busy.keys() & DESCRIBE.keys():
@@ -140,19 +140,22 @@ async def read_by_groups(cluster: ClusterQueries) -> list[Read]:
                 for name, members in described.items():
                     sizes[name] = len(members)
                     assigned[name] = frozenset(
-                        (topic, index) for one in members for topic, some in one.assigned.items() for index in some
+                        (topic, index)
+                        for member in members
+                        for topic, some in member.assigned.items()
+                        for index in some
                     )
-        for each in groups:
-            name = each.group_id
-            found[name] = Read(
+        for group in groups:
+            name = group.group_id
+            reads[name] = Read(
                 name,
-                each.group_state,
-                each.group_type or "classic",
+                group.group_state,
+                group.group_type or "classic",
                 broker,
-                each.protocol_type,
+                group.protocol_type,
                 commits.get(name, {}),
                 left.get(name, {}),
-                0 if each.group_state in (EMPTY, DEAD) else sizes.get(name),
+                0 if group.group_state in (EMPTY, DEAD) else sizes.get(name),
                 assigned.get(name, frozenset()),
             )
-    return [found[name] for name in sorted(found)]
+    return [reads[name] for name in sorted(reads)]

@@ -123,16 +123,16 @@ async def membership(cluster: ClusterQueries, group: str, coordinator: int) -> G
         if kind != CLASSIC and not cluster.offers(type(question)):
             continue
         answer: Any = await cluster.ask(question, response, coordinator)
-        (found,) = answer.groups
-        if found.error_code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION):
+        (described,) = answer.groups
+        if described.error_code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION):
             continue
-        must_succeed(f"group {group}", found)
-        if found.group_state == DEAD:
+        must_succeed(f"group {group}", described)
+        if described.group_state == DEAD:
             continue
-        members = await _members(cluster, kind, found)
+        members = await _members(cluster, kind, described)
         if kind == CLASSIC:
-            return GroupMembers(kind, found.protocol_type, found.group_state, found.protocol_data, members)
-        return GroupMembers(kind, kind, found.group_state, found.assignor_name or "", members)
+            return GroupMembers(kind, described.protocol_type, described.group_state, described.protocol_data, members)
+        return GroupMembers(kind, kind, described.group_state, described.assignor_name or "", members)
     return GroupMembers(CLASSIC, "", DEAD, "", ())
 
 
@@ -142,7 +142,7 @@ async def group_members(
     """Returns the members of groups of one kind. Leaves out groups that cannot be described."""
     request, response = DESCRIBE[kind]
     answer: Any = await cluster.ask(request(list(names)), response, coordinator)
-    return {each.group_id: await _members(cluster, kind, each) for each in answer.groups if not each.error_code}
+    return {group.group_id: await _members(cluster, kind, group) for group in answer.groups if not group.error_code}
 
 
 def new_partitions(
@@ -171,15 +171,15 @@ async def _members(cluster: ClusterQueries, kind: str, group: Any) -> tuple[Memb
     topics = await cluster.ask(topics_of_tasks(group), MetadataResponse) if kind == STREAMS else None
     return tuple(
         MemberDescription(
-            each.member_id,
-            getattr(each, "instance_id", None),
-            each.client_id,
-            each.client_host,
-            _by_topic(each.assignment) if topics is None else task_partitions(group, each, topics),
-            each.member_epoch,
-            _by_topic(each.target_assignment) if kind == CONSUMER_PROTOCOL_TYPE else None,
+            member.member_id,
+            getattr(member, "instance_id", None),
+            member.client_id,
+            member.client_host,
+            _by_topic(member.assignment) if topics is None else task_partitions(group, member, topics),
+            member.member_epoch,
+            _by_topic(member.target_assignment) if kind == CONSUMER_PROTOCOL_TYPE else None,
         )
-        for each in group.members
+        for member in group.members
     )
 
 
@@ -189,17 +189,17 @@ def _classic_member(member: Any) -> MemberDescription:
 
 
 def _by_topic(assignment: Any) -> Partitions:
-    return {each.topic_name: list(each.partitions) for each in assignment.topic_partitions}
+    return {partition.topic_name: list(partition.partitions) for partition in assignment.topic_partitions}
 
 
 async def existing_group(cluster: ClusterQueries, name: str, *, share: bool = False) -> GroupMembers:
     """Raises `ClusterRefusedError`, also for a group of another kind if it must be a share group."""
     if share:
         cluster.must_offer(ShareGroupDescribeRequest)
-    found = await membership(cluster, name, await cluster.coordinator(name))
-    if found.state == DEAD or (share and found.type != SHARE):
-        raise _missing(name, found, share=share)
-    return found
+    group = await membership(cluster, name, await cluster.coordinator(name))
+    if group.state == DEAD or (share and group.type != SHARE):
+        raise _missing(name, group, share=share)
+    return group
 
 
 async def group_progress(cluster: ClusterQueries, name: str, *, share: bool = False) -> GroupProgress:
@@ -207,15 +207,15 @@ async def group_progress(cluster: ClusterQueries, name: str, *, share: bool = Fa
     if share:
         cluster.must_offer(ShareGroupDescribeRequest)
     coordinator = await cluster.coordinator(name)
-    found = await membership(cluster, name, coordinator)
-    places = {} if share and found.type != SHARE else await _places(cluster, found, name, coordinator)
-    if (found.state == DEAD and not places) or (share and found.type != SHARE):
-        raise _missing(name, found, share=share)
+    group = await membership(cluster, name, coordinator)
+    places = {} if share and group.type != SHARE else await _places(cluster, group, name, coordinator)
+    if (group.state == DEAD and not places) or (share and group.type != SHARE):
+        raise _missing(name, group, share=share)
     leaders = await leaders_of(cluster, {topic for topic, _ in places}, all_there=False) if places else {}
     new: set[Partition] = set()
-    if found.type != SHARE:
+    if group.type != SHARE:
         commits = {part for part, place in places.items() if place.offset is not None}
-        new = new_partitions(found.protocol, len(found.members), _assigned(found), commits, by_topic(leaders))
+        new = new_partitions(group.protocol, len(group.members), _assigned(group), commits, by_topic(leaders))
         places |= dict.fromkeys(new, GroupPosition(None, None, None))
     begins, ends = await asyncio.gather(
         known_offsets(cluster, {part: leaders.get(part, -1) for part in new}, EARLIEST),
@@ -225,10 +225,10 @@ async def group_progress(cluster: ClusterQueries, name: str, *, share: bool = Fa
     async for part in in_turns(sorted(places)):
         place, end = places[part], ends.get(part)
         lag, offset = place.lag, begins.get(part) if part in new else place.offset
-        if found.type != SHARE and offset is not None and end is not None:
+        if group.type != SHARE and offset is not None and end is not None:
             lag = max(0, end - offset)
         positions[part] = replace(place, end=end, lag=lag)
-    return GroupProgress(found, coordinator, positions)
+    return GroupProgress(group, coordinator, positions)
 
 
 async def _places(
@@ -239,25 +239,25 @@ async def _places(
         starts = (await share_offsets(cluster, coordinator, [name])).get(name, {})
         lags = await share_lags(cluster, name, starts)
         return {
-            part: GroupPosition(None if one.start_offset < 0 else one.start_offset, None, lags[part])
-            for part, one in starts.items()
+            part: GroupPosition(None if start.start_offset < 0 else start.start_offset, None, lags[part])
+            for part, start in starts.items()
         }
     commits = (await committed(cluster, coordinator, [name])).get(name, {})
-    found = dict.fromkeys(_assigned(group), GroupPosition(None, None, None))
-    for part, one in commits.items():
-        epoch = None if one.committed_leader_epoch < 0 else one.committed_leader_epoch
-        found[part] = GroupPosition(one.committed_offset, None, None, epoch)
-    return found
+    positions = dict.fromkeys(_assigned(group), GroupPosition(None, None, None))
+    for part, commit in commits.items():
+        epoch = None if commit.committed_leader_epoch < 0 else commit.committed_leader_epoch
+        positions[part] = GroupPosition(commit.committed_offset, None, None, epoch)
+    return positions
 
 
 async def describe_group(cluster: ClusterQueries, name: str, *, share: bool = False) -> dict[str, Any]:
     """Describes the group and each of its partitions, in rows."""
-    found = await group_progress(cluster, name, share=share)
-    readers = _assigned(found.group)
+    progress = await group_progress(cluster, name, share=share)
+    readers = _assigned(progress.group)
     rows = []
-    for (topic, index), position in found.positions.items():
+    for (topic, index), position in progress.positions.items():
         row: dict[str, Any] = {"id": f"{topic}-{index}", "topic": topic, "partition": index}
-        if found.group.type == SHARE:
+        if progress.group.type == SHARE:
             row |= {"start": position.offset, "lag": position.lag}
         else:
             reader = readers.get((topic, index))
@@ -273,24 +273,24 @@ async def describe_group(cluster: ClusterQueries, name: str, *, share: bool = Fa
         rows.append(row)
     return {
         "name": name,
-        "state": found.group.state,
-        "coordinator": found.coordinator,
-        "members": len(found.group.members),
+        "state": progress.group.state,
+        "coordinator": progress.coordinator,
+        "members": len(progress.group.members),
         "partitions": rows,
     }
 
 
 async def list_members(cluster: ClusterQueries, name: str, *, share: bool = False) -> list[dict[str, Any]]:
-    found = await existing_group(cluster, name, share=share)
+    group = await existing_group(cluster, name, share=share)
     return [
         {
-            "id": each.id,
-            **({} if found.type == SHARE else {"instance": each.instance}),
-            "client": each.client,
-            "host": each.host,
-            "partitions": [f"{topic}-{index}" for topic in sorted(each.assigned) for index in each.assigned[topic]],
+            "id": member.id,
+            **({} if group.type == SHARE else {"instance": member.instance}),
+            "client": member.client,
+            "host": member.host,
+            "partitions": [f"{topic}-{index}" for topic in sorted(member.assigned) for index in member.assigned[topic]],
         }
-        for each in sorted(found.members, key=lambda each: each.id)
+        for member in sorted(group.members, key=lambda each: each.id)
     ]
 
 
@@ -298,17 +298,17 @@ async def list_share_groups(cluster: ClusterQueries) -> list[dict[str, Any]]:
     cluster.must_offer(ShareGroupDescribeRequest)
     rows = []
     async for broker, groups in groups_by_coordinator(cluster, SHARE):
-        rows += [{"name": each.group_id, "state": each.group_state, "coordinator": broker} for each in groups]
+        rows += [{"name": group.group_id, "state": group.group_state, "coordinator": broker} for group in groups]
     return sorted(rows, key=lambda row: str(row["name"]))
 
 
 async def refuse_if_busy(cluster: ClusterQueries, name: str) -> int:
     """Returns the coordinator of a group. Raises `ClusterRefusedError` if the group has members."""
     coordinator = await cluster.coordinator(name)
-    found = await membership(cluster, name, coordinator)
-    if not found.nobody:
-        told = f"group {name} is {found.state}: stop its members first"
-        raise ClusterRefusedError(told, CONFLICT, code=ErrorCode.NON_EMPTY_GROUP)
+    group = await membership(cluster, name, coordinator)
+    if not group.nobody:
+        message = f"group {name} is {group.state}: stop its members first"
+        raise ClusterRefusedError(message, CONFLICT, code=ErrorCode.NON_EMPTY_GROUP)
     return coordinator
 
 
@@ -318,7 +318,7 @@ async def delete_groups(cluster: ClusterQueries, groups: Sequence[str]) -> None:
     for group in groups:
         request = DeleteGroupsRequest(groups_names=[group])
         answer = await cluster.ask(request, DeleteGroupsResponse, await cluster.coordinator(group))
-        results += [(f"group {group}", one) for one in answer.results]
+        results += [(f"group {group}", result) for result in answer.results]
     must_all_succeed(results)
 
 
@@ -358,13 +358,13 @@ async def share_offsets(
     groups = [DescribeShareGroupOffsetsRequestGroup(group_id=name, topics=None) for name in names]
     request = DescribeShareGroupOffsetsRequest(groups=groups)
     answer = await cluster.ask(request, DescribeShareGroupOffsetsResponse, coordinator)
-    _refuse_one(names, [each.error_code for each in answer.groups])
+    _refuse_one(names, [group.error_code for group in answer.groups])
     return {
         group.group_id: {
-            (topic.topic_name, each.partition_index): each
+            (topic.topic_name, partition.partition_index): partition
             for topic in group.topics
-            for each in topic.partitions
-            if not each.error_code
+            for partition in topic.partitions
+            if not partition.error_code
         }
         for group in answer.groups
         if not group.error_code
@@ -379,16 +379,16 @@ async def share_lags(
     `starts` is what `share_offsets` returns. Where no member has read yet, the lag counts from where the group would
     begin.
     """
-    lags = {part: one.lag if one.lag >= 0 else None for part, one in starts.items()}
-    new = [part for part, one in starts.items() if one.start_offset < 0]
+    lags = {part: start.lag if start.lag >= 0 else None for part, start in starts.items()}
+    new = [part for part, start in starts.items() if start.start_offset < 0]
     reset = await _reset_of(cluster, name) if new else None
     if reset == "latest":
         lags |= dict.fromkeys(new, 0)
     elif reset == "earliest":
         leaders = await leaders_of(cluster, {topic for topic, _ in new}, all_there=False)
-        asked = {part: leaders.get(part, -1) for part in new}
+        new_leaders = {part: leaders.get(part, -1) for part in new}
         begins, ends = await asyncio.gather(
-            known_offsets(cluster, asked, EARLIEST), known_offsets(cluster, asked, LATEST)
+            known_offsets(cluster, new_leaders, EARLIEST), known_offsets(cluster, new_leaders, LATEST)
         )
         lags |= {part: ends[part] - begins[part] for part in new if part in begins and part in ends}
     return lags
@@ -416,8 +416,8 @@ def _assigned(group: GroupMembers) -> dict[Partition, MemberDescription]:
     }
 
 
-def _missing(name: str, found: GroupMembers, *, share: bool) -> ClusterRefusedError:
-    told = f"there is no {'share ' if share else ''}group {name}"
-    if found.state != DEAD:
-        told += f": it is a {found.type} group"
-    return ClusterRefusedError(told, NOT_FOUND, code=ErrorCode.GROUP_ID_NOT_FOUND)
+def _missing(name: str, group: GroupMembers, *, share: bool) -> ClusterRefusedError:
+    message = f"there is no {'share ' if share else ''}group {name}"
+    if group.state != DEAD:
+        message += f": it is a {group.type} group"
+    return ClusterRefusedError(message, NOT_FOUND, code=ErrorCode.GROUP_ID_NOT_FOUND)

@@ -36,21 +36,25 @@ def incidents_of(findings: Iterable[Finding], events: Iterable[Mapping[str, Any]
     stopped = {each.subject for each in bad if each.check == "brokers" and each.subject.isdecimal()}
     since = _fenced_since(events)
     effects = [each for each in bad if each.check in _EFFECTS and set() < _brokers_away(each) <= stopped]
-    found = []
-    for each in bad:
-        if each in effects or (silent and each.level is Level.UNKNOWN and (each.remedy or "").startswith(WAKE)):
+    incidents = []
+    for finding in bad:
+        if finding in effects or (
+            silent and finding.level is Level.UNKNOWN and (finding.remedy or "").startswith(WAKE)
+        ):
             continue
-        if each.check != "brokers" or each.subject not in stopped:
-            found.append(Incident(each))
+        if finding.check != "brokers" or finding.subject not in stopped:
+            incidents.append(Incident(finding))
             continue
-        own = [effect for effect in effects if each.subject in _brokers_away(effect)]
-        level = min((each, *own), key=lambda one: list(Level).index(one.level)).level
-        told = [f"{effect.message} ({effect.title})" for effect in own]
-        if each.subject in silent:
-            unchecked = [one.check for one in bad if one.level is Level.UNKNOWN and (one.remedy or "").startswith(WAKE)]
-            told += [f"not checked meanwhile: {', '.join(unchecked)}"] if unchecked else []
-        found.append(Incident(replace(each, level=level), told, since.get(int(each.subject))))
-    return found
+        own = [effect for effect in effects if finding.subject in _brokers_away(effect)]
+        level = min((finding, *own), key=lambda related: list(Level).index(related.level)).level
+        consequences = [f"{effect.message} ({effect.title})" for effect in own]
+        if finding.subject in silent:
+            unchecked = [
+                other.check for other in bad if other.level is Level.UNKNOWN and (other.remedy or "").startswith(WAKE)
+            ]
+            consequences += [f"not checked meanwhile: {', '.join(unchecked)}"] if unchecked else []
+        incidents.append(Incident(replace(finding, level=level), consequences, since.get(int(finding.subject))))
+    return incidents
 
 
 def _brokers_away(finding: Finding) -> set[str]:
@@ -61,11 +65,11 @@ def _brokers_away(finding: Finding) -> set[str]:
 
 def _fenced_since(events: Iterable[Mapping[str, Any]]) -> dict[int, int]:
     """Returns the times at which the brokers that are fenced now lost their sessions."""
-    found: dict[int, int] = {}
-    for each in sorted(events, key=lambda event: event["time"]):
-        broker = each.get("broker")
-        if each["kind"] == _FENCED and isinstance(broker, int):
-            found.setdefault(broker, each["time"])
-        elif each["kind"] == _UNFENCED and isinstance(broker, int):
-            found.pop(broker, None)
-    return found
+    since: dict[int, int] = {}
+    for fencing in sorted(events, key=lambda event: event["time"]):
+        broker = fencing.get("broker")
+        if fencing["kind"] == _FENCED and isinstance(broker, int):
+            since.setdefault(broker, fencing["time"])
+        elif fencing["kind"] == _UNFENCED and isinstance(broker, int):
+            since.pop(broker, None)
+    return since

@@ -38,7 +38,7 @@ class Placed:
 
 async def layout(cluster: ClusterQueries, *topics: str) -> list[Placed]:
     """Returns the partitions of these topics, or of all."""
-    found: list[Placed] = []
+    placed: list[Placed] = []
     cursor: Cursor | None = None
     while True:
         wanted = DescribeTopicPartitionsRequest(
@@ -47,33 +47,33 @@ async def layout(cluster: ClusterQueries, *topics: str) -> list[Placed]:
         answer = await cluster.ask(wanted, DescribeTopicPartitionsResponse)
         for topic in answer.topics:
             must_succeed(topic.name or "?", topic)
-            found += [
+            placed += [
                 Placed(
                     topic.name or "",
                     topic.topic_id,
-                    each.partition_index,
-                    each.leader_id,
-                    each.leader_epoch,
-                    tuple(each.replica_nodes),
-                    tuple(each.isr_nodes),
+                    partition.partition_index,
+                    partition.leader_id,
+                    partition.leader_epoch,
+                    tuple(partition.replica_nodes),
+                    tuple(partition.isr_nodes),
                     topic.is_internal,
                 )
-                for each in topic.partitions
+                for partition in topic.partitions
             ]
         if answer.next_cursor is None:
-            return found
+            return placed
         further = answer.next_cursor
         cursor = Cursor(topic_name=further.topic_name, partition_index=further.partition_index)
 
 
 def leaders(placed: Iterable[Placed]) -> dict[tuple[str, int], int]:
     """Returns the leader of each partition."""
-    return {(each.topic, each.partition): each.leader for each in placed}
+    return {(place.topic, place.partition): place.leader for place in placed}
 
 
 def replicas_on(placed: Sequence[Placed], broker: int) -> int:
-    return sum(broker in each.replicas for each in placed)
+    return sum(broker in partition.replicas for partition in placed)
 
 
 def led_by(placed: Sequence[Placed], broker: int) -> int:
-    return sum(each.leader == broker for each in placed)
+    return sum(partition.leader == broker for partition in placed)

@@ -54,21 +54,21 @@ async def list_topics(cluster: ClusterQueries, *, internal: bool) -> list[dict[s
 async def list_groups(cluster: ClusterQueries) -> list[dict[str, Any]]:
     return [
         {
-            "name": each.group_id,
-            "state": each.group_state,
-            "type": each.group_type or "classic",
-            "protocol": each.protocol_type,
+            "name": group.group_id,
+            "state": group.group_state,
+            "type": group.group_type or "classic",
+            "protocol": group.protocol_type,
         }
-        for each in await all_groups(cluster)
+        for group in await all_groups(cluster)
     ]
 
 
 async def all_groups(cluster: ClusterQueries, without: Container[int] = ()) -> list[ListedGroup]:
     """Returns the groups of all brokers, by name. `without`: brokers that are not asked."""
-    found: dict[str, ListedGroup] = {}
+    by_name: dict[str, ListedGroup] = {}
     async for _, groups in groups_by_coordinator(cluster, without=without):
-        found |= {each.group_id: each for each in groups}
-    return [found[name] for name in sorted(found)]
+        by_name |= {group.group_id: group for group in groups}
+    return [by_name[name] for name in sorted(by_name)]
 
 
 async def groups_by_coordinator(
@@ -90,16 +90,16 @@ async def list_brokers(cluster: ClusterQueries, placed: Sequence[Placed] | None 
         placed = await layout(cluster)
     return [
         {
-            "id": each.broker_id,
-            "host": each.host,
-            "port": each.port,
-            "rack": each.rack,
-            "state": "fenced" if each.is_fenced else "active",
-            "controller": each.broker_id == controller,
-            "leaders": led_by(placed, each.broker_id),
-            "replicas": replicas_on(placed, each.broker_id),
+            "id": broker.broker_id,
+            "host": broker.host,
+            "port": broker.port,
+            "rack": broker.rack,
+            "state": "fenced" if broker.is_fenced else "active",
+            "controller": broker.broker_id == controller,
+            "leaders": led_by(placed, broker.broker_id),
+            "replicas": replicas_on(placed, broker.broker_id),
         }
-        for each in brokers
+        for broker in brokers
     ]
 
 
@@ -141,7 +141,7 @@ async def registered_brokers(cluster: ClusterQueries) -> tuple[int, list[Describ
     """Returns the controller's id, and all brokers by id."""
     answer = await cluster.ask(DescribeClusterRequest(include_fenced_brokers=True), DescribeClusterResponse)
     must_succeed("cluster", answer)
-    return answer.controller_id, sorted(answer.brokers, key=lambda each: each.broker_id)
+    return answer.controller_id, sorted(answer.brokers, key=lambda broker: broker.broker_id)
 
 
 async def describe_cluster(cluster: ClusterQueries) -> dict[str, Any]:
@@ -173,13 +173,13 @@ async def describe_topic(cluster: ClusterQueries, name: str) -> dict[str, Any]:
         **_home(settings),
         "partitions": [
             {
-                "id": each.partition,
-                "leader": each.leader,
-                "epoch": each.leader_epoch,
-                "replicas": list(each.replicas),
-                "in_sync": list(each.in_sync),
+                "id": partition.partition,
+                "leader": partition.leader,
+                "epoch": partition.leader_epoch,
+                "replicas": list(partition.replicas),
+                "in_sync": list(partition.in_sync),
             }
-            for each in placed
+            for partition in placed
         ],
     }
 
@@ -207,4 +207,4 @@ async def _settings_of(cluster: ClusterQueries, name: str) -> dict[str, str | No
     wanted = DescribeConfigsRequest(resources=[DescribeConfigsResource(resource_type=_TOPIC, resource_name=name)])
     (result,) = (await cluster.ask(wanted, DescribeConfigsResponse)).results
     must_succeed(name, result)
-    return {one.name: one.value for one in result.configs if one.config_source == _SET_ON_TOPIC}
+    return {config.name: config.value for config in result.configs if config.config_source == _SET_ON_TOPIC}

@@ -27,7 +27,9 @@ async def leaders_of(cluster: ClusterQueries, topics: Iterable[str], *, all_ther
         if topic.error_code and all_there:
             raise ClusterRefusedError.of(topic.name or "?", topic.error_code, None)
     return {
-        (topic.name or "", one.partition_index): one.leader_id for topic in answer.topics for one in topic.partitions
+        (topic.name or "", partition.partition_index): partition.leader_id
+        for topic in answer.topics
+        for partition in topic.partitions
     }
 
 
@@ -38,14 +40,14 @@ async def offsets_at(cluster: ClusterQueries, parts: Iterable[Partition], timest
     """
     wanted = set(parts)
     leaders = await leaders_of(cluster, {topic for topic, _ in wanted}) if wanted else {}
-    asked = {part: leaders.get(part, -1) for part in sorted(wanted)}
-    for (topic, partition), leader in asked.items():
+    wanted_leaders = {part: leaders.get(part, -1) for part in sorted(wanted)}
+    for (topic, partition), leader in wanted_leaders.items():
         if leader < 0:
             raise ClusterRefusedError(f"{topic}-{partition} has no leader; `cluster doctor` says why", passing=True)
-    found = await offsets_of(cluster, {part: Leader(node) for part, node in asked.items()}, timestamp)
-    for (topic, partition), one in found.items():
-        must_succeed(f"{topic}-{partition}", one)
-    return {part: one.offset for part, one in found.items()}
+    answers = await offsets_of(cluster, {part: Leader(node) for part, node in wanted_leaders.items()}, timestamp)
+    for (topic, partition), answer in answers.items():
+        must_succeed(f"{topic}-{partition}", answer)
+    return {part: one.offset for part, one in answers.items()}
 
 
 async def known_offsets(
@@ -55,21 +57,21 @@ async def known_offsets(
 
     `committed`: the end of the log is the first record of an open transaction.
     """
-    found = await offsets_of(
+    answers = await offsets_of(
         cluster,
         {part: Leader(node) for part, node in leaders.items()},
         timestamp,
         committed=committed,
         unless=(ClusterRefusedError,),  # the next metadata will show the new leader
     )
-    return {part: one.offset for part, one in found.items() if not one.error_code}
+    return {part: answer.offset for part, answer in answers.items() if not answer.error_code}
 
 
 def by_topic(parts: Iterable[Partition]) -> dict[str, list[int]]:
-    found: defaultdict[str, list[int]] = defaultdict(list)
+    indexes: defaultdict[str, list[int]] = defaultdict(list)
     for topic, index in parts:
-        found[topic].append(index)
-    return found
+        indexes[topic].append(index)
+    return indexes
 
 
 class PatientQueries:
@@ -81,5 +83,5 @@ class PatientQueries:
 
     async def leaders(self, topic: str) -> tuple[UUID | None, dict[int, Leader]]:
         """Waits for a broker if none can be reached: the only one may be restarting. Raises `ClusterRefusedError`."""
-        found = await self._cluster.patiently(partial(leaders_of, self._cluster, [topic]), only_reads=True)
-        return None, {partition: Leader(node) for (_, partition), node in found.items()}
+        current = await self._cluster.patiently(partial(leaders_of, self._cluster, [topic]), only_reads=True)
+        return None, {partition: Leader(node) for (_, partition), node in current.items()}

@@ -38,7 +38,9 @@ async def move(cluster: ClusterQueries, topic: str, targets: Mapping[int, Sequen
     )
     answer = await cluster.ask(request, AlterPartitionReassignmentsResponse)
     must_succeed("cluster", answer)
-    must_all_succeed((f"{topic}-{each.partition_index}", each) for each in answer.responses[0].partitions)
+    must_all_succeed(
+        (f"{topic}-{partition.partition_index}", partition) for partition in answer.responses[0].partitions
+    )
 
 
 async def moves(cluster: ClusterQueries) -> list[dict[str, Any]]:
@@ -49,13 +51,13 @@ async def moves(cluster: ClusterQueries) -> list[dict[str, Any]]:
     return [
         {
             "topic": topic.name,
-            "partition": each.partition_index,
-            "replicas": [*each.replicas],
-            "adding": [*each.adding_replicas],
-            "removing": [*each.removing_replicas],
+            "partition": partition.partition_index,
+            "replicas": [*partition.replicas],
+            "adding": [*partition.adding_replicas],
+            "removing": [*partition.removing_replicas],
         }
         for topic in answer.topics
-        for each in topic.partitions
+        for partition in topic.partitions
     ]
 
 
@@ -63,17 +65,19 @@ async def elect(
     cluster: ClusterQueries, topic: str | None, partition: int | None, *, unclean: bool
 ) -> list[dict[str, Any]]:
     """Elects the leader of a partition, or of all that need one. Returns the elections."""
-    asked = None
+    requested = None
     if topic is not None and partition is not None:
-        asked = [TopicPartition(topic=topic, partitions=[partition])]
-    request = ElectLeadersRequest(election_type=int(unclean), topic_partitions=asked, timeout_ms=cluster.timeout_ms)
+        requested = [TopicPartition(topic=topic, partitions=[partition])]
+    request = ElectLeadersRequest(election_type=int(unclean), topic_partitions=requested, timeout_ms=cluster.timeout_ms)
     answer = await cluster.ask(request, ElectLeadersResponse)
     must_succeed("cluster", answer)
-    results = [(each.topic, one) for each in answer.replica_election_results for one in each.partition_result]
-    must_all_succeed(((f"{name}-{one.partition_id}", one) for name, one in results), ErrorCode.ELECTION_NOT_NEEDED)
+    results = [(result.topic, one) for result in answer.replica_election_results for one in result.partition_result]
+    must_all_succeed(
+        ((f"{name}-{result.partition_id}", result) for name, result in results), ErrorCode.ELECTION_NOT_NEEDED
+    )
     return [
-        {"topic": name, "partition": one.partition_id, "elected": one.error_code == ErrorCode.NONE}
-        for name, one in results
+        {"topic": name, "partition": result.partition_id, "elected": result.error_code == ErrorCode.NONE}
+        for name, result in results
     ]
 
 
@@ -82,24 +86,24 @@ async def list_partitions(
 ) -> list[dict[str, Any]]:
     """Returns the partitions that meet all given conditions. Those of internal topics are last."""
     return [
-        row_of(each)
-        for each in sorted(await layout(cluster, *topics), key=attrgetter("internal"))
-        if not (under_replicated and len(each.in_sync) >= len(each.replicas))
-        and not (offline and each.leader >= 0)
-        and (broker is None or broker in each.replicas)
+        row_of(partition)
+        for partition in sorted(await layout(cluster, *topics), key=attrgetter("internal"))
+        if not (under_replicated and len(partition.in_sync) >= len(partition.replicas))
+        and not (offline and partition.leader >= 0)
+        and (broker is None or broker in partition.replicas)
     ]
 
 
 async def describe_partition(cluster: ClusterQueries, topic: str, partition: int) -> dict[str, Any]:
-    each = await placed_at(cluster, topic, partition)
+    place = await placed_at(cluster, topic, partition)
     start = end = None
-    if each.leader >= 0:
+    if place.leader >= 0:
         part = (topic, partition)
         start = (await offsets_at(cluster, [part], EARLIEST))[part]
         end = (await offsets_at(cluster, [part], LATEST))[part]
     alive = await cluster.brokers()
     replicas = []
-    for broker in each.replicas:
+    for broker in place.replicas:
         held = [
             (disk.path, kept.size, kept.lag)
             for disk in (await disks_of(cluster, broker) if broker in alive else [])
@@ -110,25 +114,25 @@ async def describe_partition(cluster: ClusterQueries, topic: str, partition: int
         replicas.append(
             {
                 "broker": broker,
-                "leader": broker == each.leader,
-                "in_sync": broker in each.in_sync,
+                "leader": broker == place.leader,
+                "in_sync": broker in place.in_sync,
                 "bytes": size,
                 "lag": lag,
                 "directory": path,
             }
         )
-    facts = {key: value for key, value in row_of(each).items() if key not in ("replicas", "in_sync")}
+    facts = {key: value for key, value in row_of(place).items() if key not in ("replicas", "in_sync")}
     return {**facts, "start": start, "end": end, "replicas": replicas}
 
 
 async def plan_move(cluster: ClusterQueries, topic: str, partition: int, to: Sequence[int]) -> list[dict[str, Any]]:
     """Returns the changes that a move would make."""
-    each = await placed_at(cluster, topic, partition)
+    place = await placed_at(cluster, topic, partition)
     alive = await cluster.brokers()
     missing = [broker for broker in to if broker not in alive]
     if missing:
         raise ClusterRefusedError(f"there is no active broker {', '.join(map(str, missing))}", NOT_FOUND)
-    return [_move_row(each, to)]
+    return [_move_row(place, to)]
 
 
 async def plan_replicas(cluster: ClusterQueries, topic: str, count: int) -> list[dict[str, Any]]:
@@ -138,23 +142,23 @@ async def plan_replicas(cluster: ClusterQueries, topic: str, count: int) -> list
     fewest replicas.
     """
     placed = await layout(cluster)
-    racks = {each.broker_id: each.rack for each in (await registered_brokers(cluster))[1] if not each.is_fenced}
+    racks = {broker.broker_id: broker.rack for broker in (await registered_brokers(cluster))[1] if not broker.is_fenced}
     if count > len(racks):
         raise ClusterRefusedError(f"{count} replicas need as many active brokers, and there are {len(racks)}", CONFLICT)
-    load = Counter(broker for each in placed for broker in each.replicas)
+    load = Counter(broker for partition in placed for broker in partition.replicas)
     rows = []
-    for each in (each for each in placed if each.topic == topic):
-        order = sorted(each.replicas, key=lambda broker: (broker != each.leader, broker not in each.in_sync))
-        target = [broker for broker in each.replicas if broker in order[:count]]
+    for place in (candidate for candidate in placed if candidate.topic == topic):
+        order = sorted(place.replicas, key=lambda broker: (broker != place.leader, broker not in place.in_sync))
+        target = [broker for broker in place.replicas if broker in order[:count]]
         while len(target) < count:
             used = {racks.get(broker) for broker in target}
             free = [broker for broker in racks if broker not in target]
             chosen = min(free, key=lambda broker: (racks[broker] in used, load[broker], broker))
             load[chosen] += 1
             target.append(chosen)
-        if target != list(each.replicas):
-            rows.append(_move_row(each, target))
-    if not any(each.topic == topic for each in placed):
+        if target != list(place.replicas):
+            rows.append(_move_row(place, target))
+    if not any(partition.topic == topic for partition in placed):
         raise ClusterRefusedError(f"there is no topic {topic}", NOT_FOUND)
     return rows
 
@@ -167,22 +171,22 @@ async def set_replicas(cluster: ClusterQueries, topic: str, count: int, *, execu
     return rows
 
 
-def _move_row(each: Placed, to: Sequence[int]) -> dict[str, Any]:
+def _move_row(place: Placed, to: Sequence[int]) -> dict[str, Any]:
     return {
-        "id": f"{each.topic}-{each.partition}",
-        "topic": each.topic,
-        "partition": each.partition,
-        "replicas": list(each.replicas),
+        "id": f"{place.topic}-{place.partition}",
+        "topic": place.topic,
+        "partition": place.partition,
+        "replicas": list(place.replicas),
         "target": list(to),
-        "adding": [broker for broker in to if broker not in each.replicas],
-        "removing": [broker for broker in each.replicas if broker not in to],
+        "adding": [broker for broker in to if broker not in place.replicas],
+        "removing": [broker for broker in place.replicas if broker not in to],
     }
 
 
 async def placed_at(cluster: ClusterQueries, topic: str, partition: int) -> Placed:
-    for each in await layout(cluster, topic):
-        if each.partition == partition:
-            return each
+    for place in await layout(cluster, topic):
+        if place.partition == partition:
+            return place
     raise ClusterRefusedError(f"{topic} has no partition {partition}", NOT_FOUND)
 
 

@@ -28,33 +28,33 @@ _PEER_LISTENER: Final = "PEER"
 
 async def quorum_state(cluster: ClusterQueries) -> tuple[DescribeQuorumResponsePartitionData, Sequence[Node]]:
     """Returns the state of the quorum, and its nodes."""
-    asked = DescribeQuorumRequestTopicData(topic_name=_TOPIC, partitions=[PartitionIndex(partition_index=0)])
-    answer = await cluster.ask(DescribeQuorumRequest(topics=[asked]), DescribeQuorumResponse)
+    requested = DescribeQuorumRequestTopicData(topic_name=_TOPIC, partitions=[PartitionIndex(partition_index=0)])
+    answer = await cluster.ask(DescribeQuorumRequest(topics=[requested]), DescribeQuorumResponse)
     must_succeed("quorum", answer)
-    (found,) = answer.topics[0].partitions
-    must_succeed("quorum", found)
-    return found, answer.nodes
+    (state,) = answer.topics[0].partitions
+    must_succeed("quorum", state)
+    return state, answer.nodes
 
 
 async def describe_quorum(cluster: ClusterQueries) -> dict[str, Any]:
-    found, nodes = await quorum_state(cluster)
+    state, nodes = await quorum_state(cluster)
     where = {node.node_id: _address_of(node) for node in nodes}
-    end = max((each.log_end_offset for each in found.current_voters), default=0)
+    end = max((voter.log_end_offset for voter in state.current_voters), default=0)
     return {
-        "leader": found.leader_id,
-        "epoch": found.leader_epoch,
-        "committed": found.high_watermark,
+        "leader": state.leader_id,
+        "epoch": state.leader_epoch,
+        "committed": state.high_watermark,
         "replicas": [
             {
-                "node": each.replica_id,
-                "directory": text_of(each.replica_directory_id),
-                "role": "leader" if each.replica_id == found.leader_id else role,
-                "end": each.log_end_offset,
-                "lag": end - each.log_end_offset if each.log_end_offset >= 0 else None,
-                "address": where.get(each.replica_id),
+                "node": replica.replica_id,
+                "directory": text_of(replica.replica_directory_id),
+                "role": "leader" if replica.replica_id == state.leader_id else role,
+                "end": replica.log_end_offset,
+                "lag": end - replica.log_end_offset if replica.log_end_offset >= 0 else None,
+                "address": where.get(replica.replica_id),
             }
-            for role, replicas in (("voter", found.current_voters), ("observer", found.observers))
-            for each in replicas
+            for role, replicas in (("voter", state.current_voters), ("observer", state.observers))
+            for replica in replicas
         ],
     }
 
@@ -90,5 +90,5 @@ async def _replica(cluster: ClusterQueries, node: int) -> dict[str, Any]:
 
 def _address_of(node: Node) -> str | None:
     """Returns the address for other nodes. On a Kafka cluster, returns the first address."""
-    found = [each for each in node.listeners if each.name == _PEER_LISTENER] or node.listeners[:1]
-    return f"{found[0].host}:{found[0].port}" if found else None
+    matching = [listener for listener in node.listeners if listener.name == _PEER_LISTENER] or node.listeners[:1]
+    return f"{matching[0].host}:{matching[0].port}" if matching else None

@@ -62,8 +62,8 @@ async def _begins(
     if begin.offset is not None:
         return {part: min(max(starts[part], begin.offset), ends[part]) for part in parts}
     if begin.timestamp is not None:
-        found = await offsets_at(cluster, parts, begin.timestamp)
-        return {part: found[part] if found[part] >= 0 else ends[part] for part in parts}
+        offsets = await offsets_at(cluster, parts, begin.timestamp)
+        return {part: offsets[part] if offsets[part] >= 0 else ends[part] for part in parts}
     return starts
 
 
@@ -92,7 +92,7 @@ class Reader:
             if self._stopped:
                 return
             moved = stuck = False
-            found = await fetch_of(
+            fetched = await fetch_of(
                 self._cluster,
                 {part: Leader(leaders[part]) for part in wanted},
                 self.position,
@@ -100,7 +100,7 @@ class Reader:
                 wait_ms=_WAIT_MS,
                 unless=(NoAnswerError,),
             )
-            for part, data in found.items():
+            for part, data in fetched.items():
                 if data.error_code in LED_ELSEWHERE:
                     stuck = True
                     continue
@@ -116,11 +116,11 @@ class Reader:
 
     async def take(self, most: int) -> list[tuple[Partition, Record]]:
         """Returns the next records, at most up to the present ends."""
-        found: list[tuple[Partition, Record]] = []
+        taken: list[tuple[Partition, Record]] = []
         async with aclosing(self.records(follow=False)) as records:
-            while len(found) < most and (one := await anext(records, None)) is not None:
-                found.append(one)
-        return found
+            while len(taken) < most and (entry := await anext(records, None)) is not None:
+                taken.append(entry)
+        return taken
 
     async def _leaders(self) -> dict[Partition, int]:
         """Waits for a broker if none can be reached: the only one may be restarting."""
@@ -168,7 +168,7 @@ def visible_records(
     view = memoryview(data.records or b"")
     for at, header in headers(view):
         if seen.sees(view, at, header):
-            yield from (each for each in records_of(view, at, limit) if each.offset >= begin)
+            yield from (record for record in records_of(view, at, limit) if record.offset >= begin)
 
 
 def next_offset(batches: Buffer | None, offset: int) -> int:

@@ -45,8 +45,8 @@ class RecordSchemas:
     async def newest(self, subject: str) -> tuple[Schema, dict[str, str]] | None:
         """Returns the schema and those that it refers to, or None if the registry does not have or tell them."""
         with suppress(SchemaError):
-            found = await self._registry.by_subject(subject)
-            return found, await self._schemas.references(found)
+            registered = await self._registry.by_subject(subject)
+            return registered, await self._schemas.references(registered)
         return None
 
     async def contents(self, topic: str, record: Record) -> dict[RecordPart, Content]:
@@ -73,17 +73,17 @@ class RecordSchemas:
             data = line.key if part is RecordPart.KEY else line.value
             if name is None or (data is None and not (content is not None and content.schema)):
                 continue
-            given = [content.json] if content is not None else list(_values(data or b""))
-            encoded = await self._encode(topic, part, given, name)
-            own = {each for each, _ in encoded.headers}
-            headers = (*(each for each in line.headers if each[0] not in own), *encoded.headers)
+            values = [content.json] if content is not None else list(_values(data or b""))
+            encoded = await self._encode(topic, part, values, name)
+            own = {header_name for header_name, _ in encoded.headers}
+            headers = (*(header for header in line.headers if header[0] not in own), *encoded.headers)
             line = replace(line, headers=headers, **{str(part): encoded.data})
         return line
 
-    async def _encode(self, topic: str, part: RecordPart, given: Sequence[Any], name: SchemaName) -> Any:
+    async def _encode(self, topic: str, part: RecordPart, values: Sequence[Any], name: SchemaName) -> Any:
         """Takes the first value that fits. Raises `SchemaError` with the reason of the first that does not."""
         problem: SchemaError | None = None
-        for value in given:
+        for value in values:
             try:
                 return await self._encoder.encode(topic, part, value, name)
             except RegistryError:
@@ -117,7 +117,7 @@ async def encoded(
                 try:
                     if schemas is not None:
                         line = await schemas.encode(topic, line, chosen)
-                    elif chosen or any(each.schema for each in line.contents.values()):
+                    elif chosen or any(content.schema for content in line.contents.values()):
                         raise SchemaError("the cluster keeps no schemas: name a registry by --schema-registry URL")
                 except SchemaError as problem:
                     if done:

@@ -81,11 +81,11 @@ class Writer:
         work = (self._write_to(partition, some, written) for partition, some in batches.items())
         refusal = next(filter(None, await asyncio.gather(*work, return_exceptions=True)), None)
         if isinstance(refusal, ClusterRefusedError) and refusal.code and written:
-            told = f"{refusal.reason}; other records were written"
-            raise ClusterRefusedError(told, PARTIAL, code=refusal.code, reason=told)
+            message = f"{refusal.reason}; other records were written"
+            raise ClusterRefusedError(message, PARTIAL, code=refusal.code, reason=message)
         if refusal is not None:
             raise refusal
-        return sorted(written, key=lambda each: (each.partition, each.offset))
+        return sorted(written, key=lambda record: (record.partition, record.offset))
 
     def _batches(self, lines: Sequence[RecordLine]) -> Mapping[int, list[tuple[list[int], bytearray]]]:
         """Returns the batches of each partition, with the places of their records."""
@@ -93,7 +93,7 @@ class Writer:
         anywhere = self._turn % count
         self._turn += 1
         now = self._cluster.now_ms()
-        found: defaultdict[int, list[tuple[int, Record]]] = defaultdict(list)
+        by_partition: defaultdict[int, list[tuple[int, Record]]] = defaultdict(list)
         for place, line in enumerate(lines):
             partition = line.partition
             if partition is None:
@@ -101,13 +101,13 @@ class Writer:
             if partition not in self._client.leaders:
                 raise NoPartitionError(f"{self._client.name} has no partition {partition}; the last one is {count - 1}")
             timestamp = now if line.timestamp is None else line.timestamp
-            found[partition].append((place, Record(0, timestamp, line.key, line.value, list(line.headers))))
+            by_partition[partition].append((place, Record(0, timestamp, line.key, line.value, list(line.headers))))
         return {
             partition: [
                 ([place for place, _ in batch], build_batch([record for _, record in batch], compression=self._codec))
                 for batch in _parts(records)
             ]
-            for partition, records in found.items()
+            for partition, records in by_partition.items()
         }
 
     async def _write_to(
@@ -116,9 +116,9 @@ class Writer:
         """Adds each batch to `written` as soon as the leader has it, because a later one may fail."""
         seconds = self._cluster.timeout_ms / 1000
         for places, batch in batches:
-            found = await self._client.produce(partition, batch, seconds=seconds, patience=seconds)
-            must_succeed(f"{self._client.name}-{partition}", found)
-            written.append(Written(partition, found.base_offset, places))
+            response = await self._client.produce(partition, batch, seconds=seconds, patience=seconds)
+            must_succeed(f"{self._client.name}-{partition}", response)
+            written.append(Written(partition, response.base_offset, places))
 
 
 def _parts(records: Sequence[tuple[int, Record]]) -> Iterator[list[tuple[int, Record]]]:

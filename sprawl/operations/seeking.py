@@ -66,11 +66,11 @@ async def plan_seek(
     coordinator = await cluster.coordinator(group)
     if share:
         starts = (await share_offsets(cluster, coordinator, [group])).get(group, {})
-        places = {part: one.start_offset for part, one in starts.items() if one.start_offset >= 0}
+        places = {part: start.start_offset for part, start in starts.items() if start.start_offset >= 0}
         own_topics = {topic for topic, _ in starts}
     else:
         commits = (await committed(cluster, coordinator, [group])).get(group, {})
-        places = {part: one.committed_offset for part, one in commits.items()}
+        places = {part: commit.committed_offset for part, commit in commits.items()}
         own_topics = {topic for topic, _ in commits}
     if aim.each is not None:
         parts = sorted(aim.each)
@@ -83,12 +83,12 @@ async def plan_seek(
     if not parts:
         raise ClusterRefusedError(f"group {group} has no offsets yet: name the topics", NOT_FOUND)
     begins, ends = await offsets_at(cluster, parts, EARLIEST), await offsets_at(cluster, parts, LATEST)
-    found = {} if aim.timestamp is None else await offsets_at(cluster, parts, aim.timestamp)
+    at_time = {} if aim.timestamp is None else await offsets_at(cluster, parts, aim.timestamp)
     rows = []
     for part in parts:
         now = places.get(part)
         if aim.timestamp is not None:
-            wanted = found[part] if found[part] >= 0 else ends[part]  # nothing is as young: its end
+            wanted = at_time[part] if at_time[part] >= 0 else ends[part]  # nothing is as young: its end
         elif aim.offset is not None:
             wanted = aim.offset
         elif aim.each is not None:
@@ -115,11 +115,11 @@ async def named_partitions(cluster: ClusterQueries, topics: Sequence[str]) -> li
     wanted: dict[str, set[int] | None] = {}
     for text in topics:
         name, colon, indexes = text.partition(":")
-        if colon and not all(each.isdecimal() for each in indexes.split(",")):
+        if colon and not all(index.isdecimal() for index in indexes.split(",")):
             raise ClusterRefusedError(
                 f"{text}: partitions are numbers with commas between them, such as {name}:0,2", USAGE
             )
-        wanted[name] = {int(each) for each in indexes.split(",")} if colon else None
+        wanted[name] = {int(index) for index in indexes.split(",")} if colon else None
     there = sorted(await leaders_of(cluster, wanted))
     for name, some in wanted.items():
         missing = sorted(index for index in some or () if (name, index) not in there)
@@ -136,11 +136,11 @@ async def seek(cluster: ClusterQueries, group: str, rows: Sequence[Mapping[str, 
     if share:
         answer = await cluster.ask(_start_offsets(group, offsets), AlterShareGroupOffsetsResponse, coordinator)
         must_succeed(f"share group {group}", answer)
-        results = [(topic.topic_name, one) for topic in answer.responses for one in topic.partitions]
+        results = [(topic.topic_name, partition) for topic in answer.responses for partition in topic.partitions]
     else:
         done = await cluster.ask(commit_request(group, offsets), OffsetCommitResponse, coordinator, version=_VERSION)
-        results = [(topic.name, one) for topic in done.topics for one in topic.partitions]
-    must_all_succeed((f"{topic}-{one.partition_index}", one) for topic, one in results)
+        results = [(topic.name, partition) for topic in done.topics for partition in topic.partitions]
+    must_all_succeed((f"{topic}-{result.partition_index}", result) for topic, result in results)
 
 
 def commit_request(group: str, offsets: Mapping[Partition, int]) -> OffsetCommitRequest:
@@ -168,7 +168,9 @@ async def forget(cluster: ClusterQueries, group: str, parts: Sequence[Partition]
     request = OffsetDeleteRequest(group_id=group, topics=topics)
     answer = await cluster.ask(request, OffsetDeleteResponse, await cluster.coordinator(group))
     must_succeed(f"group {group}", answer)
-    return {(topic.name, one.partition_index): one for topic in answer.topics for one in topic.partitions}
+    return {
+        (topic.name, partition.partition_index): partition for topic in answer.topics for partition in topic.partitions
+    }
 
 
 async def forget_topics(
@@ -180,12 +182,12 @@ async def forget_topics(
     parts = [] if share else await named_partitions(cluster, topics)
     for group in groups:
         if share:
-            asked = [DeleteShareGroupOffsetsRequestTopic(topic_name=name) for name in topics]
-            request = DeleteShareGroupOffsetsRequest(group_id=group, topics=asked)
+            requested = [DeleteShareGroupOffsetsRequestTopic(topic_name=name) for name in topics]
+            request = DeleteShareGroupOffsetsRequest(group_id=group, topics=requested)
             answer = await cluster.ask(request, DeleteShareGroupOffsetsResponse, await cluster.coordinator(group))
             must_succeed(f"share group {group}", answer)
-            results += [(f"share group {group}, {one.topic_name}", one) for one in answer.responses]
+            results += [(f"share group {group}, {response.topic_name}", response) for response in answer.responses]
         else:
             done = await forget(cluster, group, parts)
-            results += [(f"group {group}, {topic}-{index}", one) for (topic, index), one in done.items()]
+            results += [(f"group {group}, {topic}-{index}", result) for (topic, index), result in done.items()]
     must_all_succeed(results)

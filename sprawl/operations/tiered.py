@@ -28,13 +28,13 @@ async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None =
     """Unknown offsets are None. `placed`: the layout of partitions, if the caller has it."""
     if placed is None:
         placed = await layout(cluster)
-    settings = await topic_settings(cluster, {each.topic for each in placed}, (ENABLED,))
-    tiered = [each for each in placed if settings.get(each.topic, {}).get(ENABLED) == "true"]
+    settings = await topic_settings(cluster, {partition.topic for partition in placed}, (ENABLED,))
+    tiered = [partition for partition in placed if settings.get(partition.topic, {}).get(ENABLED) == "true"]
     start, copied, local, end = await asyncio.gather(
         *(known_offsets(cluster, leaders(tiered), at) for at in (EARLIEST, LATEST_TIERED, EARLIEST_LOCAL, LATEST))
     )
     rows = []
-    for part in sorted((each.topic, each.partition) for each in tiered):
+    for part in sorted((place.topic, place.partition) for place in tiered):
         begins, on_disk, last = start.get(part), local.get(part), copied.get(part, -1)
         rows.append(
             {
@@ -53,29 +53,29 @@ async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None =
 
 async def describe_with_places(cluster: HttpQueries, name: str) -> dict[str, Any]:
     """Describes a topic. Adds its table and the use of the object store if a broker tells them over HTTP."""
-    found = await describe_topic(cluster, name)
-    if has_table(found):
+    description = await describe_topic(cluster, name)
+    if has_table(description):
         table = await _answer_of(cluster, f"/v1/topics/{quote(name, safe='')}/table")
         if table is not None:
-            rest = {each["field"]: each["values"] for each in table["rest"] or ()}
-            found["table"] = {**{part: table[part] for part in ("location", "rows", "files")}, "rest": rest}
-    if not is_diskless(found):
-        return found
-    leaders = {(found["name"], each["id"]): each["leader"] for each in found["partitions"]}
+            rest = {column["field"]: column["values"] for column in table["rest"] or ()}
+            description["table"] = {**{part: table[part] for part in ("location", "rows", "files")}, "rest": rest}
+    if not is_diskless(description):
+        return description
+    leaders = {(description["name"], row["id"]): row["leader"] for row in description["partitions"]}
     start, tiered, end = await asyncio.gather(
         *(known_offsets(cluster, leaders, at) for at in (EARLIEST, LATEST_TIERED, LATEST))
     )
     partitions = []
-    for each in found["partitions"]:
-        part = found["name"], each["id"]
+    for partition in description["partitions"]:
+        part = description["name"], partition["id"]
         first, last = start.get(part), end.get(part)
         in_segments = max(tiered.get(part, -1) + 1, first or 0)
         in_journal = None if last is None else last - in_segments
         partitions.append(
-            {**each, "start": first, "in_segments_to": in_segments, "in_journal": in_journal, "end": last}
+            {**partition, "start": first, "in_segments_to": in_segments, "in_journal": in_journal, "end": last}
         )
     used = await _answer_of(cluster, "/v1/node/store")
-    rest = {name: value for name, value in found.items() if name != "partitions"}
+    rest = {name: value for name, value in description.items() if name != "partitions"}
     return {**rest, **({} if used is None else {"store": used}), "partitions": partitions}
 
 

@@ -44,7 +44,7 @@ async def _uses_another(cluster: ClusterQueries) -> bool:
         resource_type=KINDS["broker"], resource_name=str(broker), configuration_keys=["sprawl.schema.registry.url"]
     )
     answer = await cluster.ask(DescribeConfigsRequest(resources=[wanted]), DescribeConfigsResponse, broker)
-    return any(each.config_source != DEFAULT for each in answer.results[0].configs)
+    return any(config.config_source != DEFAULT for config in answer.results[0].configs)
 
 
 class NodesRegistry:
@@ -58,13 +58,13 @@ class NodesRegistry:
     async def get(self, target: str) -> HttpAnswer:
         """Raises `OSError`."""
         try:
-            found = await self._cluster.http("GET", f"/v1/schema-registry{target}")
+            answer = await self._cluster.http("GET", f"/v1/schema-registry{target}")
         except ClusterRefusedError as problem:
             status = {NOT_FOUND: 404, DENIED: 403}.get(problem.exit_code)
             if status is None:
                 raise OSError(str(problem)) from None
             return HttpAnswer(status, b"")
-        return HttpAnswer(200, json.dumps(found).encode())
+        return HttpAnswer(200, json.dumps(answer).encode())
 
 
 class TopicRegistry:

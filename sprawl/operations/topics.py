@@ -87,7 +87,7 @@ async def delete_topics(cluster: ClusterQueries, names: Sequence[str]) -> None:
         timeout_ms=cluster.timeout_ms,
     )
     answer = await cluster.ask(request, DeleteTopicsResponse)
-    must_all_succeed((one.name or "?", one) for one in answer.responses)
+    must_all_succeed((response.name or "?", response) for response in answer.responses)
 
 
 async def add_partitions(cluster: ClusterQueries, topic: str, count: int, *, only_check: bool) -> None:
@@ -142,5 +142,9 @@ async def _delete_records(cluster: ClusterQueries, topic: str, rows: list[dict[s
             topics=[DeleteRecordsTopic(name=topic, partitions=parts)], timeout_ms=cluster.timeout_ms
         )
         answer = await cluster.ask(request, DeleteRecordsResponse, broker)
-        results += [(f"{topic}-{one.partition_index}", one) for found in answer.topics for one in found.partitions]
+        results += [
+            (f"{topic}-{partition.partition_index}", partition)
+            for result_topic in answer.topics
+            for partition in result_topic.partitions
+        ]
     must_all_succeed(results)

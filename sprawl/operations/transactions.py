@@ -49,12 +49,12 @@ async def list_transactions(cluster: ClusterQueries, *states: str) -> list[dict[
         must_succeed(f"broker {broker}", answer)
         rows += [
             {
-                "id": each.transactional_id,
-                "state": each.transaction_state,
-                "producer": each.producer_id,
+                "id": state.transactional_id,
+                "state": state.transaction_state,
+                "producer": state.producer_id,
                 "coordinator": broker,
             }
-            for each in answer.transaction_states
+            for state in answer.transaction_states
         ]
     return sorted(rows, key=lambda row: str(row["id"]))
 
@@ -62,20 +62,20 @@ async def list_transactions(cluster: ClusterQueries, *states: str) -> list[dict[
 async def describe_transaction(cluster: ClusterQueries, name: str) -> dict[str, Any]:
     coordinator = await cluster.coordinator_of_transaction(name)
     request = DescribeTransactionsRequest(transactional_ids=[name])
-    (found,) = (await cluster.ask(request, DescribeTransactionsResponse, coordinator)).transaction_states
-    must_succeed(f"transaction {name}", found)
-    begun = found.transaction_start_time_ms
+    (state,) = (await cluster.ask(request, DescribeTransactionsResponse, coordinator)).transaction_states
+    must_succeed(f"transaction {name}", state)
+    begun = state.transaction_start_time_ms
     return {
         "id": name,
-        "state": found.transaction_state,
+        "state": state.transaction_state,
         "coordinator": coordinator,
-        "producer": found.producer_id,
-        "epoch": found.producer_epoch,
-        "timeout_ms": found.transaction_timeout_ms,
+        "producer": state.producer_id,
+        "epoch": state.producer_epoch,
+        "timeout_ms": state.transaction_timeout_ms,
         "open_for_ms": max(0, cluster.now_ms() - begun) if begun >= 0 else None,
         "partitions": [
             {"id": f"{topic.topic}-{index}", "topic": topic.topic, "partition": index}
-            for topic in sorted(found.topics, key=lambda each: each.topic)
+            for topic in sorted(state.topics, key=lambda written: written.topic)
             for index in sorted(topic.partitions)
         ],
     }
@@ -83,18 +83,20 @@ async def describe_transaction(cluster: ClusterQueries, name: str) -> dict[str, 
 
 async def abort(cluster: ClusterQueries, name: str, *, execute: bool) -> dict[str, Any]:
     """Aborts the open transaction of this id, which fences its producer. Returns the transaction."""
-    found = await describe_transaction(cluster, name)
-    if found["state"] not in _OPEN:
-        raise ClusterRefusedError(f"transaction {name} is not open: {found['state']}", CONFLICT)
+    transaction = await describe_transaction(cluster, name)
+    if transaction["state"] not in _OPEN:
+        raise ClusterRefusedError(f"transaction {name} is not open: {transaction['state']}", CONFLICT)
     if not execute:
-        return found
-    request = InitProducerIdRequest(transactional_id=name, transaction_timeout_ms=min(found["timeout_ms"], _SHORT_MS))
+        return transaction
+    request = InitProducerIdRequest(
+        transactional_id=name, transaction_timeout_ms=min(transaction["timeout_ms"], _SHORT_MS)
+    )
     tries = max(1, int(cluster.timeout_ms / 1000 / _AGAIN_AFTER))
     while True:
-        answer = await cluster.ask(request, InitProducerIdResponse, found["coordinator"])
+        answer = await cluster.ask(request, InitProducerIdResponse, transaction["coordinator"])
         tries -= 1
         if not answer.error_code:
-            return found
+            return transaction
         if answer.error_code != ErrorCode.CONCURRENT_TRANSACTIONS or tries <= 0:
             raise ClusterRefusedError.of(f"transaction {name}", answer.error_code, None)
         await sleep(_AGAIN_AFTER)  # the markers are being written
@@ -103,20 +105,20 @@ async def abort(cluster: ClusterQueries, name: str, *, execute: bool) -> dict[st
 async def list_producers(cluster: ClusterQueries, topic: str, partition: int) -> list[dict[str, Any]]:
     """Returns the producers that a partition's leader remembers."""
     leader = await _leader(cluster, topic, partition)
-    asked = TopicPartitionIndexes(name=topic, partition_indexes=[partition])
-    answer = await cluster.ask(DescribeProducersRequest(topics=[asked]), DescribeProducersResponse, leader)
-    (found,) = answer.topics[0].partitions
-    must_succeed(f"{topic}-{partition}", found)
+    requested = TopicPartitionIndexes(name=topic, partition_indexes=[partition])
+    answer = await cluster.ask(DescribeProducersRequest(topics=[requested]), DescribeProducersResponse, leader)
+    (state,) = answer.topics[0].partitions
+    must_succeed(f"{topic}-{partition}", state)
     return [
         {
-            "id": each.producer_id,
-            "epoch": each.producer_epoch,
-            "last_sequence": each.last_sequence,
-            "last_timestamp": each.last_timestamp,
-            "open_since_offset": None if each.current_txn_start_offset < 0 else each.current_txn_start_offset,
-            "coordinator_epoch": each.coordinator_epoch,
+            "id": producer.producer_id,
+            "epoch": producer.producer_epoch,
+            "last_sequence": producer.last_sequence,
+            "last_timestamp": producer.last_timestamp,
+            "open_since_offset": None if producer.current_txn_start_offset < 0 else producer.current_txn_start_offset,
+            "coordinator_epoch": producer.coordinator_epoch,
         }
-        for each in sorted(found.active_producers, key=lambda each: each.producer_id)
+        for producer in sorted(state.active_producers, key=lambda each: each.producer_id)
     ]
 
 
@@ -137,8 +139,10 @@ async def hanging(cluster: ClusterQueries, topics: Sequence[str], idle_ms: int) 
                 led[each.leader_id][topic.name or ""].append(each.partition_index)
     found: list[dict[str, Any]] = []
     for leader, partitions in led.items():
-        asked = [TopicPartitionIndexes(name=name, partition_indexes=each) for name, each in partitions.items()]
-        answer = await cluster.ask(DescribeProducersRequest(topics=asked), DescribeProducersResponse, leader)
+        requested = [
+            TopicPartitionIndexes(name=name, partition_indexes=indexes) for name, indexes in partitions.items()
+        ]
+        answer = await cluster.ask(DescribeProducersRequest(topics=requested), DescribeProducersResponse, leader)
         found += [
             {
                 "topic": topic.name,
@@ -168,8 +172,10 @@ async def _known_partitions(cluster: ClusterQueries, producers: Collection[int])
         names = [each.transactional_id for each in listed.transaction_states]
         if names:
             request = DescribeTransactionsRequest(transactional_ids=names)
-            for each in (await cluster.ask(request, DescribeTransactionsResponse, broker)).transaction_states:
-                known |= {(each.producer_id, topic.topic, index) for topic in each.topics for index in topic.partitions}
+            for state in (await cluster.ask(request, DescribeTransactionsResponse, broker)).transaction_states:
+                known |= {
+                    (state.producer_id, topic.topic, index) for topic in state.topics for index in topic.partitions
+                }
     return known
 
 
@@ -178,8 +184,8 @@ async def abort_at(
 ) -> dict[str, Any]:
     """Aborts the transaction that has been open in a partition since this offset. Returns its producer."""
     rows = await list_producers(cluster, topic, partition)
-    found = next((row for row in rows if row["open_since_offset"] == offset), None)
-    if found is None:
+    producer = next((row for row in rows if row["open_since_offset"] == offset), None)
+    if producer is None:
         there = ", ".join(str(row["open_since_offset"]) for row in rows if row["open_since_offset"] is not None)
         raise ClusterRefusedError(
             f"{topic}-{partition} has no transaction open since offset {offset}; there are: {there or 'none'}",
@@ -187,17 +193,17 @@ async def abort_at(
         )
     if execute:
         marker = WritableTxnMarker(
-            producer_id=found["id"],
-            producer_epoch=found["epoch"],
+            producer_id=producer["id"],
+            producer_epoch=producer["epoch"],
             transaction_result=False,
             topics=[TopicPartitionIndexes(name=topic, partition_indexes=[partition])],
-            coordinator_epoch=max(0, found["coordinator_epoch"]),  # none is known before the first marker
+            coordinator_epoch=max(0, producer["coordinator_epoch"]),  # none is known before the first marker
         )
         leader = await _leader(cluster, topic, partition)
         answer = await cluster.ask(WriteTxnMarkersRequest(markers=[marker]), WriteTxnMarkersResponse, leader)
         (result,) = answer.markers[0].topics[0].partitions
         must_succeed(f"{topic}-{partition}", result)
-    return found
+    return producer
 
 
 async def _leader(cluster: ClusterQueries, topic: str, partition: int) -> int:

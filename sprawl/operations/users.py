@@ -30,25 +30,25 @@ from sprawl_protocol.messages import (
     UserName,
 )
 
-MECHANISMS: Final = {each.sasl_name: each for each in ScramMechanism}
+MECHANISMS: Final = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
 _SALT_BYTES: Final = 24
 
 
 async def list_users(cluster: ClusterQueries, *names: str) -> list[dict[str, Any]]:
     """Returns these users, or all. Leaves out missing ones."""
-    asked = [UserName(name=name) for name in names] or None
-    answer = await cluster.ask(DescribeUserScramCredentialsRequest(users=asked), DescribeUserScramCredentialsResponse)
+    users = [UserName(name=name) for name in names] or None
+    answer = await cluster.ask(DescribeUserScramCredentialsRequest(users=users), DescribeUserScramCredentialsResponse)
     must_succeed("users", answer)
     spelled = {int(number): name for name, number in MECHANISMS.items()}
     rows = []
-    for each in sorted(answer.results, key=lambda each: each.user):
-        if each.error_code == ErrorCode.RESOURCE_NOT_FOUND:
+    for result in sorted(answer.results, key=lambda each: each.user):
+        if result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
             continue
-        must_succeed(f"user {each.user}", each)
-        infos = sorted(each.credential_infos, key=lambda info: info.mechanism)
+        must_succeed(f"user {result.user}", result)
+        infos = sorted(result.credential_infos, key=lambda info: info.mechanism)
         rows.append(
             {
-                "name": each.user,
+                "name": result.user,
                 "mechanisms": [spelled.get(info.mechanism, str(info.mechanism)) for info in infos],
                 "iterations": [info.iterations for info in infos],
             }
@@ -90,7 +90,7 @@ async def delete_users(cluster: ClusterQueries, names: list[str]) -> None:
 
 async def _alter(cluster: ClusterQueries, request: AlterUserScramCredentialsRequest) -> None:
     answer = await cluster.ask(request, AlterUserScramCredentialsResponse)
-    must_all_succeed((f"user {each.user}", each) for each in answer.results)
+    must_all_succeed((f"user {result.user}", result) for result in answer.results)
 
 
 LIMITS: Final = (

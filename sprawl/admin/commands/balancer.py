@@ -129,16 +129,16 @@ def _shown(moves: list[dict[str, Any]], output: Output | None) -> list[dict[str,
         return moves
     return [
         {
-            "time": utc(each["time"]),
-            "partition": f"{each['topic']}-{each['partition']}",
-            "what": each["what"],
-            "from": each["from"],
-            "to": each["to"],
-            "foreseen": _parts(each["foreseen"]),
-            "came": _parts(each["came"]),
-            "reason": each["reason"],
+            "time": utc(move["time"]),
+            "partition": f"{move['topic']}-{move['partition']}",
+            "what": move["what"],
+            "from": move["from"],
+            "to": move["to"],
+            "foreseen": _parts(move["foreseen"]),
+            "came": _parts(move["came"]),
+            "reason": move["reason"],
         }
-        for each in moves
+        for move in moves
     ]
 
 

@@ -66,7 +66,7 @@ def cluster_doctor(
     if chosen(output) is Output.TABLE:
         _show(findings)
     else:
-        show_rows([asdict(each) for each in findings], output)
+        show_rows([asdict(finding) for finding in findings], output)
     if not is_well(findings, bad, checks):
         raise typer.Exit(UNHEALTHY)
 

@@ -175,15 +175,15 @@ def group_rebalances(
     if for_people(output):
         rows = [
             {
-                "id": each["id"],
-                "began": utc(each["began"]),
-                "took": "-" if each["took_ms"] is None else lasted(each["took_ms"]),
-                "outcome": each["outcome"],
-                "members": each["members"],
-                "change": change(each),
-                "reason": each["reason"],
+                "id": row["id"],
+                "began": utc(row["began"]),
+                "took": "-" if row["took_ms"] is None else lasted(row["took_ms"]),
+                "outcome": row["outcome"],
+                "members": row["members"],
+                "change": change(row),
+                "reason": row["reason"],
             }
-            for each in rows
+            for row in rows
         ]
     show_rows(rows, output)
 
@@ -207,18 +207,18 @@ def share_deliveries(
     """
     if waiting:
         rows = ask(where, "GET", f"/v1/groups/{quote(group, safe='')}/waiting?limit={limit}")
-        show_rows([waiting_row(each) for each in rows] if for_people(output) else rows, output)
+        show_rows([waiting_row(row) for row in rows] if for_people(output) else rows, output)
         return
     rows = ask(where, "GET", f"/v1/groups/{quote(group, safe='')}/deliveries")
     if for_people(output):
         rows = [
             {
-                "topic": each["topic"],
-                "partition": each["partition"],
-                "locked": each["locked"],
-                "oldest": age_text(each["oldest_lock_seconds"]) or "-",
-                "deliveries": counts_text(each["deliveries"]) or "-",
+                "topic": row["topic"],
+                "partition": row["partition"],
+                "locked": row["locked"],
+                "oldest": age_text(row["oldest_lock_seconds"]) or "-",
+                "deliveries": counts_text(row["deliveries"]) or "-",
             }
-            for each in rows
+            for row in rows
         ]
     show_rows(rows, output)

@@ -90,9 +90,9 @@ def topic_import(
     some = numbers_in(",".join(partitions or ()), "partitions are numbers: --partitions 0,1")
     try:
         found = look_into(directories, frozenset(topics or ()), frozenset(some))
-        if to is not None and len({each.topic for each in found.partitions}) > 1:
+        if to is not None and len({partition.topic for partition in found.partitions}) > 1:
             fail("--to needs a single topic, but there are several: choose one with --topic.", USAGE)
-        size = sum(each.size for each in found.partitions)
+        size = sum(partition.size for partition in found.partitions)
         with byte_progress("checking", size) as update:
             sources = examined(found.partitions, request, lambda size: update(advance=size))
         offsets = offsets_in(directories)

@@ -84,7 +84,7 @@ def partition_segments(where: NodeTarget, topic: Topic, partition: Partition, ou
     path = f"/v1/topics/{quote(topic, safe='')}/partitions/{partition}/segments"
     rows = ask(where, "GET", path)
     if for_people(output):
-        rows = [{**each, "newest": utc(each["newest"])} for each in rows]
+        rows = [{**row, "newest": utc(row["newest"])} for row in rows]
     show_rows(rows, output)
 
 

@@ -182,7 +182,7 @@ def _body(client: RegistryClient, file: str, kind: str | None, references: list[
         fail(f"{file}: {problem}", USAGE)
     if not text.strip():
         fail(f"{file} is empty", USAGE)
-    found = [_reference(client, each) for each in references]
+    found = [_reference(client, reference) for reference in references]
     named = {each["name"] for each in found}
     if chosen == "PROTOBUF":
         for name in _IMPORT.findall(text):
@@ -210,7 +210,9 @@ def _verdict(client: RegistryClient, subject: str, version: str, body: dict[str,
             fail(str(problem), problem.exit_code)
         answer = {"is_compatible": True}  # the subject is new
     messages = answer.get("messages") or []
-    reasons = [each for each in messages if "description:" in each] or messages  # others repeat schemas and settings
+    reasons = [
+        message for message in messages if "description:" in message
+    ] or messages  # others repeat schemas and settings
     return {"compatible": answer["is_compatible"], "reasons": list(map(_in_words, reasons))}
 
 

@@ -94,7 +94,7 @@ async def _url(session: Session) -> str:
 
 def _summary(url: str, report: BucketReport) -> dict[str, Any]:
     backup = report.backup
-    names = {each.id: each.name for each in backup.cluster.topics}
+    names = {topic.id: topic.name for topic in backup.cluster.topics}
     return {
         "url": url,
         "cluster_id": backup.cluster_id,
@@ -109,15 +109,15 @@ def _summary(url: str, report: BucketReport) -> dict[str, Any]:
         "healthy": not report.findings,
         "findings": [
             {
-                "object": each.object,
-                "trouble": each.trouble.value,
+                "object": finding.object,
+                "trouble": finding.trouble.value,
                 "partition": None
-                if each.partition is None
-                else f"{names.get(each.partition[0], each.partition[0])}-{each.partition[1]}",
-                "first_offset": each.start if each.start >= 0 else None,
-                "last_offset": each.end - 1 if each.start >= 0 else None,
-                "what": each.what,
+                if finding.partition is None
+                else f"{names.get(finding.partition[0], finding.partition[0])}-{finding.partition[1]}",
+                "first_offset": finding.start if finding.start >= 0 else None,
+                "last_offset": finding.end - 1 if finding.start >= 0 else None,
+                "what": finding.what,
             }
-            for each in report.findings
+            for finding in report.findings
         ],
     }

@@ -51,7 +51,7 @@ def main(words: Sequence[str]) -> None:
             what = f"config for {kind} {name}" if name else "default config for brokers in the cluster"
             return [f"Completed updating {what}."]
         names = await _names(session, kind) if name is None else [name]
-        return [line for each in names for line in await _described(session, kind, each, everything=given.all)]
+        return [line for name in names for line in await _described(session, kind, name, everything=given.all)]
 
     for line in run(target_of(given), work):
         typer.echo(line)

@@ -68,7 +68,7 @@ def target_of(given: argparse.Namespace, more: Mapping[str, str] | None = None) 
     with wrong_usage(BadSettings):
         settings = client_settings({**settings_file(given), **(more or {})})
     addresses: Sequence[str] = given.bootstrap_server.split(",")
-    return Target(tuple(each.strip() for each in addresses), _TIMEOUT, settings.tls, settings.credentials)
+    return Target(tuple(address.strip() for address in addresses), _TIMEOUT, settings.tls, settings.credentials)
 
 
 def columns(widths: Mapping[str, int], rows: Sequence[Sequence[object]]) -> list[str]:

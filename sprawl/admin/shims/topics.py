@@ -127,9 +127,9 @@ def described(topic: dict[str, Any]) -> list[str]:
         f"Topic: {name}\tTopicId: {spelled}\tPartitionCount: {len(parts)}\tReplicationFactor: {width}"
         f"\tConfigs: {settings}",
         *(
-            f"\tTopic: {name}\tPartition: {each['id']}\tLeader: {'none' if each['leader'] < 0 else each['leader']}"
-            f"\tReplicas: {_joined(each['replicas'])}\tIsr: {_joined(each['in_sync'])}"
-            for each in parts
+            f"\tTopic: {name}\tPartition: {part['id']}\tLeader: {'none' if part['leader'] < 0 else part['leader']}"
+            f"\tReplicas: {_joined(part['replicas'])}\tIsr: {_joined(part['in_sync'])}"
+            for part in parts
         ),
     ]
 
