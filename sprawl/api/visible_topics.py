@@ -101,7 +101,7 @@ class VisibleTopics:
         if self._duties is None or self._duties[0] is not topics:
             leaders: Counter[int] = Counter()
             replicas: Counter[int] = Counter()
-            async for partition in in_turns(partition for topic in topics.values() for partition in topic.partitions):
+            async for partition in in_turns(part for image in topics.values() for part in image.partitions):
                 leaders[partition.leader] += 1
                 replicas.update(partition.replicas)
             self._duties = topics, BrokerDuties(leaders, replicas)

@@ -220,7 +220,7 @@ class LinkOrders:
             answer = await source.metadata(topics, with_rights=True)
         for topic in answer.topics:
             if not topic.error_code and (lacks := missing_rights(topic, source.settings)):
-                step = "Grant these rights there, or leave the topic out with topics.exclude."
+                step = "Grant these permissions there, or leave the topic out with topics.exclude."
                 raise ApiError(ErrorCode.POLICY_VIOLATION, f"{topic.name}: {lacks}. {step}")
 
     async def _refresh(self, fields: Mapping[str, Any]) -> Rows:

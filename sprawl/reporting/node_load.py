@@ -17,7 +17,7 @@ _CLIENTS_SHOWN: Final = 10
 _SMALL_BATCH_BYTES: Final = 8192
 """Half of Java's `batch.size`. A larger batch gains little from more time."""
 _SECONDS_PER_BYTE: Final = 2.2e-9
-"""CPU time for records in large batches (docs/inside/benchmarks.md)."""
+"""CPU time for records in large batches."""
 _NOTABLE_PART: Final = 0.1
 """Part of the node's CPU time from which small batches are worth the advice. The estimate is rough, and low."""
 _STARVED_PART: Final = 0.5

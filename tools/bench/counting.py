@@ -1,8 +1,7 @@
 """Measures the cost of counting requests: `python -m tools.bench.counting`.
 
 Passes the same Produce request through a handler that does nothing, with and without the counting, and repeats the
-additions of a partition. Prints the least of many rounds, as a share of a whole one-record request
-(docs/inside/benchmarks.md).
+additions of a partition. Prints the least of many rounds, as a share of a whole one-record request.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from sprawl_protocol.messages import ProduceRequest
 
 ROUNDS, CALLS = 60, 20_000
 REQUEST_US = 80.0
-"""CPU of the broker for a one-record request: docs/inside/benchmarks.md, 0.08 s for 1,000."""
+"""CPU of the broker for a one-record request, as `tools.bench.versus_kafka` measures it."""
 
 
 class Counts:

@@ -55,8 +55,9 @@ class PulseView(View):
 def _health(placed: Sequence[Placed], controller: int, brokers: int) -> Note:
     offline = sum(each.leader < 0 for each in placed)
     thin = sum(len(each.in_sync) < len(each.replicas) for each in placed)
-    topics = len({each.topic for each in placed})
-    told = f"brokers {brokers}, topics {topics:,}, partitions {len(placed):,}"
+    own = [partition for partition in placed if not partition.internal]
+    topics = len({partition.topic for partition in own})
+    told = f"brokers {brokers}, topics {topics:,}, partitions {len(own):,}"
     if controller < 0:
         return Note("health", f"no controller; {told}", Tone.BAD)
     if offline:
