@@ -28,7 +28,7 @@ from sprawl.handlers.read_scheduler import ReadScheduler
 from sprawl.handlers.request_timeouts import RequestTimeouts
 from sprawl.handlers.served_by import PartitionLeaders
 from sprawl.handlers.transactional_produce import TransactionalProduce
-from sprawl.partitions.append import ProducerChecks, check_import, check_produce
+from sprawl.partitions.append import ProducerChecks, TopicSettings, check_import, check_produce
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.transaction_verification import TransactionGuard
 from sprawl.partitions.waiting import Appended
@@ -121,10 +121,13 @@ class ProduceHandlers(ApiHandlers):
         guard: TransactionGuard | None = None,
         pass_on: PassOn = lambda *_: None,
         traffic: ProducerTraffic | None = None,
+        settings_of: TopicSettings = lambda _: None,
     ) -> None:
         """`hints` adds new leaders to responses. `certain` returns True if no other node can lead this node's
         partitions by now. `read_scheduler` learns of waiting producers. `in_thread` runs long functions. `guard`
-        asks transaction coordinators. `pass_on` gets the batches for mirrors. `traffic` counts what clients send."""
+        asks transaction coordinators. `pass_on` gets the batches for mirrors. `traffic` counts what clients send.
+        `settings_of` finds the targets of delay topics."""
+        self._settings_of = settings_of
         self._router = router
         self._authorizer = authorizer
         self._checks_access = not isinstance(authorizer, AllowAll)
@@ -207,7 +210,7 @@ class ProduceHandlers(ApiHandlers):
                         imported = check_import(data.records, partition)
                         appended = partition.append_imported(*((yield imported) if callable(imported) else imported))
                     else:
-                        checked = check_produce(data.records, partition, version, now_ms, checks)
+                        checked = check_produce(data.records, partition, version, now_ms, checks, self._settings_of)
                         batch, header = (yield checked) if callable(checked) else checked
                         records += header.record_count
                         size += header.size

@@ -211,6 +211,7 @@ class RecordsFeature(NodeFeature):
                 guard,
                 pass_on,
                 node.producer_traffic,
+                lambda name: node.settings.log_config(node.image(), name) if name in node.image().topics else None,
             ),
         )
 

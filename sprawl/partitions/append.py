@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final, NoReturn
 
 from sprawl.config.topics import TopicConfig
-from sprawl.partitions.delayed_records import check_delays
+from sprawl.partitions.delayed_records import check_delays, check_deliverable
 from sprawl.partitions.partition import Partition
 from sprawl_protocol.batches import CODEC_MASK, CONTROL, TRANSACTIONAL
 from sprawl_protocol.compression import Codec
@@ -40,6 +40,8 @@ from sprawl_protocol.records import (
 
 Checked = tuple[memoryview, BatchHeader]
 Imported = tuple[memoryview, list[tuple[int, BatchHeader]]]
+TopicSettings = Callable[[str], TopicConfig | None]
+"""Returns the settings of a topic; None if it does not exist."""
 
 _ZSTD_SINCE_PRODUCE = 7
 _FEW: Final = 32
@@ -55,7 +57,12 @@ _LIKE: Final = 50
 
 
 def check_produce(
-    records: Buffer | None, partition: Partition, produce_version: int, now_ms: int, checks: ProducerChecks
+    records: Buffer | None,
+    partition: Partition,
+    produce_version: int,
+    now_ms: int,
+    checks: ProducerChecks,
+    settings_of: TopicSettings = lambda _: None,
 ) -> Checked | Callable[[], Checked]:
     """Returns the batch, or the rest of the check for a thread. `checks` are those of the producer's connection."""
     if not records:
@@ -73,13 +80,17 @@ def check_produce(
     batch = memoryview(records)
     if batch.readonly:
         batch = memoryview(bytearray(batch))
+    if config.sprawl_deliver_to:
+        content = _small_content(batch, header, config, checks) if header.size <= _SMALL else None
+        check = partial(_check_delayed, batch, header, partition, now_ms, checks, settings_of(config.sprawl_deliver_to))
+        return partial(check, None) if content is None else check(content)
     due = checks.due()
     is_tiny = header.record_count <= _FEW and (not codec or header.size <= _TINY)
     if is_tiny or due:
         content = _small_content(batch, header, config, checks)
         if content is not None:
             return _check_records(batch, header, partition, now_ms, checks, content)
-    if not (must_look_inside(header, config, now_ms) or config.sprawl_deliver_to or (due and checks.is_new)):
+    if not (must_look_inside(header, config, now_ms) or (due and checks.is_new)):
         return batch, header
     if not (is_tiny or due) and (content := _small_content(batch, header, config, checks)) is not None:
         return _check_records(batch, header, partition, now_ms, checks, content)
@@ -96,9 +107,8 @@ def _check_records(
 ) -> Checked:
     """Returns the batch as it is to be stored. `content`: its records, if they are decompressed. Raises `ApiError`."""
     config, sent_timestamp = partition.log.config, header.max_timestamp
-    check = _check_delayed if config.sprawl_deliver_to else check_records
     try:
-        stored, header = check(batch, header, config, now_ms, content)
+        stored, header = check_records(batch, header, config, now_ms, content)
     except ApiError:
         checks.failed()
         raise
@@ -110,17 +120,26 @@ def _check_records(
 
 
 def _check_delayed(
-    view: memoryview, header: BatchHeader, config: TopicConfig, now_ms: int, content: memoryview | None = None
-) -> tuple[memoryview, BatchHeader]:
-    """Does the same as `check_records` for a delay topic. Raises `ApiError`."""
-    stored = check_records(view, header, config, now_ms, content)
+    batch: memoryview,
+    header: BatchHeader,
+    partition: Partition,
+    now_ms: int,
+    checks: ProducerChecks,
+    target: TopicConfig | None,
+    content: memoryview | None,
+) -> Checked:
+    """Does the same for a delay topic. `target` is None while the target is deleted. Raises `ApiError`."""
+    config = partition.log.config
+    stored, stored_header = _check_records(batch, header, partition, now_ms, checks, content)
     if content is None:
         try:
-            content = content_of(view, 0, header, limit_of(config))
+            content = content_of(batch, 0, header, limit_of(config))
         except ProtocolError as problem:  # all that `check_records` lets through
             raise ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{problem}: send smaller batches") from None
     check_delays(content, header, config.sprawl_deliver_after_ms)
-    return stored
+    if target is not None:
+        check_deliverable(content, stored_header, config.sprawl_deliver_to, target)
+    return stored, stored_header
 
 
 def _small_content(

@@ -1,4 +1,4 @@
-"""Reads when the records of a delay topic are due.
+"""Reads when the records of a delay topic are due, and refuses records that could not be delivered as wished.
 
 The last header `deliverAt` or `deliverAfter` of a record decides: milliseconds since 1970, or since the record's
 timestamp. So an application may send a record that it received again, with a new header behind the old one. Records
@@ -15,11 +15,14 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from sprawl.config.delays import LONGEST_DELAY_MS
+from sprawl.config.topics import TopicConfig
+from sprawl_protocol.batches import pack_batch
+from sprawl_protocol.compression import Codec, compress
 from sprawl_protocol.contents import read_varint
-from sprawl_protocol.errors import ErrorCode, ProtocolError
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.primitives import Buffer
-from sprawl_protocol.produced import RecordsRefused
-from sprawl_protocol.records import BatchHeader, read_record_headers, varint
+from sprawl_protocol.produced import RecordsRefused, check_records, limit_of
+from sprawl_protocol.records import BatchHeader, read_header, read_record_headers, varint
 
 AT: Final = "deliverAt"
 AFTER: Final = "deliverAfter"
@@ -35,6 +38,8 @@ _USUAL_DIGITS: Final = 13
 _ZERO: Final = ord("0")
 _ONLY_AT: Final = b"\x02\x12deliverAt" + bytes((2 * _USUAL_DIGITS,))
 """Headers of a record that has only this one, up to its value."""
+_FIRST_RECORD: Final = bytes(3)
+"""Attributes, time and offset of the first record of a batch."""
 _REFUSED_SINCE: Final = varint(len(REFUSED)) + REFUSED.encode() + varint(_USUAL_DIGITS)
 _RETRY_AT: Final = varint(len(AT)) + AT.encode() + varint(_USUAL_DIGITS)
 POSTPONEMENT_BYTES: Final = len(_REFUSED_SINCE) + len(_RETRY_AT) + 2 * _USUAL_DIGITS
@@ -155,6 +160,53 @@ def check_delays(content: Buffer, header: BatchHeader, after_ms: int) -> None:
             wrong.append(index)
     if wrong:
         raise RecordsRefused(ErrorCode.INVALID_RECORD, reason, tuple(wrong))
+
+
+def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: TopicConfig) -> None:
+    """Raises `RecordsRefused` if the topic `name` would refuse the copy of a producer's record."""
+    harmless_bytes = min(target.max_batch_bytes, limit_of(target)) // 2
+    if not target.compacts and len(content) <= harmless_bytes:
+        return
+    content = bytes(content)
+    refusals: dict[int, ApiError] = {}
+    for index, (_, _, key_at, headers_at, end) in enumerate(_places(content, header)):
+        lacks_key = target.compacts and read_varint(content, key_at)[0] < 0
+        if not lacks_key and end - key_at <= harmless_bytes:
+            continue
+        headers, _ = read_record_headers(memoryview(content), headers_at, end)
+        if header.is_transactional and any(header_name in (MOVED, REFUSED) for header_name, _ in headers):
+            continue  # the copier appends again what was taken before
+        if lacks_key:
+            refusals[index] = ApiError(ErrorCode.INVALID_RECORD, "it is compacted, so give every record a key")
+        elif not _fits(content[key_at:end], Codec(header.codec_number), target):
+            reason = f"the record has {end - key_at} bytes, and batches there may have {target.max_batch_bytes}"
+            refusals[index] = ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{reason}: raise its max.message.bytes")
+    if refusals:
+        first = min(refusals)
+        message = f"record {first} of the batch could not be delivered to {name}: {refusals[first].message}"
+        raise RecordsRefused(refusals[first].code, message, tuple(refusals))
+
+
+def _fits(record: bytes, codec: Codec, target: TopicConfig) -> bool:
+    """Returns whether the target takes the size of a batch with this record alone, as sent and as it would store it."""
+    content = varint(len(record) + len(_FIRST_RECORD)) + _FIRST_RECORD + record
+    batch = pack_batch(
+        compress(codec, content) if codec else content,
+        base_offset=0,
+        leader_epoch=-1,
+        attributes=codec,
+        last_offset_delta=0,
+        base_timestamp=0,
+        max_timestamp=0,
+        producer_id=-1,
+        producer_epoch=-1,
+        base_sequence=-1,
+        record_count=1,
+    )
+    if len(batch) > target.max_batch_bytes or (codec and len(content) > limit_of(target)):
+        return False
+    stored, _ = check_records(memoryview(batch), read_header(batch), target, 0, memoryview(content))
+    return len(stored) <= target.max_batch_bytes
 
 
 def _due_time(content: bytes, headers_at: int, end: int, timestamp: int, after_ms: int) -> int:

@@ -112,6 +112,7 @@ async def test_wrong_requests_say_what_is_wrong(tmp_path: Path) -> None:
         assert (status, "no receipt of this cluster" in problem["detail"]) == (400, True)
         assert (await api.ask("POST", ACKNOWLEDGE, {"accept": ["x"], "reject": ["x"]}))[0] == 400
         assert (await api.ask("POST", RECEIVE, {"topics": ["nowhere"]}))[0] == 404
+        assert (await api.ask("POST", "/v1/groups/sprawl-delays-x/receive", {"topics": ["orders"]}))[0] in (400, 403)
         await api.world.coordinated("billing")
         await api.world.commit("billing", "orders", 0)
         status, problem = await api.ask("POST", "/v1/groups/billing/receive", {"topics": ["orders"]})

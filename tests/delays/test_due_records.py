@@ -15,6 +15,7 @@ from sprawl.delays.copy_producer import CopyProducer
 from sprawl.operations.record_reading import visible_records
 from sprawl.reporting.conditions import delivery_late
 from sprawl.wire.client import ClientError
+from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     PartitionData,
@@ -214,6 +215,38 @@ async def test_a_record_that_the_target_has_come_to_refuse_holds_back_no_other(
         copies = await uncommitted(api)
         assert [copy.value for copy in copies] == [b"before", b"behind", record[1]]
         assert copies[2].headers == [("deliverAt", b"%d" % FAR)]
+
+
+@pytest.mark.parametrize(
+    ("settings", "record", "codec", "code"),
+    [
+        ({"cleanup.policy": "compact"}, (None, b"v"), Codec.NONE, ErrorCode.INVALID_RECORD),
+        ({"max.message.bytes": "1000"}, (b"k", bytes(1000)), Codec.NONE, ErrorCode.MESSAGE_TOO_LARGE),
+        ({"max.message.bytes": "1000"}, (b"k", bytes(900)), Codec.NONE, ErrorCode.NONE),
+        ({"max.message.bytes": "1000"}, (b"k", bytes(100_000)), Codec.ZSTD, ErrorCode.NONE),
+        (
+            {"max.message.bytes": "1000", "compression.type": "uncompressed"},
+            (b"k", bytes(100_000)),
+            Codec.ZSTD,
+            ErrorCode.MESSAGE_TOO_LARGE,
+        ),
+    ],
+    ids=["no key", "too large", "fits", "fits compressed", "too large as stored"],
+)
+async def test_a_delay_topic_takes_only_what_its_target_takes(
+    tmp_path: Path, settings: dict[str, str], record: tuple[bytes | None, bytes], codec: Codec, code: ErrorCode
+) -> None:
+    async with delaying(tmp_path) as api:
+        await alter_target(api, settings)
+        now_ms = api.world.runtime.clock.wall_ms()
+        batch = build_batch([Record(0, now_ms, b"k", b"good"), Record(1, now_ms, *record)], compression=codec)
+        answer = await produce(api, batch)
+        assert answer.error_code == code
+        if code:
+            assert "record 1 of the batch could not be delivered to orders" in answer.error_message
+            assert [error.batch_index for error in answer.record_errors] == [1]
+        else:
+            assert len(await delivered(api, 2)) == 2
 
 
 async def test_many_small_records_fit_a_target_with_small_batches(tmp_path: Path) -> None:
