@@ -10,9 +10,11 @@ from asyncio.tasks import sleep
 from collections.abc import Callable
 from typing import Any, Final
 
+from sprawl.operations import drain_obstacles
 from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.configs import alter_settings, describe_settings, setting_of
+from sprawl.operations.configs import alter_settings, describe_settings
 from sprawl.operations.disks import disks_of
+from sprawl.operations.drain_obstacles import WEIGHT
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.operations.layout import Placed, layout, led_by, replicas_on
 from sprawl.operations.listings import list_brokers, registered_brokers
@@ -23,7 +25,6 @@ from sprawl_protocol.messages import (
     UnregisterBrokerResponse,
 )
 
-WEIGHT: Final = "sprawl.weight"
 _LOOK_EVERY: Final = 0.5
 _STALLED_LOOKS: Final = 20
 """Looks without progress, after which the reason is looked for."""
@@ -81,10 +82,8 @@ async def drain(cluster: ClusterQueries, broker: int, watch: Callable[[int, int,
 
 async def _obstacle(cluster: ClusterQueries, broker: int, placed: list[Placed]) -> str:
     """The drain goes on even if its user may not see the disks."""
-    from sprawl.operations.drain_obstacles import obstacle_of
-
     try:
-        return await obstacle_of(cluster, broker, placed)
+        return await drain_obstacles.obstacle_of(cluster, broker, placed)
     except ClusterRefusedError as problem:
         return f"no replica moves, and the reason cannot be read: {problem}"
 
@@ -103,10 +102,6 @@ async def check_drain(cluster: ClusterQueries, broker: int) -> list[Placed]:
             f"there are {others} active brokers. Add a broker, or reduce the replicas of the topic first"
         )
     return placed
-
-
-async def is_drained(cluster: ClusterQueries, broker: int) -> bool:
-    return float(await setting_of(cluster, "broker", broker, WEIGHT) or 1) == 0
 
 
 async def resume(cluster: ClusterQueries, broker: int) -> None:

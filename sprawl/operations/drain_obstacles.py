@@ -8,15 +8,20 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
-from sprawl.operations.brokers import is_drained
 from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.configs import setting_of
 from sprawl.operations.disks import Disk, disks_of
 from sprawl.operations.layout import Placed
 from sprawl.operations.listings import registered_brokers
 from sprawl.operations.partitions import moves
 from sprawl.routing.healing_service import SPARE, NodeDisk, ReplicaCopy, without_room
 
+WEIGHT: Final = "sprawl.weight"
 _MB: Final = 1_000_000
+
+
+async def is_drained(cluster: ClusterQueries, broker: int) -> bool:
+    return float(await setting_of(cluster, "broker", broker, WEIGHT) or 1) == 0
 
 
 async def obstacle_of(cluster: ClusterQueries, broker: int, placed: Sequence[Placed]) -> str:

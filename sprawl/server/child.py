@@ -10,7 +10,10 @@ import os
 import sys
 from typing import Final
 
+from sprawl.config.loading import Loaded
+from sprawl.config.members import taken_over
 from sprawl.runtime import collector
+from sprawl.server.process import run
 
 _STDIN: Final = 0
 
@@ -18,10 +21,6 @@ _STDIN: Final = 0
 def main() -> int:
     """Runs the node and returns its exit code."""
     collector.expect_growth()
-    from sprawl.config.loading import Loaded
-    from sprawl.config.members import taken_over
-    from sprawl.server.process import run
-
     line = b""  # read without a buffer, because the end of the pipe is awaited on the descriptor itself
     while not line.endswith(b"\n") and (piece := os.read(_STDIN, 65536)):
         line += piece

@@ -12,7 +12,9 @@ from sprawl.admin.errors import fail, wrong_usage
 from sprawl.admin.options import LOCAL, Bootstrap, Http, Timeout, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.which_cluster import cluster_name
+from sprawl.config.listeners import is_loopback
 from sprawl.operations.errors import USAGE
+from sprawl.runtime import collector
 
 MORE: Final = ("sql",)
 """Modules with further commands that have no verb."""
@@ -49,7 +51,6 @@ def tui(
         fail("the screens need a terminal; `sprawl-admin --help` lists the commands.", USAGE)
     from sprawl.admin.tui.app import AdminApp
     from sprawl.admin.tui.command_line import view_of
-    from sprawl.runtime import collector
 
     where = target(bootstrap, timeout, http)
     first = " ".join(screen or ["pulse"])
@@ -63,8 +64,6 @@ def tui(
 
 def _serve(address: str) -> None:
     """Serves the page to this machine only, because it asks for no login."""
-    from sprawl.config.listeners import is_loopback
-
     host, _, port = address.rpartition(":")
     if not port.isdecimal() or not is_loopback(host.strip("[]")):
         fail(

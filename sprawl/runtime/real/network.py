@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, TypeVar
 
 from sprawl.runtime.interface import Datagram, ListeningSocket
+from sprawl.runtime.real import datagrams
 from sprawl.runtime.real.file_parts import SendfileTransport
 
 log = logging.getLogger(__name__)
@@ -65,8 +66,6 @@ class RealNetwork:
         return frozenset(str(address[0]) for *_, address in found)
 
     async def datagram(self, host: str, port: int) -> Datagram:
-        from sprawl.runtime.real import datagrams  # only a node that gossips needs asyncio-dgram
-
         return await datagrams.bind(host, port)
 
 

@@ -22,6 +22,7 @@ from sprawl.runtime.real.directories import RealFileSystem
 from sprawl.runtime.real.kernel_syncs import KernelSyncs
 from sprawl.runtime.real.network import RealNetwork
 from sprawl.runtime.real.threads import WorkThreads
+from sprawl.runtime.real.worker import WorkerProcess
 
 if TYPE_CHECKING:
     from sprawl.runtime.real.keyvalue import StoreMemory
@@ -95,8 +96,6 @@ class RealRuntime:
                 await child.wait()
 
     async def start_worker(self, function: str, memory_bytes: int) -> Worker:
-        from sprawl.runtime.real.worker import WorkerProcess
-
         return await WorkerProcess.start(function, memory_bytes)
 
     def close(self) -> None:

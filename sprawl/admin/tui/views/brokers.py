@@ -10,7 +10,8 @@ from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View,
 from sprawl.admin.tui.views.loads import LoadView
 from sprawl.admin.tui.views.partitions import PartitionsView
 from sprawl.admin.tui.views.topics import ConfigsView
-from sprawl.operations.brokers import check_drain, drain, is_drained, resume, unregister
+from sprawl.operations.brokers import check_drain, drain, resume, unregister
+from sprawl.operations.drain_obstacles import is_drained
 from sprawl.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.operations.listings import list_brokers
 
