@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from confluent_kafka import KafkaError, Message, Producer
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from typer.testing import CliRunner
 
 from compat_tests.admin.test_import import read
@@ -54,3 +54,43 @@ def test_producers_write_through_a_link(kafka: KafkaServer, start_broker: StartB
     producer.flush(60)
     assert [each.code() for each in refused] == [KafkaError.POLICY_VIOLATION]
     producer.abort_transaction(60)
+
+
+def test_kafka_stores_no_batch_of_the_way_back_behind_a_refused_one(
+    kafka: KafkaServer, start_broker: StartBroker
+) -> None:
+    """The way back relies on Kafka to close the connection after a refusal with acks=0."""
+    admin = AdminClient({"bootstrap.servers": kafka.bootstrap})
+    admin.create_topics([NewTopic("returned", 1, 1)])["returned"].result(60)
+    bootstrap = start_broker({"sprawl.follow": kafka.bootstrap}).bootstrap
+
+    def link(*words: str) -> bool:
+        return CliRunner().invoke(cli.app, ["link", *words, "-b", bootstrap]).exit_code == 0
+
+    def limit_batches(size: int) -> None:
+        entry = ConfigEntry("max.message.bytes", str(size), incremental_operation=AlterConfigOpType.SET)
+        topic = ConfigResource("topic", "returned", incremental_configs=[entry])
+        admin.incremental_alter_configs([topic])[topic].result(60)
+        until(lambda: admin.describe_configs([topic])[topic].result(60)["max.message.bytes"].value == str(size))
+
+    def records_at(address: str) -> list[tuple[int, bytes]]:
+        return [(record[0], record[3]) for record in read(address, "returned", 0)[1]]
+
+    until(lambda: "returned" in topics_of(bootstrap))
+    assert link("alter", "source", "--set", "writes=forward", "--set", "topics.include=returned")
+    until(lambda: link("promote", "source", "--topics", "returned", "--quiet", "0", "--yes"))
+    limit_batches(1000)
+    assert link("pause", "source")
+    for number in range(20):  # each producer has another id, so that Kafka sees no gap in a sequence
+        producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
+        producer.produce("returned", b"%d" % number * (2000 if number == 10 else 1))
+        assert producer.flush(60) == 0
+    assert link("resume", "source")
+
+    def describe() -> str:
+        return CliRunner().invoke(cli.app, ["link", "describe", "source", "-o", "json", "-b", bootstrap]).output
+
+    until(lambda: "MESSAGE_TOO_LARGE" in describe())
+    assert records_at(kafka.bootstrap) == records_at(bootstrap)[:10]
+    limit_batches(100_000)
+    until(lambda: records_at(kafka.bootstrap) == records_at(bootstrap))
