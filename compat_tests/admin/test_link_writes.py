@@ -81,9 +81,9 @@ def test_kafka_stores_no_batch_of_the_way_back_behind_a_refused_one(
     until(lambda: link("promote", "source", "--topics", "returned", "--quiet", "0", "--yes"))
     limit_batches(1000)
     assert link("pause", "source")
-    for number in range(20):  # each producer has another id, so that Kafka sees no gap in a sequence
+    for number in range(6):  # each producer has another id, so that Kafka sees no gap in a sequence
         producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
-        producer.produce("returned", b"%d" % number * (2000 if number == 10 else 1))
+        producer.produce("returned", b"%d" % number * (2000 if number == 2 else 1))
         assert producer.flush(60) == 0
     assert link("resume", "source")
 
@@ -91,6 +91,6 @@ def test_kafka_stores_no_batch_of_the_way_back_behind_a_refused_one(
         return CliRunner().invoke(cli.app, ["link", "describe", "source", "-o", "json", "-b", bootstrap]).output
 
     until(lambda: "MESSAGE_TOO_LARGE" in describe())
-    assert records_at(kafka.bootstrap) == records_at(bootstrap)[:10]
+    assert records_at(kafka.bootstrap) == records_at(bootstrap)[:2]
     limit_batches(100_000)
     until(lambda: records_at(kafka.bootstrap) == records_at(bootstrap))

@@ -176,7 +176,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "records of the link {{ $labels.link }} have been missing on {{ $labels.instance }} for {{ $value }} s: see sprawl-admin link describe"
+          summary: "records of the link {{ $labels.link }} have been missing for {{ $value }} s, on {{ $labels.instance }} or on its way back: see sprawl-admin link describe"
       - alert: SprawlLinkStopped
         expr: sprawl_link_stopped > 0
         for: 0s

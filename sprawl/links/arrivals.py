@@ -38,10 +38,10 @@ class Arrivals:
         if passed and passed[-1][1] == first:
             passed[-1] = passed[-1][0], behind
             return
-        at = bisect_left(passed, (first, behind))
-        if (at < len(passed) and passed[at][0] <= first) or (at and passed[at - 1][1] > first):
+        index = bisect_left(passed, (first, behind))
+        if (index < len(passed) and passed[index][0] <= first) or (index and passed[index - 1][1] > first):
             return  # a repeated batch
-        passed.insert(at, (first, behind))
+        passed.insert(index, (first, behind))
         oldest = self._ends[0][1] if self._ends else 0
         while passed and passed[0][1] <= oldest:
             del passed[0]
@@ -53,13 +53,14 @@ class Arrivals:
         seconds = min(now - self._ends[0][0] - 1, _MINUTE) if self._ends else 0
         if seconds < 2 * _UNANSWERED:
             return None
-        end = next(at for time, at in reversed(self._ends) if time <= now - _UNANSWERED)
+        end = next(offset for time, offset in reversed(self._ends) if time <= now - _UNANSWERED)
         return (self.direct(seconds, end, now) or 0) / (seconds - _UNANSWERED)
 
     def direct(self, seconds: float, end: int, now: float) -> int | None:
-        """Returns the number of other records before offset `end` that came in the last seconds; None if this is
-        unknown, because the partition has not been watched for so long."""
-        start = next((at for time, at in reversed(self._ends) if time <= now - seconds), None)
+        """Returns the number of other records before offset `end` that came in the last `seconds`.
+
+        Returns None if the partition has not been watched for so long."""
+        start = next((offset for time, offset in reversed(self._ends) if time <= now - seconds), None)
         if start is None:
             return None
         passed = sum(max(min(behind, end) - max(first, start), 0) for first, behind in self._passed)

@@ -187,7 +187,7 @@ class LinksFeature(NodeFeature):
             settings["bootstrap.servers"] = ",".join(config.sprawl_follow)
         return settings
 
-    async def _order(self, requester: Requester, given: Mapping[str, Any]) -> Any:
+    async def _order(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
         """Raises `ApiError`."""
         node = self._node
         if self._orders is None:
@@ -206,7 +206,7 @@ class LinksFeature(NodeFeature):
                 self._metadata.audit.done,
                 lambda: sorted(number for number, version in node.versions().items() if version.startswith("0.1.")),
             )
-        return await self._orders.do(requester, given)
+        return await self._orders.do(requester, fields)
 
     async def _verify(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
         """Raises `ApiError`."""
@@ -247,13 +247,13 @@ class LinksFeature(NodeFeature):
                 raise
             log.warning("only an event names a gap of a mirror, because the controller is older: %s", refusal)
 
-    async def _progress(self, requester: Requester, given: Mapping[str, Any]) -> dict[str, Any]:
+    async def _progress(self, requester: Requester, fields: Mapping[str, Any]) -> dict[str, Any]:
         """Raises `ApiError`."""
         check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, CLUSTER)
         mirrors = self.service
         if mirrors is None:
             return {"partitions": [], "written_back": [], "groups": []}
-        return await mirrors.progress(str(given["link_name"]))
+        return await mirrors.progress(str(fields["link_name"]))
 
     async def _answer_node(self, requester: Requester, fields: Mapping[str, Any]) -> list[Any]:
         """Raises `ApiError`."""
@@ -289,10 +289,10 @@ class LinksFeature(NodeFeature):
             self._asking.remove((node, lane))
         return answer
 
-    async def _ask(self, order: str, **given: Any) -> Any:
+    async def _ask(self, order: str, **fields: Any) -> Any:
         """Asks the controller as this node. Raises `ApiError`, `ClientError`."""
         me = Principal(NODE, str(self._node.identity.node_id))
-        return await ask_controller(self._metadata.controller_client, me, "", ORDERS, order=order, **given)
+        return await ask_controller(self._metadata.controller_client, me, "", ORDERS, order=order, **fields)
 
     async def _raise_epochs(self, least: Mapping[TopicIdPartition, int]) -> None:
         """Raises `ApiError`, `ClientError`."""

@@ -272,12 +272,12 @@ def table_late(readings: Readings) -> Iterator[ActiveCondition]:
 
 
 def link_lagging(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds if records of another cluster have been missing here for long."""
+    """Holds if records of another cluster have been missing for long, here or on the way back."""
     for link, seconds in readings.link_lags.items():
         if seconds > _LATE_LINK_SECONDS:
             text = (
-                f"records of the link {link} have been missing here for {seconds:.0f} s: `sprawl-admin link describe "
-                f"{link}` shows the reason"
+                f"records of the link {link} have been missing for {seconds:.0f} s, here or on the way back: "
+                f"`sprawl-admin link describe {link}` shows the reason"
             )
             yield ActiveCondition(link, seconds, text)
 

@@ -137,6 +137,14 @@ def test_no_batch_is_sent_after_its_request_has_timed_out() -> None:
     assert script.codes(script.queue.expire(31)) == [(1, ErrorCode.LEADER_NOT_AVAILABLE)]
 
 
+def test_a_queue_is_full_until_its_batches_are_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sprawl.links.writes.forward_queue.MOST_WAITING_BYTES", 3000)
+    script = Script(PLAIN, PLAIN, PLAIN)
+    assert script.queue.is_full
+    script.send()
+    assert not script.queue.is_full
+
+
 def test_closing_answers_every_batch() -> None:
     script = flowing(7, 7, 7, 7)
     script.send(2)

@@ -365,7 +365,7 @@ MUTANTS: Final = (
         "sprawl.links.writes.forward_queue:ForwardQueue._end_attempt",
         "reverse=True",
         "reverse=False",
-        world={**_MOVES, "seconds": 20, "round_trip": 0.1, "ambush": "slow_source"},
+        world={**_MOVES, "seconds": 20, "round_trip": 0.1, "ambush": "lost_connections"},
     ),
     Mutant(
         "producers-unknown-after-the-way-back",

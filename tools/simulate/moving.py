@@ -34,7 +34,7 @@ from tools.simulate.links import (
 from tools.simulate.moving_consumers import MovingApplication, MovingShareGroup
 from tools.simulated_runtime import SimulatedRuntime
 
-AMBUSHES: Final = ("lagging_follower", "isolated_leader", "slow_source", "distant_source")
+AMBUSHES: Final = ("lagging_follower", "isolated_leader", "slow_source", "distant_source", "lost_connections")
 CONSUMERS: Final = {"share": MovingShareGroup, "transactions": MovingApplication}
 _QUIET: Final = 3
 """Seconds for which no producer may have written to the source directly."""
@@ -192,6 +192,16 @@ class SimulatedMove:
         yield
         for each in links:
             each.jitter = world.links.default.jitter
+
+    @asynccontextmanager
+    async def _lost_connections(self) -> AsyncIterator[None]:
+        """The connections between the clusters end again and again, with batches and answers in flight."""
+        world = self._copy.world
+        for moment in (0.0, self._rng.uniform(0.8, 1), self._rng.uniform(1.6, 2), self._rng.uniform(2, 2.5)):
+            for there, here in product(names_of(self._source), names_of(self._copy)):
+                world.at(world.now + moment, partial(world.network.reset_connections, there, here))
+        await asyncio.sleep(2)
+        yield
 
     async def _leader(
         self, cluster: SimulatedCluster, links: ClientLinks

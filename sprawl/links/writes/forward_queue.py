@@ -40,6 +40,9 @@ NOT_TAKEN: Final = frozenset(
 """Errors after which the batch can be sent again, because the source has not taken it."""
 _UNCERTAIN: Final = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
 _MOST_PRODUCERS: Final = 1000
+MOST_WAITING_BYTES: Final = 256 * 1024 * 1024
+"""Limit for producers with acks=0, which wait for no answer. The node's memory for requests slows the others down."""
+_BYTES_BESIDE_BATCH: Final = 1000
 
 
 @dataclass(slots=True, eq=False)
@@ -47,8 +50,8 @@ class QueuedBatch:
     header: BatchHeader
     deadline: float
     """Time from which the batch is no longer sent, because its producer has given up."""
-    number: int = 0
-    """Position in the order of arrival."""
+    position: int = 0
+    """Bytes of all earlier batches of its queue."""
     attempts: int = 0
     may_be_there: bool = False
     """True if the source may have taken an earlier attempt."""
@@ -83,7 +86,7 @@ class ForwardQueue(Generic[B]):
         """True if the latest answer was a success."""
         self._confirmed: set[tuple[int, int]] = set()
         """Ids and epochs of producers whose sequence numbers the source checks."""
-        self._added = 0
+        self._added_bytes = 0
         self.progress_at = 0.0
         """Time of the latest success, or of the first batch after a rest."""
         self.problem = ""
@@ -92,6 +95,10 @@ class ForwardQueue(Generic[B]):
     @property
     def is_empty(self) -> bool:
         return not self.waiting and not self.in_flight
+
+    @property
+    def is_full(self) -> bool:
+        return bool(self.waiting) and self._added_bytes - self.waiting[0].position >= MOST_WAITING_BYTES
 
     @property
     def has_unanswered(self) -> bool:
@@ -110,7 +117,8 @@ class ForwardQueue(Generic[B]):
     def add(self, batch: B, now: float) -> None:
         if self.is_empty:
             self.progress_at = now
-        batch.number = self._added = self._added + 1
+        batch.position = self._added_bytes
+        self._added_bytes += batch.header.size + _BYTES_BESIDE_BATCH
         self.waiting.append(batch)
 
     def may_send(self, *, held: bool) -> bool:
@@ -183,7 +191,7 @@ class ForwardQueue(Generic[B]):
     def _end_attempt(self, batch: B) -> None:
         self.in_flight.remove(batch)
         if self._to_repeat and not self.in_flight:
-            self.waiting.extendleft(sorted(self._to_repeat, key=attrgetter("number"), reverse=True))
+            self.waiting.extendleft(sorted(self._to_repeat, key=attrgetter("position"), reverse=True))
             self._to_repeat.clear()
 
     # -- giving up --------------------------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from sprawl.links.writes.forward_queue import BatchRefusal, ForwardQueue, QueuedBatch
+from sprawl.links.writes.forward_queue import MOST_WAITING_BYTES, BatchRefusal, ForwardQueue, QueuedBatch
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import Appended, Commit
 from sprawl.quorum.image import TopicIdPartition
@@ -86,15 +86,20 @@ class MirrorWrites:
         return bool(self.confirmed) or any(queue.has_unanswered for queue in self.queues.values())
 
     def add(self, sender: Sender, batch: ForwardedBatch) -> ForwardQueue[ForwardedBatch]:
-        """Returns the batch's queue. Raises `ApiError` if the batch would overtake an earlier one of its producer."""
+        """Returns the batch's queue. Raises `ApiError` if that is full, or if the batch would overtake another."""
         now = self._clock.monotonic()
+        queue = self.queues.get(sender)
+        if queue is not None and queue.is_full:
+            why = f"{self.partition}: {MOST_WAITING_BYTES >> 20} MB of this producer wait for the source: slow down"
+            refusal = ApiError(ErrorCode.LEADER_NOT_AVAILABLE, why)
+            self.partition.rejected.note(batch.header, refusal, now)
+            raise refusal
         if batch.is_idempotent:
             rejected = self.partition.rejected
             find = rejected.reason_before if self._knows(batch.header.producer_id) else rejected.reason_for_first
             if (reason := find(batch.header, now)) is not None and reason.code.retriable:
                 raise ApiError(reason.code, f"an earlier batch of this producer is missing: {reason.message}")
             rejected.passed_on(batch.header)
-        queue = self.queues.get(sender)
         if queue is None:
             queue = self.queues[sender] = ForwardQueue()
         queue.add(batch, now)
