@@ -22,6 +22,7 @@ from sprawl.operations.disks import Disk
 from sprawl.operations.doctor import Facts, diagnose
 from sprawl.operations.incidents import incidents_of
 from sprawl.operations.layout import Placed
+from sprawl.operations.loads import load_row
 from sprawl.reporting.alerts import Alerts, Readings
 from sprawl.reporting.conditions import built_in
 from sprawl.testing import Cluster
@@ -726,3 +727,14 @@ def test_the_buttons_of_a_link_lead_through_a_move(page: Browser, node: str, ask
             page.click("dialog button.primary:enabled", verb)
         page.shows("Delete the link once", "Promoted, and written back")
         ask("DELETE", "/v1/links/old")
+
+
+def test_the_load_names_costly_clients_and_unknown_brokers(page: Browser) -> None:
+    cluster = PretendedCluster()
+    known, *_ = cluster.ask("/v1/load")
+    known["clients"][0]["client_id"] = HOSTILE
+    cluster.answers["/v1/load"] = lambda: [known, load_row(2, None, is_silent=True)]
+    with served(cluster) as url:
+        page.open(f"{url}/console/#/brokers")
+        page.shows("46%", "7.4 ms", HOSTILE, "1.2 KB", "Broker 2 does not answer")
+        assert page.run("return document.querySelectorAll('main img, main script').length") == 0

@@ -12,6 +12,7 @@ import re
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import asdict
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
@@ -19,6 +20,8 @@ from sprawl.console.pages import console_pages
 from sprawl.links.verify.findings import FindingKind, LinkFinding
 from sprawl.operations.links import summary, with_progress
 from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
+from sprawl.reporting.node_load import NodeLoad, costliest
+from sprawl.reporting.producer_traffic import ProducerCounts
 from sprawl.runtime.real import RealRuntime
 from sprawl.runtime.real.network import RealNetwork
 
@@ -80,6 +83,7 @@ class PretendedCluster:
             "/v1/brokers/{id}/configs": lambda id: CONFIGS,
             "/v1/features": lambda: [{"name": "metadata.version", "level": 30, "lowest": 7, "highest": 30}],
             "/v1/traffic": self._traffic,
+            "/v1/load": self._loads,
             "/v1/alerts": lambda of="node": [],
             "/v1/alerts/history": list,
             "/v1/events": self._events,
@@ -122,6 +126,19 @@ class PretendedCluster:
             "/v1/quotas/use": self._quota_use,
         }
 
+    def _loads(self) -> list[dict[str, Any]]:
+        producers = [
+            ProducerCounts("checkout", "User:shop", "10.0.4.17", 9000, 61_000, 67_000, 72_000_000),
+            ProducerCounts("clickstream", "User:web", "10.0.7.3", 2100, 4200, 310_000, 66_000_000),
+        ]
+        clients = [asdict(client) for client in costliest(producers, 10.0)]
+        loads = (
+            NodeLoad(busy, busy, 6520, 37_700, 13_800_000, 1.9, 7.4, 2.6, 3.0) for busy in (0.46, 0.41, 0.38, 0.44, 0.4)
+        )
+        return [
+            {"node": node, "unknown": None, **asdict(load), "clients": clients} for node, load in enumerate(loads, 1)
+        ]
+
     def serves(self, path: str) -> bool:
         return path.startswith("/v1/")
 
@@ -142,6 +159,7 @@ class PretendedCluster:
     def _session(self) -> Any:
         return {
             "principal": "User:ann",
+            "groups": [],
             "logged_in": True,
             "has_users": True,
             "node": 1,
@@ -153,6 +171,8 @@ class PretendedCluster:
             "id": "kZ2mBqkVQ0aYp3G3s1dV7w",
             "controller": 2,
             "brokers": 5,
+            "internal_topics": 0,
+            "internal_partitions": 0,
             "topics": len(self.topics),
             "partitions": sum(each["partitions"] for each in self.topics),
             "leaderless_partitions": 0,

@@ -86,7 +86,7 @@ def _show(findings: Sequence[Finding]) -> None:
             typer.echo(f"{finding.title}: {visible(finding.message)}")
     checked = {finding.check for finding in findings}
     if unchecked := [check for check in CHECKS if check not in checked]:
-        typer.echo(f"not checked, because no broker serves HTTP: {', '.join(unchecked)}")
+        typer.echo(f"not checked, because no broker serves HTTP to this machine: {', '.join(unchecked)}")
     ailing = {finding.check for finding in findings if finding.level is not Level.OK}
     if well := [check for check in CHECKS if check in checked - ailing]:
         typer.secho(f"ok: {', '.join(well)}", fg=colours[Level.OK])

@@ -1,0 +1,39 @@
+"""One node with HTTP tells the load and the alerts of all, and the doctor knows a hung node from a stopped one."""
+
+from __future__ import annotations
+
+from compat_tests.cluster.journeys import create_topic
+from compat_tests.cluster.load import Load
+from compat_tests.cluster.nodes import Cluster
+from compat_tests.waiting import until
+from tools.bench.server import call
+
+
+def test_a_node_without_http_is_watched(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        first, second, _ = cluster.nodes
+        second.stop()
+        second.settings["sprawl.http.listener"] = ""
+        second.start(wait=False)
+        until("node 2 to be back", lambda: second.said().count("ready in") == 2, 120, pause=0.2)
+        assert second.said().count("HTTP API and metrics on") == 1
+        until("three active nodes", lambda: len(call(first.http_port, "GET", "/v1/load")) == 3, 60, pause=0.2)
+        create_topic(cluster.bootstrap, "orders", 6)
+
+        def clients_of_second():
+            loads = call(first.http_port, "GET", "/v1/load")
+            return [client for load in loads if load["node"] == 2 for client in load["clients"]]
+
+        with Load(cluster.bootstrap, "orders", 6):
+            until("a producer at node 2", lambda: "rdkafka" in str(clients_of_second()), 120, pause=0.5)
+
+        def steps():
+            findings = call(first.http_port, "GET", "/v1/doctor?checks=quick")
+            return [
+                finding["remedy"] for finding in findings if (finding["check"], finding["subject"]) == ("brokers", "2")
+            ]
+
+        second.freeze()
+        until("the step for a hung node", lambda: "If its process hangs" in str(steps()), 120, pause=0.5)
+        second.kill()
+        until("the step for a stopped node", lambda: "start broker 2" in str(steps()), 120, pause=0.5)
