@@ -15,7 +15,7 @@ from sprawl.api.front import HttpFront
 from sprawl.api.records import page_of
 from sprawl.api.service import ApiService
 from sprawl.operations import record_writing
-from sprawl.operations.doctor import CHECKS, SLOW
+from sprawl.operations.doctor import CHECKS, NOT_QUICK
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.groups import list_members
 from sprawl.reporting.alerts import Readings
@@ -423,7 +423,7 @@ async def test_the_doctor_examines_the_cluster_as_its_caller(tmp_path: Path) -> 
         assert {each["check"] for each in findings} == set(CHECKS)
         assert not [each for each in findings if each["level"] == "unknown"], "everything is served"
         quick = await api.get("/v1/doctor?checks=quick")
-        assert quick == [each for each in findings if each["check"] not in SLOW]
+        assert quick == [each for each in findings if each["check"] not in NOT_QUICK]
         status, _ = await api.ask("GET", "/v1/doctor?max_lag=-1")
         assert status == 400
 

@@ -189,6 +189,7 @@ class PretendedCluster:
                 "rack": "abc"[id_ % 3],
                 "state": "active",
                 "fenced": False,
+                "version": "0.2.0",
                 "controller": id_ == 2,
                 "leaders": partitions // 5 + id_ - 3,
                 "leads": partitions // 5 + id_ - 3,
