@@ -105,7 +105,7 @@ class ShareFetchHandlers(ApiHandlers):
         records = AnswerRecords(self._memory)
         try:
             member, session = await self.begin_fetch(context, request)
-            outcomes, found = await asyncio.gather(
+            outcomes, fetched = await asyncio.gather(
                 self._acknowledge_all(context, member, acknowledged_in(request), may_renew=request.is_renew_ack),
                 self._fetch(context, request, member, session, records),
             )
@@ -116,7 +116,7 @@ class ShareFetchHandlers(ApiHandlers):
         finally:
             records.clear()
         response = ShareFetchResponse(
-            acquisition_lock_timeout_ms=self.lock_timeout_ms(member), responses=_fetched(found, outcomes)
+            acquisition_lock_timeout_ms=self.lock_timeout_ms(member), responses=_fetched(fetched, outcomes)
         )
         self._hints.add_to_share(context, response)
         return response
@@ -130,14 +130,18 @@ class ShareFetchHandlers(ApiHandlers):
         """
         member = self._member(context, request)
         _check_renewal(request)
-        asked = [(each.topic_id, partition.partition_index) for each in request.topics for partition in each.partitions]
+        partitions = [
+            (topic_data.topic_id, partition.partition_index)
+            for topic_data in request.topics
+            for partition in topic_data.partitions
+        ]
         if context.passed_on:
             if request.share_session_epoch == SESSIONLESS:
                 self._shares.expect_sessionless(member.group_id)
             else:
                 self._follow(context, member)
-            return member, ShareSession(context.connection_id, partitions=dict.fromkeys(asked))
-        return member, await self._session(context, request, member, asked)
+            return member, ShareSession(context.connection_id, partitions=dict.fromkeys(partitions))
+        return member, await self._session(context, request, member, partitions)
 
     def _follow(self, context: RequestContext, member: ShareMember) -> None:
         """Releases the member's records once the other node ends the connection that it has for this client."""
@@ -153,22 +157,22 @@ class ShareFetchHandlers(ApiHandlers):
         context: RequestContext,
         request: ShareFetchRequest,
         member: ShareMember,
-        asked: Iterable[TopicIdPartition],
+        partitions: Iterable[TopicIdPartition],
     ) -> ShareSession:
         sessions = self._shares.sessions
         if request.share_session_epoch != OPENING:
             session = sessions.advance(member, request.share_session_epoch)
-            session.partitions.update(dict.fromkeys(asked))
-            for each in request.forgotten_topics_data:
-                for index in each.partitions:
-                    session.partitions.pop((each.topic_id, index), None)
+            session.partitions.update(dict.fromkeys(partitions))
+            for forgotten in request.forgotten_topics_data:
+                for index in forgotten.partitions:
+                    session.partitions.pop((forgotten.topic_id, index), None)
             return session
         if acknowledged_in(request):
             raise ApiError(ErrorCode.INVALID_REQUEST, "the first request of a share session has acknowledgements")
         watched = sessions.has_connection(context.connection_id)
         self._shares.expect(member.group_id)
         try:
-            session = sessions.open(member, asked, context.connection_id)
+            session = sessions.open(member, partitions, context.connection_id)
         except ApiError:
             await sleep(request.max_wait_ms / 1000)  # clients try again at once
             raise
@@ -189,31 +193,31 @@ class ShareFetchHandlers(ApiHandlers):
             return {}
         began = self._clock.monotonic()
         deadline = began + max(request.max_wait_ms, 0) / 1000
-        found: dict[TopicIdPartition, Delivered | ApiError] = {}
+        fetched: dict[TopicIdPartition, Delivered | ApiError] = {}
         shares: dict[TopicIdPartition, LedSharePartition] = {}
         for partition in tuple(session.partitions):
             try:
                 shares[partition] = self._share(context, member, partition)
             except ApiError as refusal:
-                found[partition] = refusal
+                fetched[partition] = refusal
         rooms = [room for share in shares.values() for room in (share, share.partition.waiting)]
         with FetchWait(rooms) as more:
             while True:
                 now = self._clock.monotonic()
                 if now >= deadline or self._has_enough(request, member, shares.values()):
-                    await self._take_all(request, member, shares, found, records)
+                    await self._take_all(request, member, shares, fetched, records)
                 is_loading = any(share.is_loading for share in shares.values())
                 end = max(deadline, began + _LOADING_SECONDS) if is_loading else deadline
-                if found or now >= end:
+                if fetched or now >= end:
                     break
                 if self._holds_up_others(member, shares.values()):
                     end = min(end, began + _HOLDER_SECONDS)
                     if now >= end:
                         break
                 await more.within(end - now)
-        for partition in found:
+        for partition in fetched:
             session.served(partition)
-        return found
+        return fetched
 
     def _holds_up_others(self, member: ShareMember, shares: Iterable[LedSharePartition]) -> bool:
         """Returns whether records wait for one that the member has not acknowledged."""
@@ -243,7 +247,7 @@ class ShareFetchHandlers(ApiHandlers):
         request: ShareFetchRequest,
         member: ShareMember,
         shares: dict[TopicIdPartition, LedSharePartition],
-        found: dict[TopicIdPartition, Delivered | ApiError],
+        fetched: dict[TopicIdPartition, Delivered | ApiError],
         records: AnswerRecords,
     ) -> None:
         """Adds what each loaded partition has, up to the limits of the request.
@@ -279,12 +283,12 @@ class ShareFetchHandlers(ApiHandlers):
                 if refusal.code in _COORDINATOR_AWAY:
                     del shares[partition]
                 else:
-                    found[partition] = refusal
+                    fetched[partition] = refusal
                 continue
             finally:
                 records.end_reservation()
             if delivered.acquired:
-                found[partition] = delivered
+                fetched[partition] = delivered
                 records.add(delivered.size)
                 share.partition.gave(delivered.size, None)
                 max_records -= delivered.records
@@ -301,14 +305,14 @@ class ShareFetchHandlers(ApiHandlers):
     async def share_acknowledge(
         self, context: RequestContext, request: ShareAcknowledgeRequest
     ) -> ShareAcknowledgeResponse:
-        asked = {
-            (each.topic_id, partition.partition_index): partition.acknowledgement_batches
-            for each in request.topics
-            for partition in each.partitions
+        acknowledged = {
+            (topic_data.topic_id, partition.partition_index): partition.acknowledgement_batches
+            for topic_data in request.topics
+            for partition in topic_data.partitions
         }
         try:
             member, _ = self.begin_acknowledge(context, request)
-            outcomes = await self._acknowledge_all(context, member, asked, may_renew=request.is_renew_ack)
+            outcomes = await self._acknowledge_all(context, member, acknowledged, may_renew=request.is_renew_ack)
             if request.share_session_epoch == CLOSING:
                 self._shares.release(member)
         except ApiError as refusal:
@@ -337,22 +341,22 @@ class ShareFetchHandlers(ApiHandlers):
         self,
         context: RequestContext,
         member: ShareMember,
-        asked: Mapping[TopicIdPartition, Iterable[Any]],
+        acknowledged: Mapping[TopicIdPartition, Iterable[Any]],
         *,
         may_renew: bool,
     ) -> Outcomes:
         async def acknowledge(partition: TopicIdPartition, batches: Iterable[Any]) -> ApiError | None:
             try:
-                found = read_acknowledgements(batches, may_renew=may_renew)
+                acknowledgements = read_acknowledgements(batches, may_renew=may_renew)
                 share = self._share(context, member, partition)
                 await share.loaded()
-                await share.acknowledge(member.member_id, found)
+                await share.acknowledge(member.member_id, acknowledgements)
             except ApiError as refusal:
                 return refusal
             return None
 
-        results = await all_of([acknowledge(*each) for each in asked.items()])
-        return dict(zip(asked, results, strict=True))
+        results = await all_of([acknowledge(partition, batches) for partition, batches in acknowledged.items()])
+        return dict(zip(acknowledged, results, strict=True))
 
     # Checks
 
@@ -378,9 +382,9 @@ class ShareFetchHandlers(ApiHandlers):
 
 def acknowledged_in(request: ShareFetchRequest) -> dict[TopicIdPartition, list[AcknowledgementBatch]]:
     return {
-        (each.topic_id, partition.partition_index): partition.acknowledgement_batches
-        for each in request.topics
-        for partition in each.partitions
+        (topic_data.topic_id, partition.partition_index): partition.acknowledgement_batches
+        for topic_data in request.topics
+        for partition in topic_data.partitions
         if partition.acknowledgement_batches
     }
 
@@ -395,12 +399,12 @@ def _check_renewal(request: ShareFetchRequest) -> None:
 
 
 def _fetched(
-    found: Mapping[TopicIdPartition, Delivered | ApiError], outcomes: Outcomes
+    fetched: Mapping[TopicIdPartition, Delivered | ApiError], outcomes: Outcomes
 ) -> list[ShareFetchableTopicResponse]:
     answers: dict[TopicIdPartition, ShareFetchResponsePartitionData] = {}
-    for topic_id, index in dict.fromkeys([*found, *outcomes]):
+    for topic_id, index in dict.fromkeys([*fetched, *outcomes]):
         answer = ShareFetchResponsePartitionData(partition_index=index, records=b"")
-        delivered, refusal = found.get((topic_id, index)), outcomes.get((topic_id, index))
+        delivered, refusal = fetched.get((topic_id, index)), outcomes.get((topic_id, index))
         if isinstance(delivered, ApiError):
             code = delivered.code if delivered.code in _KNOWN_TO_FETCHES else ErrorCode.UNKNOWN_SERVER_ERROR
             answer.error_code, answer.error_message = int(code), delivered.message
@@ -423,6 +427,6 @@ def acknowledged_as(partition: TopicIdPartition, refusal: ApiError | None) -> Sh
 def by_topic(kind: Any, partitions: Iterable[tuple[TopicIdPartition, Any]]) -> list[Any]:
     """Lists partitions by topic, as messages have them. `kind` is the struct of a topic."""
     topics: dict[UUID, Any] = {}
-    for (topic_id, _), each in partitions:
-        topics.setdefault(topic_id, kind(topic_id=topic_id)).partitions.append(each)
+    for (topic_id, _), answer in partitions:
+        topics.setdefault(topic_id, kind(topic_id=topic_id)).partitions.append(answer)
     return list(topics.values())

@@ -52,7 +52,7 @@ class ShareSessions:
 
     def groups(self) -> set[str]:
         """Returns the groups of which a member has a session."""
-        return {each.group_id for each in self._sessions}
+        return {member.group_id for member in self._sessions}
 
     def open(self, member: ShareMember, partitions: Iterable[TopicIdPartition], connection_id: int) -> ShareSession:
         """Replaces the member's session if there is one. Raises `ApiError` SHARE_SESSION_LIMIT_REACHED."""

@@ -56,15 +56,16 @@ async def waiting_records(
     partition: Partition, records: QueuedSharePartition, most: int, now_ms: float
 ) -> list[WaitingRecord]:
     """Returns the oldest waiting records. Raises `ApiError`."""
-    pauses, order = records.queue.pauses, records.queue.order
-    found: list[WaitingRecord] = []
+    pauses = records.queue.pauses
+    order = records.queue.order
+    waiting: list[WaitingRecord] = []
     for offset in nsmallest(most, {*order.waiting_records(), *pauses}):
         status = records.status_of(offset)
         behind = order.chain_of(offset)[0] if order.is_waiting(offset) else None
         holder = None if behind is None else records.status_of(behind)
         delivery = None if holder is None or not holder.is_held else holder.last
         until = pauses.get(offset if behind is None else behind)
-        found.append(
+        waiting.append(
             WaitingRecord(
                 offset,
                 None,
@@ -77,19 +78,19 @@ async def waiting_records(
                 None if delivery is None else max(now_ms - delivery.began_ms, 0.0) / 1000,
             )
         )
-    return await _with_contents(partition, found)
+    return await _with_contents(partition, waiting)
 
 
-async def _with_contents(partition: Partition, found: Sequence[WaitingRecord]) -> list[WaitingRecord]:
+async def _with_contents(partition: Partition, waiting: Sequence[WaitingRecord]) -> list[WaitingRecord]:
     """Adds keys and timestamps. Leaves out records that the log has lost."""
     contents: dict[int, tuple[bytes | None, int]] = {}
-    for each in found:
-        if each.offset not in contents:
-            contents.update(await _keys_at(partition, each.offset))
+    for record in waiting:
+        if record.offset not in contents:
+            contents.update(await _keys_at(partition, record.offset))
     return [
-        replace(each, key=contents[each.offset][0], written_ms=contents[each.offset][1])
-        for each in found
-        if each.offset in contents
+        replace(record, key=contents[record.offset][0], written_ms=contents[record.offset][1])
+        for record in waiting
+        if record.offset in contents
     ]
 
 

@@ -102,14 +102,14 @@ class KeyedSharing(Workload):
         return unfinished_records(self.place.bootstrap, GROUP, _PARTITIONS)
 
     def verdict(self) -> list[str]:
-        for each in self._applications:
-            with each.log_path.open(errors="replace") as lines:
+        for application in self._applications:
+            with application.log_path.open(errors="replace") as lines:
                 self._log.read(lines)
         problems = self._log.problems()
         lost = self._log.lost(self._ends, _DELIVERY_LIMIT)
         return [
             *self._errors[:5],
-            *(f"{each.rule}: {each.later}, {each.earlier}" for each in problems[:5]),
+            *(f"{problem.rule}: {problem.later}, {problem.earlier}" for problem in problems[:5]),
             *([f"{len(lost)} records are lost: {', '.join(map(str, lost[:5]))}"] if lost else []),
         ]
 
