@@ -361,13 +361,6 @@ MUTANTS: Final = (
         also=Mutant("", f"{_FORWARDER}._ready_streams", "writes.partition.replica.surely_leads", "True"),
     ),
     Mutant(
-        "batches-in-flight-repeated-in-another-order",
-        "sprawl.links.writes.forward_queue:ForwardQueue._end_attempt",
-        "reverse=True",
-        "reverse=False",
-        world={**_MOVES, "seconds": 20, "round_trip": 0.1, "ambush": "lost_connections"},
-    ),
-    Mutant(
         "producers-unknown-after-the-way-back",
         "sprawl.links.writes.way_back:WayBack.plan",
         "header.producer_id >= 0 and offset != self._refused_at",

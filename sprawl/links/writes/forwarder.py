@@ -57,7 +57,7 @@ _SHARED: Final = Sender("", 0)
 
 
 @dataclass(slots=True, eq=False)
-class _Lane:
+class _ProducerLane:
     producer: SourceProducer
     active_at: float
     """Time of the latest answer, or of the first request after a rest."""
@@ -87,9 +87,9 @@ class WriteForwarder:
         self._held: list[MirrorWrites] = []
         self._waiting: dict[_Stream, None] = {}
         """Streams with batches to send."""
-        self._lanes: dict[tuple[int, Sender], _Lane] = {}
+        self._lanes: dict[tuple[int, Sender], _ProducerLane] = {}
         """By broker of the source, and sender."""
-        self._latest_lanes: dict[ForwardQueue[ForwardedBatch], _Lane] = {}
+        self._latest_lanes: dict[ForwardQueue[ForwardedBatch], _ProducerLane] = {}
         """The lane that each queue used last. Its batches in flight are all on this lane."""
         self._due = asyncio.Event()
         self._answered = asyncio.Event()
@@ -194,9 +194,9 @@ class WriteForwarder:
         self._held = [writes for writes in self._held if writes.held_in is not None]
         return any(more)
 
-    def _ready_streams(self) -> Mapping[_Lane, list[_Stream]]:
+    def _ready_streams(self) -> Mapping[_ProducerLane, list[_Stream]]:
         """Returns the streams whose next batch may go, by lane."""
-        ready = defaultdict[_Lane, list[_Stream]](list)
+        ready = defaultdict[_ProducerLane, list[_Stream]](list)
         for stream in list(self._waiting):
             writes, sender, queue = stream
             if not queue.waiting:
@@ -213,16 +213,16 @@ class WriteForwarder:
                     ready[lane].append(stream)
         return ready
 
-    def _lane(self, broker: int, sender: Sender) -> _Lane:
+    def _lane(self, broker: int, sender: Sender) -> _ProducerLane:
         if (broker, sender) not in self._lanes and len(self._lanes) >= _MOST_LANES:
             sender = _SHARED
         lane = self._lanes.get((broker, sender))
         if lane is None:
             producer = SourceProducer(self._source, broker, sender.client_id, self._clock)
-            lane = self._lanes[broker, sender] = _Lane(producer, self._clock.monotonic())
+            lane = self._lanes[broker, sender] = _ProducerLane(producer, self._clock.monotonic())
         return lane
 
-    def _fill(self, lane: _Lane, streams: Sequence[_Stream], tasks: asyncio.TaskGroup) -> None:
+    def _fill(self, lane: _ProducerLane, streams: Sequence[_Stream], tasks: asyncio.TaskGroup) -> None:
         """Sends as many requests as the lane takes now."""
         if lane.is_opening:
             return
@@ -253,7 +253,7 @@ class WriteForwarder:
                 self._waiting[stream] = self._waiting.pop(stream)  # behind the streams that had no room
         return chosen
 
-    async def _open(self, lane: _Lane, streams: Sequence[_Stream]) -> None:
+    async def _open(self, lane: _ProducerLane, streams: Sequence[_Stream]) -> None:
         try:
             await lane.producer.open()
         except ClientError as problem:
@@ -265,7 +265,7 @@ class WriteForwarder:
             lane.is_opening = False
             self._due.set()
 
-    async def _send(self, lane: _Lane, chosen: Mapping[MirrorWrites, tuple[_Stream, ForwardedBatch]]) -> None:
+    async def _send(self, lane: _ProducerLane, chosen: Mapping[MirrorWrites, tuple[_Stream, ForwardedBatch]]) -> None:
         batches = {writes.place: batch.records for writes, (_, batch) in chosen.items()}
         try:
             answers = await lane.producer.produce(batches, _ACK_MS)
