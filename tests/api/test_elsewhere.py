@@ -18,6 +18,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.node.node import BrokerNode
 from sprawl.reporting.http import HttpRequest, StatusServer
+from sprawl.reporting.node_load import LoopUse
 from sprawl.runtime.real import RealRuntime
 from sprawl.server.data_directory import prepare
 from sprawl.server.http_operations import operations_of
@@ -105,7 +106,7 @@ async def test_the_http_side_answers_once_the_node_serves(tmp_path: Path) -> Non
     )
     runtime = RealRuntime()
     node = BrokerNode(config, runtime)
-    side = HttpServer(node, config, runtime, lambda: None, lambda: None, {})
+    side = HttpServer(node, config, runtime, LoopUse, {})
     server = StatusServer(runtime.network, {}, side.front)
     port = await server.start("127.0.0.1", 0)
 
@@ -132,7 +133,7 @@ async def test_the_http_side_answers_once_the_node_serves(tmp_path: Path) -> Non
 
 async def test_an_invalid_address_of_a_webhook_is_refused_at_the_start(tmp_path: Path) -> None:
     config = BrokerConfig.of({"log.dirs": str(tmp_path), "sprawl.alerts.webhook.url": "somewhere"})
-    side = HttpServer(BrokerNode(config, RealRuntime()), config, RealRuntime(), lambda: None, lambda: None, {})
+    side = HttpServer(BrokerNode(config, RealRuntime()), config, RealRuntime(), LoopUse, {})
     assert side.service is None, "no status page was asked for"
     with pytest.raises(ConfigError, match=r"sprawl\.alerts\.webhook\.url"):
         side.watch_start(lambda: "starting")

@@ -11,6 +11,7 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportM
 from sprawl.config.broker import BrokerConfig
 from sprawl.node.node import BrokerNode
 from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
+from sprawl.reporting.node_load import LoopUse
 from sprawl.runtime.real import RealRuntime
 from sprawl.server.http_server import HttpServer
 from sprawl.wire.client import KafkaClient
@@ -49,7 +50,7 @@ async def test_a_node_with_opentelemetry_alone_takes_clients_metrics(
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", environment["OTEL_EXPORTER_OTLP_ENDPOINT"])
     config = BrokerConfig.of({"listeners": "PLAINTEXT://127.0.0.1:0", "log.dirs": str(tmp_path / "data")})
     node, client = BrokerNode(config, runtime), KafkaClient(runtime)
-    monitoring = HttpServer(node, config, runtime, lambda: None, lambda: None, environment)
+    monitoring = HttpServer(node, config, runtime, LoopUse, environment)
     try:
         await node.start()
         await monitoring.start()
