@@ -17,9 +17,10 @@ import asyncio
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Generator, Iterable
 from contextlib import suppress
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
+
+from msgspec import Struct
 
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.leader_hints import LeaderHints
@@ -69,14 +70,13 @@ class _Replica(NamedTuple):
     broker_epoch: int
 
 
-@dataclass(slots=True)
-class _Records:
+class _Records(Struct):
     """Records read from one partition. More are added while the fetch waits."""
 
     next_offset: int
-    buffers: list[Buffer | FilePart] = field(default_factory=list)
+    buffers: list[Buffer | FilePart] = []
     size: int = 0
-    aborted: dict[int, Aborted] = field(default_factory=dict)
+    aborted: dict[int, Aborted] = {}
     """Aborted transactions for a read_committed consumer, by the offsets of their markers."""
 
     def add_aborted(self, transactions: Iterable[TransactionIndexEntry]) -> None:
@@ -177,9 +177,6 @@ class FetchHandlers(ApiHandlers):
         session, now = self.session_of(context, request, replica), self._clock.monotonic()
         if replica is not None:
             session.agree_on(replica.broker_epoch)
-        else:
-            choice = int(now / _CHOICE_SECONDS) if self._nearest is not None and request.rack_id else 0
-            session.agree_on((request.isolation_level, self._authorizer.version, choice))
         deadline = now + max(request.max_wait_ms, 0) / 1000 if session.partitions else now
         room = min(request.max_bytes, self._max_response_bytes)
         fetch = _Fetch(context, request, session, replica, deadline, room, AnswerRecords(self._memory))
@@ -284,6 +281,8 @@ class FetchHandlers(ApiHandlers):
 
     def _look(self, fetch: _Fetch) -> Generator[_Work, None, None]:
         """Reads the partitions that are due. Yields work that must be awaited before it goes on."""
+        if fetch.replica is None:
+            fetch.session.agree_on(self._terms_of(fetch))
         at_once = fetch.bytes_read
         for count, wanted in enumerate(tuple(fetch.session.due), 1):
             if fetch.bytes_read - at_once >= PASS_BYTES or count % TURN == 0:
@@ -302,6 +301,14 @@ class FetchHandlers(ApiHandlers):
                 if work is not None:
                     yield work
         fetch.is_first_look = False
+
+    def _terms_of(self, fetch: _Fetch) -> object:
+        """Returns all that a consumer's answers depend on, beside its partitions. Any client may name any session."""
+        context, request = fetch.context, fetch.request
+        chooses = self._nearest is not None and request.rack_id
+        choice = int(self._clock.monotonic() / _CHOICE_SECONDS) if chooses else 0
+        client = context.principal, context.principal.groups, context.client_host
+        return request.isolation_level, self._authorizer.version, client, choice
 
     def _refuse(self, fetch: _Fetch, wanted: Wanted, error: ApiError) -> None:
         """Answers with an error. Two errors become NOT_LEADER_OR_FOLLOWER, so that the client asks the leader again:
@@ -365,11 +372,9 @@ class FetchHandlers(ApiHandlers):
     def _look_for_consumer(self, fetch: _Fetch, wanted: Wanted) -> _Work | None:
         """Raises `ApiError`."""
         context, request = fetch.context, fetch.request
-        wanted.partition = None  # a refusal tells nothing of it
-        name = self._router.topic_name(wanted.topic, wanted.topic_id)
-        if name and not self._authorizer.authorize(context, Operation.READ, topic(name)):
-            raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not read {name}")
-        partition = self._partition(context, wanted, None)
+        partition = wanted.partition
+        if partition is None or partition.replica.insync is None or wanted.authorized_on is not fetch.session.terms:
+            partition = self._authorized_partition(fetch, wanted)
         partition.check_epoch(wanted.leader_epoch)
         if wanted.last_fetched_epoch >= 0 and self._diverged(fetch, wanted, partition):
             return None
@@ -384,6 +389,17 @@ class FetchHandlers(ApiHandlers):
                 fetch.session.is_known(wanted, partition.waiting)
             return None
         return self._read(fetch, wanted, partition, until, fetch.room)
+
+    def _authorized_partition(self, fetch: _Fetch, wanted: Wanted) -> Partition:
+        """Finds a partition for a consumer. Later looks reuse the result while this node leads. Raises `ApiError`."""
+        context = fetch.context
+        wanted.partition = wanted.authorized_on = None  # a refusal tells nothing of it
+        name = self._router.topic_name(wanted.topic, wanted.topic_id)
+        if name and not self._authorizer.authorize(context, Operation.READ, topic(name)):
+            raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not read {name}")
+        partition = self._partition(context, wanted, None)
+        wanted.authorized_on = fetch.session.terms
+        return partition
 
     def _diverged(self, fetch: _Fetch, wanted: Wanted, partition: Partition) -> bool:
         """Tells a reader where to truncate, if its last epoch ends earlier in this log (KIP-595).
@@ -422,6 +438,10 @@ class FetchHandlers(ApiHandlers):
         minimum_one = fetch.found_bytes == 0
         room = min(room, wanted.max_bytes - records.size)
         committed = replica is None and fetch.request.isolation_level == READ_COMMITTED
+        read = partition.read_newest(records.next_offset, min(room, _MUCH, self._memory.room), until, committed)
+        if read is not None:
+            self._note(fetch, wanted, records, read, until)
+            return None
         scarce = False
         if replica is None:
             if room > 0 or minimum_one:
@@ -515,13 +535,13 @@ class FetchHandlers(ApiHandlers):
                 records.add_aborted(read.aborted)
             records.next_offset = min(read.next_offset, until)
             records.size += size
-        left_behind = read.next_offset < until
-        fetch.behind = fetch.behind or (size >= _MUCH and left_behind)
         fetch.since_waited += size
         fetch.found_bytes += size
-        fetch.bytes_read += 0 if isinstance(read, LogPart) else size
-        fetch.full = fetch.full or (left_behind and fetch.found_bytes > 0)
-        if not isinstance(read, LogPart):
+        if read.next_offset < until:
+            fetch.behind = fetch.behind or size >= _MUCH
+            fetch.full = fetch.full or fetch.found_bytes > 0
+        if isinstance(read, LogRead):
+            fetch.bytes_read += size
             fetch.memory.add(size)
         fetch.room -= size
         if fetch.replica is not None and self._throttle is not None and wanted.partition is not None:
@@ -604,7 +624,7 @@ def _takes_files(context: RequestContext) -> bool:
 def _knows_all(wanted: Wanted, partition: Partition) -> bool:
     """Returns True if the last answer has told the client the present state of the partition."""
     return (
-        partition.high_watermark == wanted.told_high_watermark
+        partition.replica.high_watermark == wanted.told_high_watermark
         and partition.log.log_start_offset == wanted.told_log_start
         and not wanted.told_error
     )
@@ -615,16 +635,11 @@ def _state_of(wanted: Wanted, fetch: _Fetch) -> PartitionData:
     partition = wanted.partition
     if partition is None:
         return PartitionData(partition_index=wanted.index, records=_NO_RECORDS)
-    answer = PartitionData(
-        partition_index=wanted.index,
-        high_watermark=partition.high_watermark,
-        log_start_offset=partition.log.log_start_offset,
-        records=_NO_RECORDS,
-    )
+    log, high_watermark = partition.log, partition.replica.high_watermark
+    answer = PartitionData(partition_index=wanted.index, high_watermark=high_watermark, records=_NO_RECORDS)
+    answer.log_start_offset = log.log_start_offset
     if fetch.replica is None:
-        answer.last_stable_offset = partition.last_stable_offset
-        if fetch.request.isolation_level == READ_COMMITTED:
-            answer.aborted_transactions = []
+        answer.last_stable_offset = log.last_stable_offset(high_watermark)
     return answer
 
 

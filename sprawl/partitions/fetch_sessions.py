@@ -56,6 +56,8 @@ class Wanted:
     told_error: int = 0
     partition: Partition | None = None
     """The partition as the last look found it."""
+    authorized_on: object = None
+    """Consumers only: the session's terms on which the client was last allowed to read the partition."""
     follower: FollowerState | None = None
     """Set while a follower has everything, and each fetch in its session counts as one from here."""
     room: Room | None = None

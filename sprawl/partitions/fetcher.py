@@ -25,6 +25,7 @@ from sprawl.partitions.throttle import ReplicationThrottle
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.turns import TURN
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.batches import empty_batch
@@ -196,7 +197,9 @@ class ReplicaFetcher:
 
     async def _take(self, answer: FetchResponse) -> None:
         failed: dict[object, list[tuple[Partition, Exception]]] = {}
-        for key, partition, place, data in self._followed.answered(answer):
+        for count, (key, partition, place, data) in enumerate(self._followed.answered(answer), 1):
+            if count % TURN == 0:
+                await sleep(0)
             try:
                 async with partition.replica.lock:
                     await self._take_one(partition, place, data)

@@ -503,13 +503,14 @@ class Replica:
         self._advance()
         if waiting.writes:
             self.acknowledge_writes()
-        if waiting.fetches and log.servable_offset != self._announced_end:
+        if not self.alone and waiting.fetches and log.servable_offset != self._announced_end:
             self._log_written()
 
     def _log_written(self) -> None:
         """Followers may have the records, which need not be durable here yet."""
-        self._announced_end = self.log.servable_offset
-        self.waiting.appended()
+        if not self.alone:
+            self._announced_end = self.log.servable_offset
+            self.waiting.appended()
 
     def _log_rejected(self, first_offset: int, reason: ApiError) -> None:
         """Refuses waiting producers, because the log took back all records from `first_offset` on."""

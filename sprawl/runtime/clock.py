@@ -44,8 +44,9 @@ class Clock(ABC):
     @property
     def in_doubt(self) -> bool:
         """True if the nodes do not agree on the time, or on another one than this clock has."""
-        ahead = self.ahead_ms
-        return self._disputed if ahead is None else abs(ahead) > AGREEMENT_MS
+        if self._majority_ms is None:
+            return self._disputed
+        return abs(self.wall_ms() - int(self.monotonic() * 1000) - self._majority_ms) > AGREEMENT_MS
 
     def agreed_ms(self) -> int:
         """The time for timestamps of records: as `wall_ms`, but the majority's while this clock is wrong."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from typing import Final
@@ -21,11 +22,12 @@ from sprawl_protocol.errors import ApiError
 log_ = logging.getLogger(__name__)
 
 GENERATION_BYTES: Final = 8
-_PREFIX: Final = "generation-"
+GENERATION_PREFIX: Final = "generation-"
+_NAME: Final = re.compile(GENERATION_PREFIX + "([0-9a-f]{16})")
 _RETRY_SECONDS: Final = 5.0
 
 
-class Generation:
+class LogGeneration:
     def __init__(
         self, runtime: Runtime, directory: str, log_id: bytes, sync_entries: Callable[[], Awaitable[None]]
     ) -> None:
@@ -51,7 +53,7 @@ class Generation:
                 await self._void()
                 generation = self._runtime.token_bytes(GENERATION_BYTES)
                 remove_generations(self._runtime.files, self._directory)
-                self._runtime.files.open(f"{self._directory}/{_PREFIX}{generation.hex()}", create=True).close()
+                self._runtime.files.open(_path(self._directory, generation), create=True).close()
                 await self._sync_directory()
                 self.key = self._log_id + generation
         except (ApiError, OSError) as error:
@@ -83,11 +85,14 @@ class Generation:
 
 def stored_generations(files: FileSystem, directory: str) -> list[bytes]:
     """Returns one generation at most, unless the power failed while a new one began. Raises `OSError`."""
-    names = [name.removeprefix(_PREFIX) for name in files.list(directory) if name.startswith(_PREFIX)]
-    return [bytes.fromhex(name) for name in names if len(name) == 2 * GENERATION_BYTES]
+    return [bytes.fromhex(match[1]) for name in files.list(directory) if (match := _NAME.fullmatch(name))]
 
 
 def remove_generations(files: FileSystem, directory: str) -> None:
     """The caller syncs the directory. Raises `OSError`."""
     for generation in stored_generations(files, directory):
-        files.remove(f"{directory}/{_PREFIX}{generation.hex()}")
+        files.remove(_path(directory, generation))
+
+
+def _path(directory: str, generation: bytes) -> str:
+    return f"{directory}/{GENERATION_PREFIX}{generation.hex()}"

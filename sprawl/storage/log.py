@@ -190,13 +190,13 @@ class Log:
         self._files = state.files
         self._clock = state.clock
         self._budget = budget
-        self._tail = Tail(budget, self.write_logged)
+        self.tail = Tail(budget, self.write_logged)
         self._reading = LogFiles(segments, state.index, state.epochs, state.in_thread)
-        self.reader = LogReader(self, state, self._tail, self._reading)
+        self.reader = LogReader(self, state, self.tail, self._reading)
         self._sync = LogSync(segments, state.clock, self._checkpoint_if_due, self._became_stable, self._cannot_sync)
-        self._writer = LogWriter(state, self._tail, self._sync, roll_jitter_ms, self._reading.recent)
+        self._writer = LogWriter(state, self.tail, self._sync, roll_jitter_ms, self._reading.recent)
         self.truncation = Truncation(self, state, self._reading, self._sync, self._writer)
-        self.replacement = SegmentReplacement(self, state, self._reading, self._tail)
+        self.replacement = SegmentReplacement(self, state, self._reading, self.tail)
         self._changed = True
         """False while the last checkpoint is still true."""
         self._write_scheduled = False
@@ -217,14 +217,14 @@ class Log:
     @property
     def local_start_offset(self) -> int:
         """Returns the offset of the first record that is on this node, not only in the cloud tier."""
-        return max(self.log_start_offset, self.segments[0].base_offset)
+        return max(self.log_start_offset, self.segments.all[0].base_offset)
 
     @property
     def servable_offset(self) -> int:
         """Exclusive. Records below it are not removed when the disk is full, because followers may have them."""
         if self.config.durability is Durability.MEMORY:
             return self.log_end_offset
-        return max(self.written_offset, self._logged_offset)
+        return self._logged_offset if self._logged_offset > self.written_offset else self.written_offset
 
     @property
     def last_epoch(self) -> int:
@@ -340,7 +340,7 @@ class Log:
         if not self._write_scheduled:
             self._write_scheduled = True
             if self.generation.key is not None and header.size < LARGE_RUN and self._may_log:
-                self._write_ahead.add(self, self.config.durability)
+                self._write_ahead.add(self, syncs=self.config.durability is Durability.FSYNC)
             else:
                 asyncio.get_running_loop().call_soon(self.end_turn)
 
@@ -527,7 +527,7 @@ class Log:
     def entry_synced(self, key: bytes, offset: int) -> None:
         """Takes the end of an entry that is on stable storage. The segments have the entries of a void key."""
         if key is self.generation.key:
-            self._logged_durable = max(self._logged_durable, offset)
+            self._logged_durable = offset
             self._advance_by_logged()
 
     def _advance_by_logged(self) -> None:
@@ -635,7 +635,7 @@ class Log:
         self.epochs.truncate_end(offset)
         self.producers.restore(producers)
         self.aborted.truncate(offset)
-        self._tail.truncate(offset)
+        self.tail.truncate(offset)
         self._sync.cut(offset)
         self._ends(offset)
 
@@ -644,7 +644,7 @@ class Log:
         self.epochs.truncate_end(0)
         self.producers.clear()
         self.aborted.clear()
-        self._tail.clear()
+        self.tail.clear()
         self._sync.begin_anew(offset)
         self.log_start_offset = start
         if self.damaged is not None:
@@ -842,5 +842,5 @@ class Log:
         self._sync.close()
         self.truncation.close()
         self.generation.close()
-        self._tail.clear()
+        self.tail.clear()
         self.segments.close()

@@ -12,6 +12,8 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec import Struct
+
 from sprawl.runtime import Buffer, FilePart
 from sprawl.storage.batches_in_file import BatchesInFile
 from sprawl.storage.epochs import LeaderEpochs
@@ -35,8 +37,7 @@ _AT_ONCE: Final = 500
 """Number of batches that are verified before other tasks run: 2 ms for the smallest batches."""
 
 
-@dataclass(slots=True)
-class LogRead:
+class LogRead(Struct):
     """Whole batches. The first may begin before the offset asked for: clients skip records that they did not
     request."""
 

@@ -149,10 +149,9 @@ class Tail:
 
     def find(self, offset: int, until: int, max_bytes: int, minimum_one: bool) -> LogRead | None:
         """The batches from the one that holds `offset` on; None if that one is not here."""
-        start = self.start_offset
-        if start is None or offset < start:
-            return None
         pieces = self._pieces
+        if not pieces or offset < pieces[0].base_offset or offset < self._forgotten:
+            return None
         at = len(pieces) - 1
         if pieces[at].base_offset > offset:  # followers nearly always ask for the last one
             at = bisect_right(pieces, offset, hi=at, key=_BASE_OFFSET) - 1

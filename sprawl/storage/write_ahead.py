@@ -26,7 +26,7 @@ from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.directories import DELETED, PartitionDirectory
-from sprawl.storage.generation import Generation
+from sprawl.storage.generation import LogGeneration
 from sprawl.storage.index import log_id
 from sprawl.storage.tail import MemoryBudget
 from sprawl.storage.write_ahead_frames import SALT_BYTES, Entry, LapName, Synced, pack_frame
@@ -79,8 +79,10 @@ class WriteAheadLog:
         self._lap_is_due = asyncio.Event()
         self._synced = Synced(0, 0)
         self._failed = False
-        self._due: dict[Durability, list[Log]] = {Durability.FSYNC: [], Durability.DISK: []}
-        """Logs with batches for the next frame. Those of `disk` get frames of their own, and never wait for a sync."""
+        self._due_for_sync: list[Log] = []
+        """Logs of the durability `fsync` with batches for the next frame."""
+        self._due_for_write: list[Log] = []
+        """Those of the durability `disk`. They get frames of their own, and never wait for a sync."""
         self._syncing: asyncio.Future[None] | None = None
         self._task: asyncio.Task[None] | None = None
         self._in_thread: asyncio.Future[None] | None = None
@@ -90,8 +92,12 @@ class WriteAheadLog:
         await self.replay.run()
         self._task = asyncio.create_task(self._run(), name="write-ahead log")
 
-    def generation_of(self, directory: PartitionDirectory, sync_entries: Callable[[], Awaitable[None]]) -> Generation:
-        return Generation(self._runtime, directory.path, log_id(directory.topic_id, directory.partition), sync_entries)
+    def generation_of(
+        self, directory: PartitionDirectory, sync_entries: Callable[[], Awaitable[None]]
+    ) -> LogGeneration:
+        return LogGeneration(
+            self._runtime, directory.path, log_id(directory.topic_id, directory.partition), sync_entries
+        )
 
     # -- frames ---------------------------------------------------------------------------------------------
 
@@ -108,15 +114,16 @@ class WriteAheadLog:
         except OSError:
             return False  # the logs report what their own writes find
 
-    def add(self, log: Log, durability: Durability) -> None:
+    def add(self, log: Log, *, syncs: bool) -> None:
         """Asks the log for its new batches at the end of this turn, or once the running sync has ended."""
-        due = self._due[durability]
-        if not due and (self._syncing is None or durability is Durability.DISK):
-            asyncio.get_running_loop().call_soon(self._write, durability)
+        due = self._due_for_sync if syncs else self._due_for_write
+        if not due and (self._syncing is None or not syncs):
+            asyncio.get_running_loop().call_soon(self._write, due, Durability.FSYNC if syncs else Durability.DISK)
         due.append(log)
 
-    def _write(self, durability: Durability) -> None:
-        due, self._due[durability] = self._due[durability], []
+    def _write(self, waiting: list[Log], durability: Durability) -> None:
+        due = waiting.copy()
+        waiting.clear()
         entries = {log: entry for log in due if (entry := log.new_entry(durability)) is not None}
         if entries and self._write_frame(entries):
             ends = [(log, entry[0], log.entry_written()) for log, entry in entries.items()]
@@ -162,8 +169,8 @@ class WriteAheadLog:
         if sync.cancelled():
             return
         self._syncing = None
-        if self._due[Durability.FSYNC]:
-            asyncio.get_running_loop().call_soon(self._write, Durability.FSYNC)
+        if self._due_for_sync:
+            asyncio.get_running_loop().call_soon(self._write, self._due_for_sync, Durability.FSYNC)
         if (error := sync.exception()) is not None:
             self._fail([log for log, _, _ in ends], f"sync of the write-ahead log failed: {error}")
             return

@@ -27,7 +27,7 @@ from sprawl.storage.write_ahead_frames import LapContents, LapName, StoredEntry,
 log_ = logging.getLogger(__name__)
 
 LAPS_DIRECTORY: Final = "write-ahead"
-_DAMAGE_FILE: Final = "records-lost"
+DAMAGE_FILE: Final = "records-lost"
 _AT_ONCE: Final = 8
 """Logs that are replayed side by side, because a disk syncs several files as fast as one."""
 
@@ -90,7 +90,7 @@ class Replay:
             damage = await self._write(path, entries) or self._contents.unreadable
             if damage is not None:
                 note = f"acknowledged records may be missing, because of damage in the write-ahead log: {damage}\n"
-                self._files.write_atomic(f"{path}/{_DAMAGE_FILE}", note.encode())
+                self._files.write_atomic(f"{path}/{DAMAGE_FILE}", note.encode())
         remove_generations(self._files, path)
         await self._runtime.in_thread(lambda: self._files.sync_dir(path))
         self.forget(path)
@@ -130,13 +130,13 @@ async def _intact_data(file: File, entry: StoredEntry) -> Buffer | None:
 
 def noted_damage(files: FileSystem, directory: str) -> str | None:
     """Returns the note that a replay left in the directory of a damaged log. Raises `OSError`."""
-    path = f"{directory}/{_DAMAGE_FILE}"
+    path = f"{directory}/{DAMAGE_FILE}"
     return files.read_bytes(path).decode(errors="replace").strip() if files.exists(path) else None
 
 
 def forget_damage(files: FileSystem, directory: str) -> None:
     """Removes the note, because a repair has truncated the log. Raises `OSError`."""
-    path = f"{directory}/{_DAMAGE_FILE}"
+    path = f"{directory}/{DAMAGE_FILE}"
     if files.exists(path):
         files.remove(path)
         files.sync_dir(directory)

@@ -225,9 +225,10 @@ class AnswerRecords:
 
     def add(self, size: int) -> None:
         """Counts records that were read. They take the place of the reservation."""
-        self._memory.take(size)
+        self._memory.taken += size
         self._size += size
-        self.end_reservation()
+        if self._reserved:
+            self.end_reservation()
 
     def end_reservation(self) -> None:
         reserved, self._reserved = self._reserved, 0

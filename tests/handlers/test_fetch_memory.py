@@ -29,7 +29,7 @@ async def test_while_memory_is_short_large_batches_are_sent_from_their_file(in_m
         await write(one, LARGE)
         await write(one, LARGE)
         if not in_memory:
-            one.log._tail.clear()
+            one.log.tail.clear()
         memory = AnswerMemory(LARGE)
         memory.take(LARGE)
         consumer = Consumer(one, memory=memory)

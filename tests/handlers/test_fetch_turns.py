@@ -24,7 +24,7 @@ class Full:
     """Stands in for a partition and its log, with more records than any fetch may take."""
 
     log_start_offset = local_start_offset = 0
-    log_end_offset = high_watermark = last_stable_offset = 1000
+    log_end_offset = high_watermark = 1000
     looks = 0
 
     def __init__(self) -> None:
@@ -47,6 +47,17 @@ class Full:
     @property
     def reader(self) -> Full:
         return self
+
+    @property
+    def replica(self) -> Full:
+        return self
+
+    insync = waiting
+
+    def last_stable_offset(self, high_watermark: int) -> int:
+        return high_watermark
+
+    def read_newest(self, *_: Any) -> None: ...
 
     def check_epoch(self, epoch: int) -> None: ...
 

@@ -34,29 +34,26 @@ class Thorough(FetchHandlers):
         return session
 
 
-class CountingRouter(Router):
-    looks = 0
-
-    def find(self, *place: Any, **options: Any) -> Partition:
-        self.looks += 1
-        return super().find(*place, **options)
-
-    replica = find
-
-
 class Consumer:
     """Has a session with all partitions."""
 
     def __init__(self, partitions: list[Partition], handlers: type[FetchHandlers] = FetchHandlers) -> None:
         self.access = Denying()
-        self.router = CountingRouter(partitions)
+        self.looks = 0
         self._handlers = handlers(
-            cast(Any, self.router),
+            cast(Any, Router(partitions)),
             FetchSessions(10, 60.0, random.Random(1)),
             self.access,
             RealRuntime().clock,
             1 << 20,
         )
+        look = self._handlers._look_for_consumer
+
+        def counted(*arguments: Any) -> Any:
+            self.looks += 1
+            return look(*arguments)
+
+        self._handlers._look_for_consumer = counted
         self._offsets = dict.fromkeys(range(len(partitions)), 0)
         self._changed = set(self._offsets)
         self._session = self._epoch = 0
@@ -119,7 +116,7 @@ async def test_idle_fetch_returns_the_same_as_full_check(tmp_path: Path) -> None
             response = await short.poll(isolation_level=isolation_level)
             expected = await thorough.poll(isolation_level=isolation_level)
             assert response.encode(VERSION) == expected.encode(VERSION), f"step {step}"
-        assert short.router.looks < thorough.router.looks
+        assert short.looks < thorough.looks
 
 
 async def test_a_poll_costs_nothing_for_partitions_without_changes(tmp_path: Path) -> None:
@@ -127,10 +124,10 @@ async def test_a_poll_costs_nothing_for_partitions_without_changes(tmp_path: Pat
         consumer = Consumer(partitions)
         for _ in range(3):
             await consumer.poll()
-        before = consumer.router.looks
+        before = consumer.looks
         for _ in range(5):
             await consumer.poll()
-        assert consumer.router.looks == before
+        assert consumer.looks == before
 
 
 @pytest.mark.parametrize("at", [0, 1])

@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from sprawl.handlers.read_scheduler import PATIENCE, ReadScheduler
+from sprawl.handlers.read_scheduler import PASS_BYTES, PATIENCE, ReadScheduler
 from tools.simulated_runtime import Simulation
 
 
@@ -97,3 +97,14 @@ async def test_cancelled_read_does_not_block_next_read() -> None:
     read_scheduler.producer_answered()
     await stays
     assert done == ["stays"]
+
+
+async def test_produced_bytes_let_readers_pass_while_producers_never_pause() -> None:
+    read_scheduler, done = ReadScheduler(), list[str]()
+    read_scheduler.producer_waits()
+    readers = [asyncio.create_task(read(read_scheduler, name, done)) for name in ("first", "second", "third")]
+    await turns(1)
+    read_scheduler.produced(PASS_BYTES)
+    await turns(1)
+    assert done == ["first", "second", "third"]
+    await asyncio.gather(*readers)

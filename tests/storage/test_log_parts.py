@@ -61,7 +61,7 @@ async def test_files_that_another_process_changed_are_verified(disk: Disk) -> No
         if read(log, 0) is None:
             pytest.skip("this file system does not tell what is in memory")
         segment = log.segments.active
-        log._tail.clear()
+        log.tail.clear()
         damage(segment.file.path)
         with pytest.raises(ApiError) as refused:
             read(log, 0)

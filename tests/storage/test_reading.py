@@ -154,7 +154,7 @@ async def test_in_a_gap_before_records_that_are_only_in_memory_these_come(disk: 
     async with disk.log(sprawl_durability="memory") as log:
         append(log)
         await log.make_stable()
-        log._tail.clear()
+        log.tail.clear()
         view = memoryview(build_batch([Record(0, 1_000, b"key", b"value")]))
         stamp(view, 0, 5, 0)
         log.append_replicated(view, headers(view), after_gap=True)

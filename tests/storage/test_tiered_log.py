@@ -149,7 +149,7 @@ async def test_idle_tiered_segments_leave_disk_before_local_retention(
             manager.retention.apply(log, now_ms)
             assert log.local_start_offset == 0, "nothing is in the tier yet"
         manager.retention.limit(tiered(7))
-        log._tail.clear()
+        log.tail.clear()
         assert (await log.reader.read(2, 10, 10)).size
         manager.retention.apply(log, 2500)
         assert (log.log_start_offset, log.local_start_offset) == (0, 2), "what was read stays"

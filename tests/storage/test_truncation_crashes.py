@@ -229,7 +229,7 @@ async def check_what_belongs_to_it(log: Log, batches: list[bytes]) -> None:
     assert log.epochs.entries == epochs.entries
     assert list(log.aborted) == aborted
     assert {key: structs.replace(each, heard_ms=0) for key, each in log.producers.items()} == dict(producers.items())
-    log._tail.clear()  # the index and the files are to be looked at
+    log.tail.clear()  # the index and the files are to be looked at
     for header in all_headers:
         assert await first_at(log, header.last_offset) == header.base_offset
         await check_time(log, header.base_timestamp, all_headers)

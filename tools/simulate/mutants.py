@@ -342,7 +342,7 @@ MUTANTS: Final = (
     Mutant(
         "what-was-cut-stays-in-memory",
         "sprawl.storage.log:Log.end_at",
-        "self._tail.truncate(offset)",
+        "self.tail.truncate(offset)",
         "pass",
     ),
     Mutant(

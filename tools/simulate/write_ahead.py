@@ -100,7 +100,7 @@ class _Expected:
 
 
 @dataclass
-class _Watch:
+class _Progress:
     counts: Counter[str] = field(default_factory=Counter)
     large_acknowledged: int = 0
     """Grows when a large batch is acknowledged as synced: a moment for a power failure."""
@@ -109,7 +109,7 @@ class _Watch:
 class _LogUser:
     """Does random things to one log, and the same to what is expected of it."""
 
-    def __init__(self, manager: LogManager, partition: int, expected: _Expected, rng: Random, watch: _Watch):
+    def __init__(self, manager: LogManager, partition: int, expected: _Expected, rng: Random, watch: _Progress):
         self._manager = manager
         self._partition = partition
         self._expected = expected
@@ -278,7 +278,7 @@ class _LogUser:
         self._manager.apply_config(self.log, self._config())
 
 
-class _World:
+class _LogWorld:
     def __init__(self, node: SimulatedNode, seed: int) -> None:
         self._node = node
         self._rng = Random(seed)
@@ -290,7 +290,7 @@ class _World:
         self._has_started = False
         self._has_crashed_at_work = False
         """True if the next start has something to replay."""
-        self._watch = _Watch()
+        self._watch = _Progress()
         self.counts = self._watch.counts
 
     async def run(self) -> None:
@@ -400,7 +400,7 @@ def simulate(seed: int) -> Counter[str]:
         patch.object(log_module, "LARGE_RUN", _LARGE_RUN),
         Simulation(seed) as simulation,
     ):
-        world = _World(simulation.node("broker"), seed)
+        world = _LogWorld(simulation.node("broker"), seed)
         simulation.run(world.run())
         return world.counts
 
@@ -422,7 +422,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "W3: a truncated log keeps its generation",
-        "sprawl.storage.generation:Generation.void",
+        "sprawl.storage.generation:LogGeneration.void",
         "await self._void()",
         "await self._sync_entries(); self.has_entries = False",
     ),
