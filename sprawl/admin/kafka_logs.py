@@ -26,6 +26,8 @@ from typing import Final
 
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC
+from sprawl.storage.generation import GENERATION_PREFIX
+from sprawl.storage.write_ahead_replay import DAMAGE_FILE, LAPS_DIRECTORY
 from sprawl_protocol.batches import (
     CONTROL,
     HEADER_SIZE,
@@ -99,6 +101,7 @@ def examine(partition: KafkaPartition, read: Callable[[int], None] = lambda _: N
                 f"{partition.segments[-1]} ends at offset {found.end}, and records up to {partition.high_watermark} "
                 "were committed"
             )
+        found.damage = found.damage or _records_elsewhere(partition.path)
     except _Damage as damage:
         found.damage, found.stop = str(damage), (damage.path, damage.position)
     for batches in open_.values():
@@ -107,6 +110,15 @@ def examine(partition: KafkaPartition, read: Callable[[int], None] = lambda _: N
             found.undecided += count
     found.records -= found.aborted + found.undecided
     return found
+
+
+def _records_elsewhere(path: Path) -> str | None:
+    """Returns why the segments of a Sprawl node may lack acknowledged records; None if they have all."""
+    if (path / DAMAGE_FILE).exists():
+        return f"{path}: {(path / DAMAGE_FILE).read_text().strip()}"
+    if (path.parent / LAPS_DIRECTORY).exists() and any(path.glob(f"{GENERATION_PREFIX}*")):
+        return f"{path}: the newest records may be only in the write-ahead log of its node"
+    return None
 
 
 def batches(partition: KafkaPartition, examined: Examined) -> Iterator[bytearray]:

@@ -315,3 +315,12 @@ def test_old_message_formats_are_refused(cluster: Cluster, tmp_path: Path) -> No
     refused = ask(cluster, "--kafka-log-dir", str(kafka(tmp_path / "old-0", s0=bytes(old))))
     assert refused.exit_code == REFUSED
     assert "message format v1" in " ".join(refused.output.split())
+
+
+def test_log_of_a_crashed_node_is_not_imported_without_its_newest_records(cluster: Cluster, tmp_path: Path) -> None:
+    directory = kafka(tmp_path / "crashed-0", s0=batch(0, "a"))
+    (tmp_path / "write-ahead").mkdir()
+    (directory / "generation-0123456789abcdef").touch()
+    result = ask(cluster, "--kafka-log-dir", str(directory), "--yes")
+    assert result.exit_code == REFUSED
+    assert "onlyinthewrite-aheadlog" in "".join(result.output.split())
