@@ -95,6 +95,7 @@ class Harness:
         memory: RequestMemory | None = None,
         log_limiter: LogLimiter | None = None,
         with_files: Callable[..., Any] = lambda *_: None,
+        turns: Any = None,
     ) -> None:
         self.now = 0.0
         self.transport = Transport()
@@ -113,6 +114,7 @@ class Harness:
             self.lost.append,
             log_limiter=log_limiter,
             with_files=with_files,
+            turns=turns,
         )
         self.transport.full = self.connection.pause_writing
         self.connection.connection_made(self.transport)

@@ -16,8 +16,21 @@ from tools.fuzz.targets import (
     tables,
     telemetry,
     tier,
+    write_ahead,
 )
 from tools.fuzz.verdicts import FuzzTarget
 
-_MODULES: Final = (messages, batches, logins, gossip, metadata, coordinators, telemetry, tier, schemas, tables)
+_MODULES: Final = (
+    messages,
+    batches,
+    logins,
+    gossip,
+    metadata,
+    coordinators,
+    telemetry,
+    tier,
+    schemas,
+    tables,
+    write_ahead,
+)
 TARGETS: Final[Mapping[str, FuzzTarget]] = {each.name: each for module in _MODULES for each in module.TARGETS}

@@ -1,0 +1,33 @@
+"""Earlier releases do not know the write-ahead log. They must refuse a directory in which it may have records."""
+
+import subprocess
+
+import pytest
+
+from compat_tests.cluster.nodes import SPRAWL, Cluster
+from compat_tests.cluster.test_upgrade import RELEASED
+from compat_tests.waiting import until
+from sprawl.storage.write_ahead import GUARD_FILE
+from tools.earlier_version import NoHistoryError, earlier_version
+
+
+def test_earlier_releases_refuse_the_directory_until_a_clean_stop(tmp_path):
+    try:
+        programs = [earlier_version(commit, tmp_path / commit) for commit in RELEASED]
+    except NoHistoryError as reason:
+        pytest.skip(str(reason))
+    with Cluster(tmp_path / "cluster", nodes=1) as cluster:
+        (node,) = cluster.nodes
+        guard = node.data_directory / GUARD_FILE
+        until("the write-ahead log exists", guard.exists, 30)
+        node.kill()
+        for node.program in programs:
+            refused = subprocess.run(node.command(), capture_output=True, text=True, timeout=60)
+            assert refused.returncode
+            assert GUARD_FILE in refused.stderr + refused.stdout
+        node.program = SPRAWL
+        node.start()
+        node.stop()
+        assert not guard.exists()
+        node.program = programs[-1]
+        node.start()

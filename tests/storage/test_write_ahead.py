@@ -1,0 +1,234 @@
+"""The write-ahead log on a simulated machine. `tools/simulate/write_ahead.py` adds crashes at random moments."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from sprawl.storage.manager import LogManager
+from sprawl.storage.write_ahead import GUARD_FILE
+from sprawl.storage.write_ahead_frames import LapName, Synced, pack_frame, read_laps
+from sprawl.storage.writing import LARGE_RUN
+from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
+from tools.simulated_runtime import Simulation
+from tools.simulated_runtime.files import SimulatedFile
+
+LAPS = "/data/write-ahead"
+
+
+@pytest.fixture
+def machine():
+    with Simulation(1) as world:
+        yield Machine(world)
+
+
+class Machine:
+    def __init__(self, world):
+        self.world = world
+        self.node = world.node("broker")
+
+    def run(self, work):
+        async def on_node():
+            return await self.node.run(work)
+
+        return self.world.run(on_node())
+
+    async def start(self, partitions=1, *, power_failed=False, **configs):
+        settings = replace(SETTINGS, lap_bytes=1 << 20)
+        self.manager = LogManager(self.node.runtime, "/data", settings, power_failed=power_failed)
+        await self.manager.start()
+        topic = config(**{"sprawl_durability": "fsync", **configs})
+        return [await self.manager.open(TOPIC_ID, "orders", index, topic) for index in range(partitions)]
+
+    async def start_warm(self, partitions=1, **configs):
+        """Returns logs with one record each, which use the write-ahead log from now on."""
+        logs = await self.start(partitions, **configs)
+        await asyncio.sleep(0.1)
+        for log in logs:
+            append(log)
+        while any(log.generation.key is None for log in logs):
+            await asyncio.sleep(0.01)
+        await asyncio.sleep(0.1)
+        return logs
+
+    async def append_one_by_one(self, log, count):
+        for _ in range(count):
+            append(log)
+            await written(log)
+
+    def restart(self, *, power_failed):
+        (self.node.crash if power_failed else self.node.kill)()
+        self.node.boot()
+
+    def flip_in_first_frame(self, position):
+        self.node.disk.corrupt(f"{LAPS}/{self.node.disk.names.entries(LAPS)[0]}", position)
+
+
+@pytest.fixture
+def synced(monkeypatch):
+    """Paths of the files that are synced."""
+    paths, sync = [], SimulatedFile.sync
+    monkeypatch.setattr(SimulatedFile, "sync", lambda file: paths.append(file.path) or sync(file))
+    return paths
+
+
+def test_one_sync_serves_small_batches_of_all_partitions(machine, synced):
+    async def story():
+        logs = await machine.start_warm(20)
+        synced.clear()
+        for log in logs:
+            append(log)
+        for log in logs:
+            await written(log)
+
+    machine.run(story())
+    assert [path.startswith(LAPS) for path in synced] == [True]
+
+
+def test_large_batch_is_written_once(machine, synced):
+    async def story():
+        (log,) = await machine.start_warm()
+        synced.clear()
+        append(log, size=LARGE_RUN)
+        await written(log)
+
+    machine.run(story())
+    assert synced == ["/data/orders-0/00000000000000000000.log"]
+
+
+def test_durability_disk_waits_for_no_sync_and_survives_a_kill(machine, synced):
+    async def write():
+        (log,) = await machine.start_warm(sprawl_durability="disk")
+        synced.clear()
+        await machine.append_one_by_one(log, 3)
+        assert (log.written_offset, synced) == (1, [])
+
+    async def read():
+        return await offsets((await machine.start())[0])
+
+    machine.run(write())
+    machine.restart(power_failed=False)
+    assert machine.run(read()) == [0, 1, 2, 3]
+
+
+def test_segment_has_logged_batches_within_a_second(machine):
+    async def story():
+        (log,) = await machine.start_warm()
+        size = log.size_bytes
+        await machine.append_one_by_one(log, 1)
+        assert (log.written_offset, log.size_bytes) == (1, 2 * size)
+        await asyncio.sleep(1.01)
+        assert (log.written_offset, log.size_bytes) == (2, 2 * size)
+
+    machine.run(story())
+
+
+def test_logged_batch_of_a_quiet_partition_does_not_pin_the_memory_of_others(machine):
+    async def story():
+        quiet, busy = await machine.start_warm(2)
+        await machine.append_one_by_one(quiet, 1)
+        for _ in range(30):
+            append(busy, size=200_000)
+            await written(busy)
+            assert machine.manager.budget.used <= SETTINGS.memory_bytes
+
+    machine.run(story())
+
+
+def test_partition_that_cannot_be_replayed_keeps_its_records_until_there_is_room(machine):
+    async def write():
+        (log,) = await machine.start_warm()
+        await machine.append_one_by_one(log, 3)
+
+    async def start_on_full_disk():
+        await machine.start(0, power_failed=True)
+        with pytest.raises(OSError, match="No space"):
+            await machine.manager.open(TOPIC_ID, "orders", 0, config())
+        await machine.manager.close()
+
+    async def read():
+        (log,) = await machine.start(power_failed=True)
+        return await offsets(log)
+
+    machine.run(write())
+    machine.restart(power_failed=True)
+    disk = machine.node.disk
+    disk.capacity, capacity = disk.used, disk.capacity
+    machine.run(start_on_full_disk())
+    assert disk.names.exists(f"/data/{GUARD_FILE}")
+    disk.capacity = capacity
+    machine.restart(power_failed=False)
+    assert machine.run(read()) == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize(("position", "damaged"), [(150, [True, False]), (40, [True, True])], ids=["batch", "row"])
+def test_damage_marks_logs_until_they_are_repaired(machine, position, damaged):
+    async def write():
+        first, second = await machine.start_warm(2)
+        await machine.append_one_by_one(first, 2)
+        await machine.append_one_by_one(second, 1)
+
+    async def look(*, repair):
+        logs = await machine.start(2, power_failed=True)
+        states = [log.damaged is not None for log in logs]
+        for log in logs:
+            if log.damaged is not None and repair:
+                assert "damage in the write-ahead log" in log.damaged
+                await log.truncation.truncate_to(log.damaged_from)
+        return states
+
+    machine.run(write())
+    machine.restart(power_failed=True)
+    machine.flip_in_first_frame(position)
+    for repair, expected in ((False, damaged), (True, damaged), (False, [False, False])):
+        assert machine.run(look(repair=repair)) == expected
+        machine.restart(power_failed=True)
+
+
+def test_damage_does_no_harm_if_the_segment_has_the_batch(machine):
+    async def write():
+        (log,) = await machine.start_warm()
+        await machine.append_one_by_one(log, 2)
+        log.write_logged()
+
+    async def read():
+        (log,) = await machine.start()
+        return log.damaged, await offsets(log)
+
+    machine.run(write())
+    machine.restart(power_failed=False)
+    machine.flip_in_first_frame(150)
+    assert machine.run(read()) == (None, [0, 1, 2])
+
+
+LAP, NEXT_LAP = LapName(3, b"saltsalt", 7), LapName(4, b"pepperrr", 7)
+KEY = bytes(28)
+
+
+def frame(position, synced=0, salt=LAP.salt):
+    return pack_frame(salt, Synced(LAP.number, synced), [(KEY, 0, position, b"records")])
+
+
+def positions(data, boot=None):
+    contents = read_laps([(LAP, data), (NEXT_LAP, b"")], boot)
+    return [entry.position for entry in contents.entries.get(KEY, ())], contents.unreadable
+
+
+def test_frames_of_an_earlier_lap_are_ignored():
+    assert positions(frame(0) + frame(7, salt=b"earlier!")) == ([0], None)
+
+
+def test_torn_frame_is_no_damage_unless_a_later_one_says_that_it_was_synced():
+    size = len(frame(0))
+    assert positions(frame(0) + bytes(size) + frame(14, synced=size)) == ([0, 14], None)
+    assert positions(frame(0) + bytes(size) + frame(14, synced=2 * size))[1] == f"{LAP} is damaged at byte {size}"
+
+
+def test_without_a_power_failure_only_the_last_write_can_be_torn():
+    size = len(frame(0))
+    assert positions(frame(0) + frame(7)[:-10], boot=7) == ([0], None)
+    assert positions(bytes(size) + frame(7), boot=7)[1] == f"{LAP} is damaged at byte 0"
+
+
+def test_missing_file_is_damage():
+    assert read_laps([(LAP, frame(0))], None).unreadable == f"the file beside {LAP} is missing"

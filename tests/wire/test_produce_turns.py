@@ -1,0 +1,56 @@
+"""Producers share a budget for each turn of the event loop. Other requests do not wait for it."""
+
+import asyncio
+
+from sprawl.wire.admission import ConnectionLimits
+from sprawl.wire.produce_turns import BUDGET_SECONDS, ProduceTurns
+from sprawl_protocol.api import ApiKey
+from sprawl_protocol.asking import frame_request
+from sprawl_protocol.messages import HeartbeatRequest, HeartbeatResponse, ProduceRequest, ProduceResponse
+from tests.wire.test_connection import Harness
+
+
+class Node:
+    """Each produce request takes the whole budget."""
+
+    def __init__(self, connections):
+        self.served = []
+        turns = ProduceTurns()
+        routes = {ApiKey.PRODUCE: self._produce, ApiKey.HEARTBEAT: self._heartbeat}
+        self.clients = [Harness(routes, ConnectionLimits(), turns=turns) for _ in range(connections)]
+
+    def _produce(self, context, request):
+        self.served.append(context.client_id)
+        for client in self.clients:
+            client.now += 1.5 * BUDGET_SECONDS
+        return ProduceResponse()
+
+    def _heartbeat(self, context, request):
+        self.served.append("heartbeat")
+        return HeartbeatResponse()
+
+    def flood(self, connection, name, count):
+        self.clients[connection].receive(b"".join(frame_request(1, name, ProduceRequest(acks=1), 9)) * count)
+
+
+async def test_heartbeat_overtakes_producers_which_take_turns():
+    node = Node(3)
+    node.flood(0, "a", 4)
+    node.flood(1, "b", 2)
+    node.clients[2].request(1, HeartbeatRequest(), 4)
+    assert node.served == ["a", "heartbeat"]
+    assert [client.transport.reading for client in node.clients] == [False, False, True]
+    for turn in range(1, 6):
+        await asyncio.sleep(0)
+        assert len(node.served) == 2 + turn
+    assert node.served[2:] == ["a", "b", "a", "b", "a"]
+    assert all(client.transport.reading for client in node.clients)
+
+
+async def test_producer_that_disconnects_in_line_holds_up_no_other():
+    node = Node(3)
+    for connection, name in enumerate("abc"):
+        node.flood(connection, name, 1)
+    node.clients[1].connection.connection_lost(None)
+    await asyncio.sleep(0)
+    assert node.served == ["a", "c"]

@@ -1,0 +1,33 @@
+"""Files of the write-ahead log, as a crash or a bad disk leaves them."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Final
+
+from sprawl.storage.write_ahead_frames import LapName, Synced, pack_frame, read_laps
+from tools.fuzz.verdicts import FuzzTarget
+
+_LAP: Final = LapName(1, b"saltsalt", 0)
+_NEXT_LAP: Final = LapName(2, b"pepperrr", 0)
+
+
+class DamagedLapError(Exception):
+    """The reader has found damage. It reports this in its result, and never raises."""
+
+
+def _read(data: bytes) -> None:
+    damage = read_laps([(_LAP, data), (_NEXT_LAP, b"")], _LAP.boot).unreadable
+    if damage is not None:
+        raise DamagedLapError(damage)
+
+
+def _sample(rng: Random) -> bytes:
+    data = b""
+    for _ in range(rng.randint(1, 4)):
+        entries = [(rng.randbytes(28), 0, position, rng.randbytes(20)) for position in range(rng.randint(1, 3))]
+        data += pack_frame(_LAP.salt, Synced(_LAP.number, len(data)), entries)
+    return data
+
+
+TARGETS: Final = (FuzzTarget("write-ahead-log", _read, (DamagedLapError,), _sample),)
