@@ -87,8 +87,13 @@ class MemoryBudget:
         self.frames = frames or ReusedMemory()
         self.used = 0
         self._oldest: deque[tuple[Tail, _Piece]] = deque()
+        self._prune_at = 0
+        """Length of `_oldest` at which pieces leave it that compaction or a deletion has dropped."""
 
     def add(self, tail: Tail, piece: _Piece) -> None:
+        if len(self._oldest) > self._prune_at:
+            self._oldest = deque(entry for entry in self._oldest if not entry[1].evicted)
+            self._prune_at = 2 * len(self._oldest)
         self.used += piece.pinned
         self._oldest.append((tail, piece))
 

@@ -231,3 +231,12 @@ def test_memory_for_the_next_requests_is_part_of_the_budget() -> None:
         assert budget.used + frames.size <= budget.limit
     assert frames.size == 3 * size
     assert tail.start_offset == 24
+
+
+def test_pieces_that_compaction_has_dropped_do_not_pile_up_within_the_budget() -> None:
+    budget = large()
+    tail = Tail(budget)
+    for offset in range(1000):
+        append(tail, offset, size=LARGE)
+        tail.forget_before(offset)
+    assert len(budget._oldest) < 10
