@@ -396,10 +396,10 @@ class DisklessPartitions:
             await sleep(pause_after(tries, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng))
 
     async def _lead(self, assigned: _Assigned) -> None:
-        topic, key, epoch, writer = assigned.topic, assigned.key, assigned.wanted.leader_epoch, self.writer
+        key, epoch, writer = assigned.key, assigned.wanted.leader_epoch, self.writer
         began = self._runtime.clock.monotonic()
         standing = await self._catalog.claim(key, epoch)
-        log = await self._logs.open(topic.id, topic.name, key[1], assigned.config)
+        log = await self._open(assigned)
         replica = DisklessReplica(
             log,
             node_id=self._broker.node_id,
@@ -444,6 +444,21 @@ class DisklessPartitions:
         copied = log.log_end_offset - log.local_start_offset
         took = self._runtime.clock.monotonic() - began
         log_.info("%s: taken over in %.1f s, with %d records from the journal", assigned, took, copied)
+
+    async def _open(self, assigned: _Assigned) -> Log:
+        """Opens an empty log. Its directory is deleted again if the takeover is given up meanwhile."""
+        topic, index = assigned.topic, assigned.wanted.index
+        opening = self._spawn(self._logs.open(topic.id, topic.name, index, assigned.config), f"open {assigned}")
+
+        async def discard() -> None:
+            await self._discard(await opening)
+
+        try:
+            log: Log = await asyncio.shield(opening)
+        except asyncio.CancelledError:
+            self._note_leaving(assigned.key, self._spawn(discard(), f"discard {assigned}"))
+            raise
+        return log
 
     async def _end_of(self, key: TopicIdPartition, standing: PartitionStanding) -> int:
         """Returns the number of the first object without records of the section. Raises `StoreError`,

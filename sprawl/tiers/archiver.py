@@ -441,6 +441,7 @@ class Archivers:
         for key in [key for key in self._archivers if key not in led]:
             del self._archivers[key]
         self._dependencies.repair.damages.keep(led)
+        self._dependencies.compaction.keep(led)
         for key, partition in led.items():
             archiver = self._archivers.get(key)
             if archiver is None or archiver.partition is not partition:

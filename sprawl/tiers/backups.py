@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import logging
 from asyncio.tasks import sleep
-from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass, replace
+from itertools import count
 from typing import Any, Final, Protocol
 
 from crc32c import crc32c
@@ -315,7 +315,7 @@ class BucketContents(Protocol):
         ...
 
     def version(self, key: TopicIdPartition) -> int:
-        """Changes whenever the result of `in_bucket` may have changed."""
+        """Rises above those of all partitions whenever the result of `in_bucket` may have changed."""
         ...
 
     def in_bucket(self, key: TopicIdPartition) -> list[Entry]:
@@ -326,17 +326,21 @@ class BucketContents(Protocol):
 class Catalogued:
     def __init__(self, catalogs: Catalogs) -> None:
         self._catalogs = catalogs
-        self._changes: Counter[TopicIdPartition] = Counter()
+        self._versions: dict[TopicIdPartition, int] = {}
+        self._changes = count(1)
         catalogs.when_changed(self._note_change)
 
     def knows(self, key: TopicIdPartition) -> bool:
         return True
 
     def version(self, key: TopicIdPartition) -> int:
-        return self._changes[key]
+        return self._versions.get(key, 0)
 
     def in_bucket(self, key: TopicIdPartition) -> list[Entry]:
         return self._catalogs[key].chain
 
     def _note_change(self, key: TopicIdPartition) -> None:
-        self._changes[key] += 1
+        if key in self._catalogs:
+            self._versions[key] = next(self._changes)
+        else:
+            self._versions.pop(key, None)

@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.catalog import Catalog
-from sprawl.tiers.records import TierRecord
+from sprawl.tiers.records import TOPIC_IS_GONE, TierRecord
 from sprawl.tiers.snapshot import CatalogPart
 
 log = logging.getLogger(__name__)
@@ -32,6 +32,9 @@ class Catalogs:
         found = self._catalogs.get(key)
         return Catalog() if found is None else found
 
+    def __contains__(self, key: TopicIdPartition) -> bool:
+        return key in self._catalogs
+
     def keys(self) -> list[TopicIdPartition]:
         return list(self._catalogs)
 
@@ -39,9 +42,12 @@ class Catalogs:
         self._listeners.append(listener)
 
     def apply(self, record: TierRecord) -> None:
+        """Forgets the catalog of a deleted topic with its last segment."""
         key = (record.topic_id, record.partition)
         catalog = self._catalogs[key] = self[key]
         refusal = catalog.apply(record)
+        if catalog.leader_epoch == TOPIC_IS_GONE and not len(catalog):
+            del self._catalogs[key]
         if refusal is not None:
             self.refused += 1
             log.info("%s of %s-%d by node %d ignored: %s", record.kind.value, *key, record.node, refusal)
@@ -73,10 +79,6 @@ class Catalogs:
                 self._catalogs[key] = catalogs[key]
             for listener in self._listeners:
                 listener(key)
-
-    def forget(self, key: TopicIdPartition) -> None:
-        """The topic and all its segments are deleted."""
-        self._catalogs.pop(key, None)
 
     def expect(self, token: str) -> asyncio.Future[str | None]:
         """Returns a future for the record with that token: None if it took effect, else the reason why it is void."""

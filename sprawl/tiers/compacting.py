@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import logging
 from asyncio.tasks import sleep
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Container, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -138,7 +138,12 @@ class TierCompaction:
         return True
 
     def is_running(self, key: TopicIdPartition) -> bool:
-        return self._run is not None and self._run.key == key
+        run = self._run
+        return run is not None and run.key == key and self._runtime.clock.monotonic() - run.stepped < _ABANDONED
+
+    def keep(self, led: Container[TopicIdPartition]) -> None:
+        """Forgets partitions that were deleted, or that other nodes lead now."""
+        self._look_again = {key: time for key, time in self._look_again.items() if key in led}
 
     async def step(self, partition: Partition, catalog: Catalog, leader_epoch: int) -> Compacted | None:
         """Returns None until the run has ended. Raises as `Uploads.publish`."""

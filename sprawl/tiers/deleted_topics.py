@@ -60,7 +60,10 @@ class DeletedTopics:
 
     async def _collect_topics(self) -> None:
         """A partition that cannot be deleted keeps no other from being deleted. Raises `StoreUnavailable`."""
-        for key in self._catalogs.keys():  # noqa: SIM118 - not a mapping
+        keys = self._catalogs.keys()
+        topics = {topic_id for topic_id, _ in keys}
+        self._missing_since = {topic: since for topic, since in self._missing_since.items() if topic in topics}
+        for key in keys:
             if self._is_gone(key[0]) and self._bucket.topic.led_here(*key):
                 try:
                     await self._collect(key)
@@ -89,8 +92,8 @@ class DeletedTopics:
                 await self._bucket.delete_segment(object_name(*key, entry.segment))
                 await self._write(key, RecordKind.DELETE_FINISHED, entry.segment.id)
                 self._bucket.counters.deleted_segments += 1
-        if not len(self._catalogs[key]):
-            self._catalogs.forget(key)
+        if not entries:
+            await self._write(key, RecordKind.CLAIM, "")  # all nodes forget the partition
 
     async def _write(self, key: TopicIdPartition, kind: RecordKind, segment_id: str) -> None:
         refusal = await self._bucket.write(kind, key, TOPIC_IS_GONE, segment_id=segment_id)

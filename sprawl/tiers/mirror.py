@@ -12,9 +12,9 @@ former one until the new one has arrived.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from itertools import count
 
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.catalog import Entry
@@ -69,6 +69,7 @@ class _Partition:
     there: set[str] = field(default_factory=set)
     known: bool = False
     """The bucket was listed."""
+    version: int = 0
     stale: bool = True
     """The catalog has changed since `due` was made."""
     due: dict[str, DueCopy] = field(default_factory=dict)
@@ -82,7 +83,7 @@ class Mirror:
     def __init__(self, catalogs: Catalogs) -> None:
         self._catalogs = catalogs
         self._partitions: dict[TopicIdPartition, _Partition] = {}
-        self._versions: Counter[TopicIdPartition] = Counter()
+        self._changes = count(1)
         catalogs.when_changed(self._note_change)
 
     def answer_for(self, keys: Iterable[TopicIdPartition]) -> None:
@@ -104,8 +105,7 @@ class Mirror:
     def found(self, key: TopicIdPartition, there: Iterable[str]) -> None:
         """These segments, and no others, are in the second bucket."""
         if key in self._partitions:
-            self._partitions[key] = _Partition(set(there), known=True)
-            self._versions[key] += 1
+            self._partitions[key] = _Partition(set(there), known=True, version=next(self._changes))
 
     def next_due(self, now: float) -> DueCopy | None:
         """Returns the oldest segment that is not being copied yet."""
@@ -118,7 +118,7 @@ class Mirror:
         if partition is not None and partition.due.pop(due.entry.segment.id, None) is not None:
             partition.there.add(due.entry.segment.id)
             partition.due_bytes -= due.entry.segment.size
-            self._versions[due.key] += 1
+            partition.version = next(self._changes)
 
     def lost(self, key: TopicIdPartition, segment_ids: Iterable[str]) -> None:
         """These segments were in the second bucket, and are missing now."""
@@ -130,7 +130,8 @@ class Mirror:
             self._note_change(key)
 
     def version(self, key: TopicIdPartition) -> int:
-        return self._versions[key]
+        partition = self._partitions.get(key)
+        return 0 if partition is None else partition.version
 
     def in_bucket(self, key: TopicIdPartition) -> list[Entry]:
         """Returns the segments that the backup there may name."""
@@ -175,7 +176,7 @@ class Mirror:
         return partition
 
     def _note_change(self, key: TopicIdPartition) -> None:
-        self._versions[key] += 1
         partition = self._partitions.get(key)
         if partition is not None:
+            partition.version = next(self._changes)
             partition.stale = True
