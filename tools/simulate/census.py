@@ -1,0 +1,114 @@
+"""Counts what a simulated cluster keeps in memory, on its disks and in its buckets, and finds the counts that grow.
+
+A count has a name without numbers or ids, and is the sum over all nodes, because leaders change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import re
+from collections import Counter, deque
+from collections.abc import Iterator, Sequence
+from types import CodeType, CoroutineType, FrameType, FunctionType, ModuleType
+from typing import Any, Final
+
+from sprawl.runtime.interface import is_directory
+from tools.simulate.cluster import DIRECTORY, SimulatedMember
+from tools.simulate.objects import Bucket
+from tools.simulated_runtime.files import SimulatedFile
+
+Census = Counter[str]
+
+_CONTAINERS: Final = (dict, list, set, frozenset, tuple, deque)
+_NOT_OF_A_NODE: Final = (type, ModuleType, CodeType, FrameType, asyncio.AbstractEventLoop)
+_OF_THE_WORLD: Final = ("tools.", "__main__", "logging")
+_VARYING: Final = re.compile(r"[\w-]{22}(?=-delete|-stray)|[0-9a-f]{8}-[0-9a-f-]{27}|[0-9a-f]{8,}|[0-9]+")
+_LEAST_GROWTH: Final = 5
+_LEAST_BYTES: Final = 1000
+_LEAST_SHARE: Final = 0.2
+"""A count that rises steadily from nothing is a half higher at the beginning of the last quarter."""
+
+
+def count_node(member: SimulatedMember) -> Census:
+    tasks = asyncio.all_tasks(member.machine.loop)
+    census = _count_memory([member.node, *tasks])
+    census["tasks"] = len(tasks)
+    census["connections"] = len(member.machine.process.endpoints)
+    topics = {topic.id.bytes: topic.name for topic in member.node.services.image().topics.values()}
+    for path in _paths(member, DIRECTORY):
+        place = _VARYING.sub("N", path.removeprefix(f"{DIRECTORY}/").partition("/")[0])
+        inode = member.machine.disk.names.get(path)
+        census[f"disk files: {place}"] += 1
+        census[f"disk bytes: {place}"] += len(inode.data)
+        census[f"disk keys: {place}"] += len(inode.state or ())
+        census.update(
+            f"disk keys: {place} of {topics.get(key[:16], 'no topic')}" for key in getattr(inode.store, "keys", ())
+        )
+    return census
+
+
+def _paths(member: SimulatedMember, directory: str) -> Iterator[str]:
+    files = member.machine.runtime.files
+    for name in files.list(directory):
+        path = f"{directory}/{name}"
+        yield from _paths(member, path) if is_directory(files, path) else [path]
+
+
+def count_bucket(bucket: Bucket) -> Census:
+    census = Census({f"{bucket.name} uploads": len(bucket.uploads)})
+    for key, (data, _) in bucket.objects.items():
+        folders = key.split("/")
+        place = _VARYING.sub("N", "/".join([folders[0], folders[-1]] if folders[0] == "backup" else folders[:-1]))
+        census[f"{bucket.name} objects: {place}"] += 1
+        census[f"{bucket.name} bytes: {place}"] += len(data)
+    return census
+
+
+def _count_memory(roots: Sequence[object]) -> Census:
+    """Counts the items of all containers that the roots lead to, under the attribute that holds them."""
+    census = Census()
+    seen = set(map(id, roots))
+    waiting = deque((root, "node") for root in roots)
+    while waiting:
+        thing, owner = waiting.popleft()
+        if isinstance(thing, _CONTAINERS):
+            census[f"memory: {owner}"] += len(thing)
+        for part, name in _parts(thing, owner):
+            if isinstance(part, SimulatedFile):
+                census["open files"] += id(part) not in seen and not part._closed
+            elif id(part) not in seen and _is_of_a_node(part):
+                waiting.append((part, name))
+            seen.add(id(part))
+    return census
+
+
+def _parts(thing: Any, owner: str) -> list[tuple[object, str]]:
+    kind = type(thing)
+    if kind is FunctionType:
+        return [(cell, owner) for cell in thing.__closure__ or ()]
+    if kind is CoroutineType:
+        owner = f"{thing.__qualname__}()"
+    if kind.__module__.startswith("sprawl") and not isinstance(thing, _CONTAINERS):
+        slots = [name for base in kind.__mro__ for name in getattr(base, "__slots__", ())]
+        attributes = {name: getattr(thing, name, None) for name in slots} | getattr(thing, "__dict__", {})
+        return [(part, f"{kind.__name__}.{name}") for name, part in attributes.items()]
+    return [(part, owner) for part in gc.get_referents(thing)]
+
+
+def _is_of_a_node(thing: object) -> bool:
+    """Returns False for the program's code, and for the simulated world, which leads to all other nodes."""
+    return not isinstance(thing, _NOT_OF_A_NODE) and not type(thing).__module__.startswith(_OF_THE_WORLD)
+
+
+def growing(censuses: Sequence[Census]) -> dict[str, list[int]]:
+    """Returns the counts that are higher all through the last quarter than ever in the first half."""
+    half, last_quarter = len(censuses) // 2, len(censuses) * 3 // 4
+    growth = {}
+    for name in sorted(censuses[-1]):
+        values = [census[name] for census in censuses]
+        before, after = max(values[:half]), min(values[last_quarter:])
+        least = _LEAST_BYTES if " bytes: " in name else _LEAST_GROWTH
+        if after - before >= max(least, before * _LEAST_SHARE):
+            growth[name] = values
+    return growth
