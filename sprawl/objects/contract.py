@@ -1,4 +1,4 @@
-"""The values of an object store, and the interface `Backend` for S3 and directories.
+"""The values of an object store, and the interface `Backend` for buckets and directories.
 
 Objects are immutable bytes under a name. A put takes effect as a whole or not at all. There are two layers: a `Backend`
 makes one attempt at one request. `ObjectStore` (`store.py`) stands on any backend: it adds retries, deadlines, limits
@@ -100,8 +100,8 @@ ALWAYS: Final = Condition()
 class HasPlace(Protocol):
     """A backend that other programs reach at an address."""
 
-    async def place(self) -> tuple[str, str]:
-        """Returns the endpoint and the region."""
+    async def place(self) -> tuple[str, str] | None:
+        """Returns the endpoint and the region of S3; None for other stores."""
         ...
 
 
@@ -123,8 +123,8 @@ class Backend(Protocol):
     async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[Content, ObjectInfo]:
         """Returns `size` bytes from `start` on, or all; fewer where the object ends, none behind its end.
 
-        The info may lack crc32c and mark unless the whole object was asked for. Raises `PreconditionFailed` if the
-        object has another etag than `etag`.
+        The info may lack mark and time. For a range it may also lack crc32c, and its size may be the range's end.
+        Raises `PreconditionFailed` if the object has another etag than `etag`.
         """
         ...
 
@@ -140,7 +140,9 @@ class Backend(Protocol):
 
     async def delete_many(self, keys: Sequence[str]) -> None: ...
 
-    async def begin_upload(self, key: str, mark: str) -> Upload: ...
+    async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
+        """`complete_upload` gets the same condition. Stores differ in the request that has it."""
+        ...
 
     async def put_part(self, upload: Upload, number: int, offset: int, data: Buffer, crc32c: int) -> UploadedPart:
         """The caller may send the same part again."""

@@ -20,7 +20,7 @@ from typing import Final, TypeVar
 
 from crc32c import crc32c as checksum
 
-from sprawl.objects.contract import Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.objects.contract import ALWAYS, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
 from sprawl.objects.errors import (
     AccessDenied,
     Corrupt,
@@ -113,7 +113,7 @@ class Directory:
         for key in keys:
             await self.delete(key)
 
-    async def begin_upload(self, key: str, mark: str) -> Upload:
+    async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
         upload = Upload(key, self._runtime.token_bytes(8).hex(), self._runtime.clock.wall_ms())
 
         def create() -> None:

@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import Final
 
 OTHER_STORE: Final = (
-    "Use a store with conditional writes: AWS S3, Cloudflare R2, MinIO, Ceph, or a directory. Backblaze B2 and Google "
-    "Cloud Storage's S3 interface have none"
+    "Use a store with conditional writes: AWS S3, Cloudflare R2, MinIO, Ceph, gs://, az://, or a directory. Backblaze "
+    "B2 and Google Cloud Storage's S3 interface have none"
 )
 """Next step for a store that the tier cannot use."""
 MEND: Final = "Repair it from a replica or the second region; `sprawl-admin tier verify` lists other damaged objects"

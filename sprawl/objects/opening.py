@@ -1,7 +1,7 @@
 """Opens the object store at a URL.
 
 In: `sprawl.tier.url` and a `Runtime`. Out: an `ObjectStore`. Sends no request to the store: `probe` does that. A node
-runs the S3 client in a process of its own and never imports it. A command imports the client only to use it.
+runs the bucket's client in a process of its own and never imports it. A command imports the client only to use it.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ async def open_store(url: str, runtime: Runtime, policy: Policy | None = None) -
     location = parse_url(url)
     if isinstance(location, DirectoryAt):
         return ObjectStore(Directory(location.path, runtime), runtime, policy)
-    from sprawl.objects.s3_proxy import S3Proxy
+    from sprawl.objects.client_proxy import ClientProxy
 
-    backend = S3Proxy(location)
+    backend = ClientProxy(location)
     await backend.open()
     return ObjectStore(backend, runtime, policy)
 
@@ -34,11 +34,20 @@ async def open_store_here(url: str, runtime: Runtime, policy: Policy | None = No
     location = parse_url(url)
     if isinstance(location, DirectoryAt):
         return await open_store(url, runtime, policy)
-    backend = await runtime.in_thread(lambda: _s3(location, runtime))
+    backend = await runtime.in_thread(lambda: new_client(location, runtime))
     return ObjectStore(backend, runtime, policy)
 
 
-def _s3(location: BucketAt, runtime: Runtime) -> Backend:
+def new_client(location: BucketAt, runtime: Runtime) -> Backend:
+    """Imports the library of the bucket's cloud, which blocks for a while. Raises `WrongCredentials`."""
+    if location.scheme == "gs":
+        from sprawl.objects.gcs import GoogleCloudStorage
+
+        return GoogleCloudStorage(location, runtime)
+    if location.scheme == "az":
+        from sprawl.objects.azure_blobs import AzureBlobs
+
+        return AzureBlobs(location, runtime)
     from sprawl.objects.s3 import S3
 
     return S3(location.bucket, location.prefix, runtime, profile=location.profile)

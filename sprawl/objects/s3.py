@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from botocore.exceptions import ClientError
 
-from sprawl.objects.contract import Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.objects.contract import ALWAYS, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
 from sprawl.objects.errors import (
     AccessDenied,
     NotFound,
@@ -153,7 +153,7 @@ class S3:
         for at in range(0, len(keys), _SINGLE_DELETES):
             await asyncio.gather(*map(self.delete, keys[at : at + _SINGLE_DELETES]))
 
-    async def begin_upload(self, key: str, mark: str) -> Upload:
+    async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
         """Asks for a checksum of the whole content; some stores keep only one of the parts' checksums."""
         if self._has_whole_checksums:
             with contextlib.suppress(Unsupported):

@@ -131,7 +131,7 @@ class ObjectStore:
             def begin() -> Awaitable[Upload]:
                 nonlocal begun
                 begun += 1
-                return self._backend.begin_upload(key, mark)
+                return self._backend.begin_upload(key, mark, condition)
 
             upload = await self._try(f"beginning {key}", begin)
             try:
@@ -247,7 +247,7 @@ class ObjectStore:
             await self.abort_upload(upload)
 
     async def place(self) -> tuple[str, str] | None:
-        """Returns endpoint and region of a bucket; None for a directory. Raises `StoreError`."""
+        """Returns endpoint and region of S3; None for other stores. Raises `StoreError`."""
         return await self._backend.place() if isinstance(self._backend, HasPlace) else None
 
     async def close(self) -> None:

@@ -1,22 +1,36 @@
-"""Parses an object store's URL (`sprawl.tier.url`): `file:///directory` or `s3://bucket/prefix?profile=name`.
+"""Parses an object store's URL (`sprawl.tier.url`): a directory, or a bucket of S3, Google or Azure.
 
 In: text. Out: a `Location`, or `BadUrl` with the allowed forms. Opens nothing.
 """
 
 from __future__ import annotations
 
+import os
 import re
 from dataclasses import dataclass
+from importlib import metadata
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from sprawl.objects.contract import check_prefix
 from sprawl.objects.errors import InvalidKey
 
-_BUCKET: Final = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]", re.ASCII)
-_PROFILE: Final = re.compile(r"profile=([A-Za-z0-9._@-]{1,100})", re.ASCII)
+_BUCKETS: Final = {
+    "s3": (re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]", re.ASCII), "a bucket's name has 3 to 63 of a-z 0-9 . -"),
+    "gs": (
+        re.compile(r"[a-z0-9][a-z0-9._-]{1,220}[a-z0-9]", re.ASCII),
+        "a bucket's name has 3 to 222 of a-z 0-9 . _ -",
+    ),
+    "az": (re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]", re.ASCII), "a container's name has 3 to 63 of a-z 0-9 -"),
+}
+_QUERIES: Final = {
+    "s3": re.compile(r"(profile)=([A-Za-z0-9._@-]{1,100})", re.ASCII),
+    "az": re.compile(r"(account)=([a-z0-9]{3,24})", re.ASCII),
+}
+_EXTRAS: Final = {"gs": ("gcs", ["google-cloud-storage"]), "az": ("azure", ["azure-storage-blob", "azure-identity"])}
+_ACCOUNT_NAME: Final = re.compile(r"(?:^|;)\s*AccountName=(\w+)", re.IGNORECASE)
 _DIRECTORY_BUCKET: Final = "--x-s3"
-_ALLOWED: Final = "it must be file:///a/directory or s3://bucket/prefix"
+_ALLOWED: Final = "it must be file:///a/directory or s3://bucket/prefix, gs://bucket/prefix or az://container/prefix"
 
 
 class BadUrl(ValueError):
@@ -31,40 +45,74 @@ class DirectoryAt:
 @dataclass(frozen=True, slots=True)
 class BucketAt:
     bucket: str
+    """Azure calls it a container."""
     prefix: str
     """Empty, or ending with a slash."""
     profile: str = ""
     """Profile of the AWS configuration with endpoint, region and credentials; empty: the environment has them."""
+    scheme: str = "s3"
+    account: str = ""
+    """Azure's storage account; empty: the environment names it."""
+
+    @property
+    def url(self) -> str:
+        query = f"?profile={self.profile}" if self.profile else f"?account={self.account}" if self.account else ""
+        return f"{self.scheme}://{self.bucket}/{self.prefix}".rstrip("/") + query
+
+    @property
+    def parts_at_once(self) -> int:
+        """See `Backend`. Google takes the parts of an upload in order."""
+        return 1 if self.scheme == "gs" else 4
 
 
 Location = DirectoryAt | BucketAt
 
 
 def parse_url(text: str) -> Location:
+    """Raises `BadUrl`, also if the libraries for the store are not installed."""
     parts = urlsplit(text.strip())
-    profile = _PROFILE.fullmatch(parts.query) if parts.scheme == "s3" else None
-    if (parts.query and profile is None) or parts.fragment or "@" in parts.netloc:
+    query = _QUERIES[parts.scheme].fullmatch(parts.query) if parts.scheme in _QUERIES else None
+    if (parts.query and query is None) or parts.fragment or "@" in parts.netloc:
         raise BadUrl(
-            f"{parts.scheme}://...: {_ALLOWED}; only ?profile=NAME may follow, a profile of the AWS configuration. Set "
-            "endpoint and credentials there, or in AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and so on, as for any AWS tool"
+            f"{parts.scheme}://...: {_ALLOWED}; only ?profile=NAME may follow s3://, a profile of the AWS "
+            "configuration, and ?account=NAME may follow az://. Set endpoint and credentials as for the cloud's own "
+            "tools, such as AWS_ENDPOINT_URL and AWS_ACCESS_KEY_ID"
         )
     if parts.scheme == "file":
         path = unquote(parts.path).rstrip("/")
         if parts.netloc not in ("", "localhost") or not path or "\0" in path or ".." in path.split("/"):
             raise BadUrl(f"{text}: {_ALLOWED}; the directory's path is absolute, after three slashes")
         return DirectoryAt(path)
-    if parts.scheme == "s3":
-        if not _BUCKET.fullmatch(parts.netloc):
-            raise BadUrl(f"{text}: {_ALLOWED}; a bucket's name has 3 to 63 of a-z 0-9 . -")
-        if parts.netloc.endswith(_DIRECTORY_BUCKET):
-            raise BadUrl(
-                f"{text}: this is a directory bucket (S3 Express One Zone), which lists its objects in no order. Use a "
-                "general purpose bucket"
-            )
-        prefix = parts.path.strip("/")
+    if parts.scheme not in _BUCKETS:
+        raise BadUrl(f"{text}: {_ALLOWED}")
+    _check_bucket(text, parts.scheme, parts.netloc)
+    prefix = parts.path.strip("/")
+    try:
+        check_prefix(prefix)
+    except InvalidKey as error:
+        raise BadUrl(f"{text}: {error.what}; {_ALLOWED}. {error.do}") from error
+    options = {query[1]: query[2]} if query else {}
+    return BucketAt(parts.netloc, f"{prefix}/" if prefix else "", scheme=parts.scheme, **options)
+
+
+def _check_bucket(text: str, scheme: str, name: str) -> None:
+    pattern, rule = _BUCKETS[scheme]
+    if not pattern.fullmatch(name):
+        raise BadUrl(f"{text}: {_ALLOWED}; {rule}")
+    if scheme == "s3" and name.endswith(_DIRECTORY_BUCKET):
+        raise BadUrl(
+            f"{text}: this is a directory bucket (S3 Express One Zone), which lists its objects in no order. Use a "
+            "general purpose bucket"
+        )
+    extra, libraries = _EXTRAS.get(scheme, ("", []))
+    for library in libraries:
         try:
-            check_prefix(prefix)
-        except InvalidKey as error:
-            raise BadUrl(f"{text}: {error.what}; {_ALLOWED}. {error.do}") from error
-        return BucketAt(parts.netloc, f"{prefix}/" if prefix else "", profile[1] if profile else "")
-    raise BadUrl(f"{text}: {_ALLOWED}")
+            metadata.distribution(library)
+        except metadata.PackageNotFoundError:
+            raise BadUrl(f"{text}: {library} is missing. Install it: pip install 'sprawl-broker[{extra}]'") from None
+
+
+def azure_account() -> str:
+    """Returns the storage account that the environment names, as for Azure's command line; empty if it names none."""
+    in_connection = _ACCOUNT_NAME.search(os.environ.get("AZURE_STORAGE_CONNECTION_STRING", ""))
+    return in_connection[1] if in_connection else os.environ.get("AZURE_STORAGE_ACCOUNT", "")

@@ -21,7 +21,7 @@ from sprawl.objects.errors import NotFound, PreconditionFailed
 from sprawl.objects.opening import open_store
 from sprawl.objects.probe import check_conditions
 from sprawl.objects.store import ObjectStore
-from sprawl.objects.urls import BucketAt, DirectoryAt, parse_url
+from sprawl.objects.urls import DirectoryAt, azure_account, parse_url
 from sprawl.runtime import Buffer, Runtime
 
 R = TypeVar("R")
@@ -49,7 +49,12 @@ async def open_table_store(url: str, runtime: Runtime, opened: OpenStore = open_
 def location(url: str) -> str:
     """Returns the place as Iceberg's readers know it. Some need a scheme also for files. Raises `BadUrl`."""
     place = parse_url(url)
-    return f"s3://{place.bucket}/{place.prefix}".rstrip("/") if isinstance(place, BucketAt) else f"file://{place.path}"
+    if isinstance(place, DirectoryAt):
+        return f"file://{place.path}"
+    if place.scheme == "az":
+        host = f"{place.account or azure_account()}.dfs.core.windows.net"
+        return f"abfss://{place.bucket}@{host}/{place.prefix}".rstrip("/")
+    return f"{place.scheme}://{place.bucket}/{place.prefix}".rstrip("/")
 
 
 async def reader_settings(store: TableStore) -> dict[str, str]:

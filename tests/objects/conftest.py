@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import itertools
+import json
 import logging
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.runtime.conftest import Place, RealPlace, SimulatedPlace
+from tools import emulators
 
 REGION = "us-east-1"
 _numbers = itertools.count(1)
@@ -60,3 +63,17 @@ def aws_environment(
 
 def new_bucket() -> str:
     return f"bucket-{next(_numbers)}"
+
+
+def cloud_environment(monkeypatch: pytest.MonkeyPatch, endpoint: str, directory: Path) -> None:
+    """Leads the libraries of Google and Azure to an endpoint on loopback, with invented credentials."""
+    for name in [name for name in os.environ if name.startswith(("AZURE_", "GOOGLE_"))]:
+        monkeypatch.delenv(name)
+    user = {"type": "authorized_user", "client_id": "tester", "client_secret": "secret-1", "refresh_token": "token-1"}
+    (directory / "google.json").write_text(json.dumps(user))
+    monkeypatch.setenv("GOOGLE_APPLICATION_CREDENTIALS", str(directory / "google.json"))
+    monkeypatch.setenv("NO_GCE_CHECK", "true")
+    monkeypatch.setenv("STORAGE_EMULATOR_HOST", endpoint)
+    monkeypatch.setenv("AZURE_STORAGE_SERVICE_ENDPOINT", endpoint)
+    monkeypatch.setenv("AZURE_STORAGE_ACCOUNT", emulators.ACCOUNT)
+    monkeypatch.setenv("AZURE_STORAGE_KEY", emulators.KEY)

@@ -234,7 +234,8 @@ def test_valid_store_urls_are_parsed() -> None:
 @pytest.mark.parametrize(
     "url",
     ["", "bucket", "/tmp/x", "file://tmp/x", "file:///", "file:///a/../b", "s3://", "s3://B/x", "s3://bucket/../x",
-     "s3://bucket/a//b", "s3://key:secret@bucket/x", "s3://bucket/x?endpoint=y", "http://bucket", "gs://bucket"],
+     "s3://bucket/a//b", "s3://key:secret@bucket/x", "s3://bucket/x?endpoint=y", "http://bucket", "ftp://bucket",
+     "gs://bucket?profile=a", "az://my_container", "az://container?account=Wrong", "s3://bucket?account=name"],
 )  # fmt: skip
 def test_invalid_store_urls_are_refused(url: str) -> None:
     with pytest.raises(BadUrl, match="s3://bucket/prefix") as caught:

@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 
 from crc32c import crc32c as checksum
 
-from sprawl.objects.contract import Backend, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.objects.contract import ALWAYS, Backend, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
 from sprawl.objects.errors import NotFound, PreconditionFailed, StoreUnavailable
 from sprawl.runtime import Buffer, Runtime
 
@@ -88,7 +88,7 @@ class InMemory:
         for key in keys:
             self._bucket.objects.pop(key, None)
 
-    async def begin_upload(self, key: str, mark: str) -> Upload:
+    async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
         upload = Upload(key, self._runtime.token_bytes(8).hex(), self._runtime.clock.wall_ms())
         self._bucket.uploads[upload.id] = (upload, mark, {})
         return upload
@@ -224,8 +224,8 @@ class Faulty:
             await self._remember(key)
         await self._ask("delete_many", lambda: self._backend.delete_many(kept), changes=True)
 
-    async def begin_upload(self, key: str, mark: str) -> Upload:
-        return await self._ask("begin_upload", lambda: self._backend.begin_upload(key, mark))
+    async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
+        return await self._ask("begin_upload", lambda: self._backend.begin_upload(key, mark, condition))
 
     async def put_part(self, upload: Upload, number: int, offset: int, data: Buffer, crc32c: int) -> UploadedPart:
         kept = bytes(data)

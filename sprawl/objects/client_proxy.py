@@ -1,6 +1,6 @@
-"""The S3 backend of a node: passes each call to the client's own process (`s3_process.py`).
+"""The backend of a node for a bucket: passes each call to the client's own process (`client_process.py`).
 
-One request keeps botocore busy for milliseconds, and producers would wait for that on the node's event loop. Implements
+One request keeps a library busy for milliseconds, and producers would wait for that on the node's event loop. Implements
 `Backend`. If the process dies, the next call starts another; the outcome of the calls under way is unknown then. For
 real nodes only: simulated ones have a bucket in memory.
 """
@@ -14,9 +14,19 @@ from contextlib import contextmanager
 from itertools import count
 from typing import Any, Final, TypeVar, cast
 
-from sprawl.objects.contract import Backend, Condition, Content, HasPlace, ObjectInfo, Page, Upload, UploadedPart
+from sprawl.objects.client_rpc import READY, pack, unpack
+from sprawl.objects.contract import (
+    ALWAYS,
+    Backend,
+    Condition,
+    Content,
+    HasPlace,
+    ObjectInfo,
+    Page,
+    Upload,
+    UploadedPart,
+)
 from sprawl.objects.errors import StoreError, StoreUnavailable
-from sprawl.objects.s3_rpc import READY, pack, unpack
 from sprawl.objects.urls import BucketAt
 from sprawl.runtime import Buffer
 from sprawl.runtime.real.child_process import ChildProcess
@@ -24,13 +34,12 @@ from sprawl.runtime.real.child_process import ChildProcess
 log = logging.getLogger(__name__)
 
 R = TypeVar("R")
-_MODULE: Final = "sprawl.objects.s3_process"
+_MODULE: Final = "sprawl.objects.client_process"
 
 
-class S3Proxy:
-    parts_at_once: Final = 4
-
+class ClientProxy:
     def __init__(self, location: BucketAt) -> None:
+        self.parts_at_once = location.parts_at_once
         self._location = location
         self._url = ""
         self._companion: ChildProcess | None = None
@@ -67,8 +76,8 @@ class S3Proxy:
     async def delete_many(self, keys: Sequence[str]) -> None:
         await self._ask(Backend.delete_many, keys)
 
-    async def begin_upload(self, key: str, mark: str) -> Upload:
-        return await self._ask(Backend.begin_upload, key, mark)
+    async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
+        return await self._ask(Backend.begin_upload, key, mark, condition)
 
     async def put_part(self, upload: Upload, number: int, offset: int, data: Buffer, crc32c: int) -> UploadedPart:
         return await self._ask(Backend.put_part, upload, number, offset, data, crc32c)
@@ -84,8 +93,8 @@ class S3Proxy:
     async def uploads(self, prefix: str) -> Sequence[Upload]:
         return await self._ask(Backend.uploads, prefix)
 
-    async def place(self) -> tuple[str, str]:
-        return await self._ask(HasPlace.place)
+    async def place(self) -> tuple[str, str] | None:
+        return await self._ask(HasPlace.place) if self._location.scheme == "s3" else None
 
     async def close(self) -> None:
         async with self._starting:
@@ -115,15 +124,12 @@ class S3Proxy:
             return self._companion
 
     async def _start(self) -> ChildProcess:
-        place = self._location
         with self._answer(READY) as ready:
             try:
-                companion = await ChildProcess.start(
-                    _MODULE, [place.bucket, place.prefix, place.profile], self._heard, self._lost
-                )
+                companion = await ChildProcess.start(_MODULE, [self._location.url], self._heard, self._lost)
             except OSError as problem:
                 raise StoreUnavailable(
-                    f"the S3 client's process cannot start ({problem})", outcome_unknown=False
+                    f"the bucket's client's process cannot start ({problem})", outcome_unknown=False
                 ) from problem
             try:
                 await ready
@@ -155,5 +161,5 @@ class S3Proxy:
         for waiting in self._waiting.values():
             if not waiting.done():
                 waiting.set_exception(
-                    StoreUnavailable("the S3 client's process ended", "The next request starts it again")
+                    StoreUnavailable("the bucket's client's process ended", "The next request starts it again")
                 )

@@ -1,6 +1,6 @@
-"""Runs the S3 client in a process of its own: `python -m sprawl.objects.s3_process BUCKET PREFIX PROFILE`.
+"""Runs the bucket's client in a process of its own: `python -m sprawl.objects.client_process URL`.
 
-In: calls of `Backend`, several at a time, from `sprawl.objects.s3_proxy`. Out: their results or errors.
+In: calls of `Backend`, several at a time, from `sprawl.objects.client_proxy`. Out: their results or errors.
 """
 
 from __future__ import annotations
@@ -10,10 +10,11 @@ import logging
 import sys
 from typing import Any
 
+from sprawl.objects.client_rpc import READY, pack, unpack
 from sprawl.objects.contract import Backend
 from sprawl.objects.errors import StoreError, StoreUnavailable
-from sprawl.objects.s3 import S3
-from sprawl.objects.s3_rpc import READY, pack, unpack
+from sprawl.objects.opening import new_client
+from sprawl.objects.urls import BucketAt, parse_url
 from sprawl.runtime.real import RealRuntime, run
 from sprawl.runtime.real.child_process import Exchange, converse
 
@@ -28,11 +29,13 @@ class _Calls:
         self._backend: Backend | None = None
         self._exchange: Exchange | None = None
 
-    async def serve(self, bucket: str, prefix: str, profile: str) -> None:
+    async def serve(self, url: str) -> None:
         """Runs until the node's process ends."""
         self._exchange = await converse(self._heard)
+        location = parse_url(url)
+        assert isinstance(location, BucketAt), "a directory needs no client"
         try:
-            self._backend = S3(bucket, prefix, RealRuntime(), profile=profile)
+            self._backend = new_client(location, RealRuntime())
             self._reply(READY, None)
         except StoreError as problem:
             self._reply(READY, problem)
@@ -55,7 +58,8 @@ class _Calls:
         except Exception as bug:
             log.exception("%s", call)
             self._reply(
-                number, StoreUnavailable(f"the S3 client failed ({bug!r})", "The log has the traceback: report it")
+                number,
+                StoreUnavailable(f"the bucket's client failed ({bug!r})", "The log has the traceback: report it"),
             )
 
     def _reply(self, number: int, outcome: Any) -> None:

@@ -9,12 +9,12 @@ import signal
 import pytest
 from crc32c import crc32c
 
-from sprawl.objects import errors, s3_proxy
+from sprawl.objects import client_proxy, errors
+from sprawl.objects.client_proxy import ClientProxy
+from sprawl.objects.client_rpc import pack, unpack
 from sprawl.objects.contract import Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
 from sprawl.objects.errors import StoreError, StoreUnavailable
 from sprawl.objects.s3 import S3
-from sprawl.objects.s3_proxy import S3Proxy
-from sprawl.objects.s3_rpc import pack, unpack
 from sprawl.objects.store import ObjectStore, Policy
 from sprawl.objects.urls import BucketAt
 from sprawl.runtime import Runtime
@@ -37,26 +37,26 @@ pytestmark = pytest.mark.real_processes
     ],
     ids=repr,
 )
-def test_s3_proxy_message_is_unpacked_unchanged(told: object) -> None:
+def test_client_proxy_message_is_unpacked_unchanged(told: object) -> None:
     packed, body = pack(told)
     assert unpack(packed, bytearray(body)) == told
 
 
 @pytest.mark.parametrize("kind", [kind for kind in vars(errors).values() if isinstance(kind, type)])
-def test_s3_proxy_forwards_errors_with_their_type(kind: type[StoreError]) -> None:
+def test_client_proxy_forwards_errors_with_their_type(kind: type[StoreError]) -> None:
     error = kind("here") if kind is errors.NotFound else kind("what", "do")
     heard = unpack(*[pack(error)[0], bytearray()])
     assert type(heard) is kind
     assert (str(heard), heard.what, heard.do) == (str(error), error.what, error.do)
 
 
-def test_s3_proxy_forwards_unknown_outcome() -> None:
+def test_client_proxy_forwards_unknown_outcome() -> None:
     for unknown in (True, False):
         heard = unpack(pack(StoreUnavailable("what", outcome_unknown=unknown))[0], bytearray())
         assert heard.outcome_unknown is unknown
 
 
-class Watched(S3Proxy):
+class Watched(ClientProxy):
     @property
     def pid(self) -> int:
         assert self._companion is not None
@@ -91,9 +91,9 @@ def test_a_process_that_dies_at_the_start_keeps_no_node_from_starting(
 
     async def scenario(runtime: Runtime) -> None:
         await make_bucket(bucket)
-        backend = S3Proxy(BucketAt(bucket, "", ""))
+        backend = ClientProxy(BucketAt(bucket, "", ""))
         with monkeypatch.context() as broken:
-            broken.setattr(s3_proxy, "_MODULE", "sprawl.no_such_module")
+            broken.setattr(client_proxy, "_MODULE", "sprawl.no_such_module")
             await backend.open()
         store = ObjectStore(backend, runtime)
         await store.put("a", b"x")
@@ -148,7 +148,7 @@ def test_cancelled_s3_request_closes_its_connection(real: RealPlace, monkeypatch
 
         server = await asyncio.start_server(never_answer, "127.0.0.1", 0)
         aws_environment(monkeypatch, f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
-        store = ObjectStore(S3Proxy(BucketAt("bucket", "", "")), runtime, Policy(deadline=600.0, attempt=600.0))
+        store = ObjectStore(ClientProxy(BucketAt("bucket", "", "")), runtime, Policy(deadline=600.0, attempt=600.0))
         waiting = asyncio.create_task(store.get("a"))
         await asked.wait()
         assert not gone.is_set()

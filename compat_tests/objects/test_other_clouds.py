@@ -1,0 +1,152 @@
+"""`gs://` and `az://`, with fake-gcs-server and Azurite in place of the clouds."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.request import Request, urlopen
+
+import pytest
+from azure.storage.blob import ContainerClient
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
+from typer.testing import CliRunner
+
+from compat_tests import brokers
+from compat_tests.conftest import create_topic
+from compat_tests.waiting import until
+from sprawl.admin import cli
+from sprawl.objects.errors import AccessDenied, NoSuchBucket, WrongCredentials
+from sprawl.objects.opening import open_store, open_store_here
+from sprawl.objects.probe import probe
+from sprawl.objects.store import Policy
+from sprawl.runtime import Runtime
+from tests.objects.conftest import cloud_environment
+from tests.objects.contract import PART, judge, pattern, pieces
+from tests.runtime.conftest import RealPlace
+from tools import emulators
+
+pytestmark = pytest.mark.skipif(brokers.is_kafka(), reason="Apache Kafka brings no object store")
+
+POLICY = Policy(part_bytes=PART, deadline=30.0)
+EMULATORS = {"gs": emulators.fake_gcs, "az": emulators.azurite}
+
+
+@pytest.fixture(scope="module", params=EMULATORS)
+def emulator(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
+    """Yields the scheme and the endpoint."""
+    try:
+        with EMULATORS[request.param](tmp_path_factory.mktemp(request.param) / "emulator.log") as endpoint:
+            yield request.param, endpoint
+    except emulators.NoEmulatorError as problem:
+        pytest.skip(str(problem))
+
+
+@pytest.fixture
+def url(emulator: tuple[str, str], bucket: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> str:
+    """Creates a bucket, and sets the variables that lead to it."""
+    scheme, endpoint = emulator
+    cloud_environment(monkeypatch, endpoint, tmp_path)
+    if scheme == "gs":
+        body, headers = json.dumps({"name": bucket}).encode(), {"Content-Type": "application/json"}
+        urlopen(Request(f"{endpoint}/storage/v1/b", body, headers)).close()
+    else:
+        with ContainerClient(
+            endpoint, bucket, {"account_name": emulators.ACCOUNT, "account_key": emulators.KEY}
+        ) as own:
+            own.create_container()
+    return f"{scheme}://{bucket}/some/prefix"
+
+
+def test_the_contract_holds_and_the_probe_passes(url: str, real: RealPlace) -> None:
+    async def run(runtime: Runtime) -> None:
+        store = await open_store(url, runtime, POLICY)
+        try:
+            await judge(store)
+            whole_parts = pattern(2 * PART)
+            await store.put_stream("whole-parts", pieces(whole_parts))
+            assert await store.get("whole-parts") == whole_parts
+            await probe(store, "cluster", now_ms=0, trial="trial")
+        finally:
+            await store.close()
+
+    real.run(run, seconds=110)
+
+
+def first_list(url: str, real: RealPlace) -> None:
+    async def run(runtime: Runtime) -> None:
+        store = await open_store_here(url, runtime, Policy(deadline=5.0))
+        try:
+            await store.list(limit=1)
+        finally:
+            await store.close()
+
+    real.run(run, seconds=60)
+
+
+def test_a_missing_bucket_is_named(url: str, bucket: str, real: RealPlace) -> None:
+    with pytest.raises(NoSuchBucket, match="missing-bucket.*Create it"):
+        first_list(url.replace(bucket, "missing-bucket"), real)
+
+
+@pytest.mark.parametrize("emulator", ["az"], indirect=True)
+def test_a_connection_string_works_and_a_wrong_key_is_refused(
+    url: str, emulator: tuple[str, str], real: RealPlace, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    connection = f"AccountName={emulators.ACCOUNT};BlobEndpoint={emulator[1]};AccountKey="
+    monkeypatch.setenv("AZURE_STORAGE_KEY", "d3Jvbmc=")
+    monkeypatch.setenv("AZURE_STORAGE_CONNECTION_STRING", connection + emulators.KEY)
+    first_list(url, real)
+    monkeypatch.delenv("AZURE_STORAGE_CONNECTION_STRING")
+    with pytest.raises((WrongCredentials, AccessDenied), match="403"):
+        first_list(url, real)
+
+
+def write(bootstrap: str, topic: str, numbers: range) -> None:
+    producer = Producer({"bootstrap.servers": bootstrap})
+    errors = []
+    for number in numbers:
+        producer.produce(topic, b'{"n": %d}' % number, partition=0, on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(60) == 0
+    assert set(errors) == {None}
+
+
+def read(bootstrap: str, topic: str, count: int) -> list[int]:
+    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "reader", "enable.auto.commit": False})
+    consumer.assign([TopicPartition(topic, 0, 0)])
+    try:
+        return [json.loads(record.value())["n"] for record in consumer.consume(count, 60)]
+    finally:
+        consumer.close()
+
+
+def admin(*words: str):
+    done = CliRunner().invoke(cli.app, [*words, "-o", "json"])
+    assert done.exit_code == 0, done.output
+    return json.loads(done.stdout)
+
+
+def test_a_broker_without_a_volume_is_killed_and_starts_again_with_all_records(url: str, tmp_path: Path) -> None:
+    """Its first records are in segments and in a table by then, and the last ones in the journal."""
+    settings = {"sprawl.diskless.node": "true", "sprawl.tier.url": url, "sprawl.tier.backup.interval.ms": "500"}
+    topic = {"diskless.segment.ms": "1000", "sprawl.table.mode": "json", "sprawl.table.target.lag.ms": "1000"}
+    with brokers.server(tmp_path / "first", settings) as first:
+        create_topic(AdminClient({"bootstrap.servers": first.bootstrap}), "orders", 1, topic)
+        write(first.bootstrap, "orders", range(500))
+        until(
+            "a segment is uploaded", lambda: admin("tier", "verify", "--from", url, "--deep")["segments"], 60, pause=1
+        )
+        write(first.bootstrap, "orders", range(500, 1000))
+        first.kill()
+    with brokers.server(tmp_path / "second", settings) as second:
+        assert read(second.bootstrap, "orders", 1000) == list(range(1000))
+        with urlopen(f"http://127.0.0.1:{second.http_port}/iceberg/v1/namespaces/topics/tables/orders") as answer:
+            metadata = json.load(answer)["metadata"]
+        second.kill()
+    assert metadata["location"].startswith(("gs://bucket-", "abfss://bucket-"))
+    assert int(metadata["snapshots"][-1]["summary"]["total-records"]) >= 500
+    plan = admin("cluster", "restore", "--from", url, "--data-dir", str(tmp_path / "restored"))
+    assert [(row["next_offset"], row["missing"]) for row in plan["partitions"] if row["topic"] == "orders"] == [
+        (1000, [])
+    ]

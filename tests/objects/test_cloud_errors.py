@@ -1,0 +1,123 @@
+"""Answers of Google and Azure that their emulators never give, as their documents describe them."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from unittest import mock
+
+import pytest
+from crc32c import crc32c
+
+from sprawl.objects import errors, urls
+from sprawl.objects.contract import Condition
+from sprawl.objects.opening import new_client
+from sprawl.objects.urls import BadUrl, BucketAt, parse_url
+from sprawl.runtime import Runtime
+from sprawl.tables.table_store import location
+from tests.objects.conftest import cloud_environment
+from tests.runtime.conftest import RealPlace
+
+REFUSALS = [
+    ("gs", 401, "Invalid Credentials", errors.WrongCredentials),
+    ("gs", 403, "does not have storage.objects.create access", errors.AccessDenied),
+    ("gs", 404, "The specified bucket does not exist.", errors.NoSuchBucket),
+    ("gs", 412, "At least one of the pre-conditions you specified did not hold.", errors.PreconditionFailed),
+    ("gs", 429, "exceeded the rate limit for object mutation operations", errors.StoreUnavailable),
+    ("gs", 503, "Backend Error", errors.StoreUnavailable),
+    ("gs", 400, "Provided CRC32C does not match calculated CRC32C", errors.StoreUnavailable),
+    ("gs", 400, "Bucket is a requester pays bucket but no user project provided.", errors.Unsupported),
+    ("gs", 0, "", errors.StoreUnavailable),
+    ("az", 401, "InvalidAuthenticationInfo", errors.WrongCredentials),
+    ("az", 403, "AuthenticationFailed", errors.WrongCredentials),
+    ("az", 403, "AuthorizationPermissionMismatch", errors.AccessDenied),
+    ("az", 404, "ContainerNotFound", errors.NoSuchBucket),
+    ("az", 409, "BlobAlreadyExists", errors.PreconditionFailed),
+    ("az", 412, "ConditionNotMet", errors.PreconditionFailed),
+    ("az", 412, "LeaseIdMissing", errors.Unsupported),
+    ("az", 409, "BlobImmutableDueToPolicy", errors.Unsupported),
+    ("az", 400, "Md5Mismatch", errors.StoreUnavailable),
+    ("az", 500, "OperationTimedOut", errors.StoreUnavailable),
+    ("az", 503, "ServerBusy", errors.StoreUnavailable),
+    ("az", 0, "", errors.StoreUnavailable),
+]
+"""Status 0: the connection breaks."""
+
+
+def answer_of(scheme: str, status: int, reason: str) -> bytes:
+    if scheme == "gs":
+        headers, body = "Content-Type: application/json", json.dumps({"error": {"code": status, "message": reason}})
+    else:
+        headers = f"Content-Type: application/xml\r\nx-ms-error-code: {reason}"
+        body = f"<Error><Code>{reason}</Code><Message>Refused.</Message></Error>"
+    return (
+        f"HTTP/1.1 {status} No\r\n{headers}\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+    )
+
+
+@pytest.mark.parametrize(("scheme", "status", "reason", "expected"), REFUSALS)
+def test_a_refused_put_has_its_kind_and_is_not_repeated_by_the_library(
+    real: RealPlace, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, scheme: str, status: int, reason: str, expected
+) -> None:
+    puts = []
+
+    async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        head = (await reader.readuntil(b"\r\n\r\n")).lower()
+        if not head.startswith(b"get "):
+            puts.append(await reader.readexactly(int(head.partition(b"content-length: ")[2].split()[0])))
+        writer.write(answer_of(scheme, status, reason) if status else b"")
+        writer.close()
+
+    async def scenario(runtime: Runtime) -> None:
+        async with await asyncio.start_server(refuse, "127.0.0.1", 0) as server:
+            cloud_environment(monkeypatch, f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", tmp_path)
+            backend = new_client(BucketAt("bucket", "", scheme=scheme), runtime)
+            try:
+                with pytest.raises(expected, match=f"{scheme}://bucket"):
+                    await backend.put("a", b"x", crc32c(b"x"), Condition(if_absent=True), "mark")
+            finally:
+                await backend.close()
+
+    real.run(scenario, seconds=60)
+    assert len(puts) == 1
+
+
+@pytest.mark.parametrize("scheme", ["gs", "az"])
+def test_missing_credentials_are_named(
+    real: RealPlace, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, scheme: str
+) -> None:
+    """Both libraries fail before they send anything: the file is named and missing, and there is no account."""
+    cloud_environment(monkeypatch, "http://127.0.0.1:9", tmp_path)
+    monkeypatch.delenv("STORAGE_EMULATOR_HOST")
+    monkeypatch.setenv("API_ENDPOINT_OVERRIDE", "http://127.0.0.1:9")
+    (tmp_path / "google.json").unlink()
+    monkeypatch.delenv("AZURE_STORAGE_ACCOUNT")
+
+    async def scenario(runtime: Runtime) -> None:
+        backend = new_client(BucketAt("bucket", "", scheme=scheme), runtime)
+        with pytest.raises(errors.WrongCredentials, match="GOOGLE_APPLICATION_CREDENTIALS|AZURE_STORAGE_ACCOUNT"):
+            await backend.head("a")
+        await backend.close()
+
+    real.run(scenario, seconds=60)
+
+
+def test_urls_name_the_cloud_and_tables_have_the_location_that_readers_know(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(
+        "AZURE_STORAGE_CONNECTION_STRING", "DefaultEndpointsProtocol=https;AccountName=main;AccountKey=x"
+    )
+    assert parse_url("gs://my_bucket/a/") == BucketAt("my_bucket", "a/", scheme="gs")
+    assert parse_url("az://kafka/a?account=second").url == "az://kafka/a?account=second"
+    assert location("gs://lake/prod") == "gs://lake/prod"
+    assert location("az://lake/prod") == "abfss://lake@main.dfs.core.windows.net/prod"
+    assert location("az://lake?account=second") == "abfss://lake@second.dfs.core.windows.net"
+
+
+@pytest.mark.parametrize(("url", "extra"), [("gs://bucket", "gcs"), ("az://container", "azure")])
+def test_a_missing_extra_is_named(url: str, extra: str) -> None:
+    with (
+        mock.patch.object(urls.metadata, "distribution", side_effect=urls.metadata.PackageNotFoundError),
+        pytest.raises(BadUrl, match=rf"sprawl-broker\[{extra}\]"),
+    ):
+        parse_url(url)
