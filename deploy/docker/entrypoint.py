@@ -36,6 +36,10 @@ MOUNTED = ("/mnt/shared/config/server.properties", "/bitnami/kafka/config/server
 SECRETS = "/etc/kafka/secrets"
 """Directory of key stores and of the files with their passwords, as in Kafka's image."""
 OWN_NAMES = ("run", "kafka-server-start.sh", "kafka-server-start", "kafka-storage.sh", "kafka-storage")
+NO_ZONE = (
+    "This pod has no zone, so broker.rack is not set, and all replicas of a partition may be in one zone. If the "
+    "machines have zones, set the chart's zones.readNodes=true"
+)
 RUNNING = "Transitioning from RECOVERY to RUNNING"
 """Kafka's broker writes these words when it serves clients, and Testcontainers waits for them."""
 TEMPORARY = os.environ.get("TMPDIR", "/tmp")
@@ -243,6 +247,21 @@ def checks_clients(env: Mapping[str, str]) -> bool:
     )
 
 
+def zone(env: Mapping[str, str]) -> str:
+    """Returns the zone of a pod, by the variables that the Helm chart sets; empty elsewhere."""
+    known = env.get("POD_ZONE", "")
+    if "POD_ZONE_LABEL" in env:
+        from kubernetes_secret import in_this_pod, zone_of
+
+        try:
+            known = zone_of(in_this_pod(kind="nodes"), env["POD_MACHINE"], env["POD_ZONE_LABEL"])
+        except OSError as problem:
+            sys.exit(f"the zone of machine {env['POD_MACHINE']} cannot be read: {problem}. Check the chart's zones")
+    if not known and ("POD_ZONE" in env or "POD_ZONE_LABEL" in env):
+        print(NO_ZONE, file=sys.stderr)
+    return known
+
+
 def start_flags(name: str, words: Sequence[str]) -> tuple[str | None, list[str]]:
     """The file of settings that the words name, and flags of `sprawl start`.
 
@@ -271,6 +290,8 @@ def main() -> None:
         sys.exit(f"{named} does not exist")
     mounted = from_file(path) if path else {}
     env = settings({**mounted, **with_kafkas_names(os.environ)})
+    if "KAFKA_BROKER_RACK" not in env and (rack := zone(env)):
+        env["KAFKA_BROKER_RACK"] = rack
     new = not os.path.exists(f"{env['KAFKA_LOG_DIRS']}/cluster.secret")
     shared = "SPRAWL_SEEDS" in env or (new and bool(controllers(env)))
     if shared or "CLUSTER_ID" in env:

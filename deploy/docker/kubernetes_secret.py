@@ -72,11 +72,16 @@ def ensured(secrets: Resources, name: str) -> str:
     return found
 
 
+def zone_of(machines: Resources, name: str, label: str) -> str:
+    """Returns the label of a machine; empty if it has none."""
+    return str(machines.ask("GET", f"/{name}")["metadata"].get("labels", {}).get(label, ""))
+
+
 def in_this_pod(group: str = "/api/v1", kind: str = "secrets") -> Resources:
     with open(f"{ACCOUNT}/token") as token, open(f"{ACCOUNT}/namespace") as namespace:
         host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
         server = f"https://{f'[{host}]' if ':' in host else host}:{port}"
-        url = f"{server}{group}/namespaces/{namespace.read()}/{kind}"
+        url = f"{server}{group}/nodes" if kind == "nodes" else f"{server}{group}/namespaces/{namespace.read()}/{kind}"
         return Resources(url, token.read(), ssl.create_default_context(cafile=f"{ACCOUNT}/ca.crt"))
 
 

@@ -70,6 +70,12 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {app.kubernetes.io/name: sprawl}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: sprawl}
       containers:
         - name: sprawl
           image: sprawl:latest
@@ -79,6 +85,8 @@ spec:
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            # Becomes broker.rack. Pods have this label from Kubernetes 1.35 on.
+            - {name: POD_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
             # Where the other nodes find this one.
             - {name: SPRAWL_HOST, value: "$(POD_NAME).sprawl-nodes"}
             - {name: SPRAWL_CLUSTER_SECRET, valueFrom: {secretKeyRef: {name: sprawl-cluster, key: secret}}}

@@ -250,6 +250,48 @@ def test_settings_reach_the_nodes_as_they_were_written(tmp_path: Path) -> None:
     assert [told[name] for name in names] == ["604800000", "false", "3"]
 
 
+@pytest.mark.timeout(300)
+def test_lists_in_settings_stay_lists(tmp_path: Path) -> None:
+    settings = {"log.cleanup.policy": ["compact", "delete"], "super.users": ["User:CN=a,O=b", "User:ops"]}
+    variables = environment(render(tmp_path, settings={**settings, "sprawl.http.names": []}))
+    config = load(
+        environment={
+            name: value
+            for name, value in variables.items()
+            if name.startswith(("KAFKA_", "SPRAWL_")) and name != "SPRAWL_CLUSTER_SECRET_FILE"
+        }
+        | {"SPRAWL_INSECURE": "true"}
+    ).config
+    assert list(config.log_cleanup_policy) == ["compact", "delete"]
+    assert variables["KAFKA_SUPER_USERS"] == "User:CN=a,O=b;User:ops"
+    assert variables["KAFKA_SPRAWL_HTTP_NAMES"] == ""
+
+
+@pytest.mark.timeout(300)
+def test_a_name_that_helm_has_split_at_its_dots_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(AssertionError, match="settings.log has settings below it"):
+        render(tmp_path, settings={"log": {"retention": {"ms": 1}}})
+
+
+@pytest.mark.timeout(300)
+def test_pods_spread_over_zones_and_read_their_machine_only_on_request(tmp_path: Path) -> None:
+    default = render(tmp_path)
+    [spread] = default["StatefulSet", "sprawl"]["spec"]["template"]["spec"]["topologySpreadConstraints"]
+    assert (spread["topologyKey"], spread["maxSkew"]) == ("topology.kubernetes.io/zone", 1)
+    assert "POD_ZONE" in environment(default)
+    assert "ClusterRole" not in {kind for kind, _ in default}
+    zones = {"label": "example.com/room", "whenUnsatisfiable": "DoNotSchedule", "readNodes": True}
+    reading = render(tmp_path, existingSecret="mine", zones=zones, podLabels={"azure.workload.identity/use": True})
+    pod = reading["StatefulSet", "sprawl"]["spec"]["template"]
+    assert environment(reading)["POD_ZONE_LABEL"] == "example.com/room"
+    assert (
+        reading["ClusterRoleBinding", "kafka-sprawl-zone"]["subjects"][0]["name"] == pod["spec"]["serviceAccountName"]
+    )
+    assert pod["metadata"]["labels"]["azure.workload.identity/use"] == "true"
+    without = render(tmp_path, zones={**zones, "label": ""})
+    assert not {"POD_ZONE", "POD_ZONE_LABEL"} & environment(without).keys()
+
+
 @pytest.mark.skipif(
     shutil.which("helm") is None,
     reason="helm is not on the PATH; Go builds it: go install helm.sh/helm/v4/cmd/helm@latest",

@@ -142,3 +142,13 @@ def test_pods_may_create_and_read_only_the_secret_of_their_cluster(kubernetes: K
         secrets.get("other-cluster")
     with pytest.raises(urllib.error.HTTPError, match="403"):
         kubernetes.resources_of_pods("plain", STATEFUL_SETS).ask("GET", "/plain")
+
+
+def test_pods_may_read_the_zone_of_their_machine(kubernetes: Kubernetes) -> None:
+    machine = {"metadata": {"name": "machine-1", "labels": {"topology.kubernetes.io/zone": "west-b"}}}
+    kubernetes.resources("/api/v1/nodes").ask("POST", "", json.dumps(machine).encode())
+    kubernetes.install("zoned", zones={"readNodes": True})
+    zone_of = runpy.run_path(str(DEPLOY / "docker" / "kubernetes_secret.py"))["zone_of"]
+    machines = kubernetes.resources_of_pods("zoned", "/api/v1/nodes")
+    assert zone_of(machines, "machine-1", "topology.kubernetes.io/zone") == "west-b"
+    assert zone_of(machines, "machine-1", "example.com/room") == ""

@@ -164,3 +164,12 @@ def test_a_missing_secret_is_told_only_where_it_would_protect_something(containe
     ]
     assert told == [""] * 4
     assert "SPRAWL_CLUSTER_SECRET" in container.run("entrypoint.py", **several, **logins).stderr
+
+
+def test_the_zone_of_a_pod_is_its_rack_unless_one_is_set(container: Container) -> None:
+    assert container.started("entrypoint.py", POD_ZONE="west-b")[1]["KAFKA_BROKER_RACK"] == "west-b"
+    own = container.started("entrypoint.py", POD_ZONE="west-b", KAFKA_CFG_BROKER_RACK="room-1")
+    assert own[1]["KAFKA_BROKER_RACK"] == "room-1"
+    without = container.run("entrypoint.py", POD_ZONE="")
+    assert "KAFKA_BROKER_RACK" not in without.stdout
+    assert "zones.readNodes=true" in without.stderr

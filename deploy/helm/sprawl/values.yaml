@@ -26,8 +26,16 @@ users:
 clusterId: ""
 
 # Broker settings with Kafka's names; docs/configuration.md lists them. By default, topics have three replicas and
-# min.insync.replicas=2, or less with fewer nodes.
+# min.insync.replicas=2, or less with fewer nodes. Lists may be YAML lists: {super.users: [User:admin, User:ops]}
 settings: {}
+
+# Pods spread over zones, and each node gets its zone as broker.rack, so that replicas spread too. Your own broker.rack goes
+# first. From Kubernetes 1.35 on, pods know their zone. Before that, or with another label, set `readNodes`: the chart then
+# creates a cluster role that lets the pods read machines. An empty label turns all this off.
+zones:
+  label: topology.kubernetes.io/zone
+  whenUnsatisfiable: ScheduleAnyway
+  readNodes: false
 
 # Seconds that a stopping node has to hand over its partitions and to complete requests.
 drainSeconds: 40
@@ -37,9 +45,11 @@ drainSeconds: 40
 env: []
 envFrom: []
 
-# For roles of the cloud provider: {eks.amazonaws.com/role-arn: ARN}
+# For roles of the cloud provider: {eks.amazonaws.com/role-arn: ARN}, {iam.gke.io/gcp-service-account: ADDRESS} or
+# {azure.workload.identity/client-id: ID}. Azure also needs the pod label {azure.workload.identity/use: "true"}.
 serviceAccount:
   annotations: {}
+podLabels: {}
 
 # Lets the controller change the number of pods (docs/balancer.md). New clusters start with `replicas` pods. `helm upgrade`
 # and syncs of Argo CD keep the present number. A cluster with a single pod gets `replicas` pods again when it restarts.

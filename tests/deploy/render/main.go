@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strconv"
 	"strings"
 	"text/template"
@@ -64,7 +65,8 @@ func main() {
 			err := all.ExecuteTemplate(&out, name, data)
 			return out.String(), err
 		},
-		"kindIs": func(kind string, value any) bool { return fmt.Sprintf("%T", value) == kind },
+		"fail":   func(text string) (string, error) { return "", fmt.Errorf("%s", text) },
+		"kindIs": func(kind string, value any) bool { return reflect.ValueOf(value).Kind().String() == kind },
 		"lookup": func(_, _, _, _ string) map[string]any { return nil }, // no cluster
 		"merge": func(into map[string]any, others ...map[string]any) map[string]any {
 			for _, other := range others {

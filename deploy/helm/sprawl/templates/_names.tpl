@@ -28,7 +28,24 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 {{- end }}
 
-{{- /* The pods need an account of their own to create the secret, to scale, or for a role of the cloud provider. */}}
+{{- /* The pods need an account of their own to create the secret, to scale, to read their zone, or for a role of the cloud provider. */}}
 {{- define "sprawl.hasAccount" -}}
-{{- if or (not .Values.existingSecret) .Values.autoscaling.enabled .Values.serviceAccount.annotations }}true{{ end }}
+{{- if or (not .Values.existingSecret) .Values.autoscaling.enabled .Values.serviceAccount.annotations (include "sprawl.readsNodes" .) }}true{{ end }}
+{{- end }}
+
+{{- /* `helm upgrade --reuse-values` of an older release has no `zones`. */}}
+{{- define "sprawl.readsNodes" -}}
+{{- with .Values.zones }}{{ if and .label .readNodes }}true{{ end }}{{ end }}
+{{- end }}
+
+{{- /* The value of a setting as Kafka writes it. Large numbers arrive as floats, which would be written as 6.048e+08. */}}
+{{- define "sprawl.value" -}}
+{{- if kindIs "slice" .value }}
+{{- $separator := eq .key "super.users" "sprawl.openid.allowed" | ternary ";" "," }}
+{{- range $at, $item := .value }}{{ if $at }}{{ $separator }}{{ end }}{{ include "sprawl.value" (dict "key" $.key "value" $item) }}{{ end }}
+{{- else if kindIs "map" .value }}
+{{- fail (printf "settings.%s has settings below it: write a name with all its dots as one key. In --set, put a backslash before each dot" .key) }}
+{{- else if kindIs "float64" .value }}{{ toJson .value }}
+{{- else if not (kindIs "invalid" .value) }}{{ .value }}
+{{- end }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- $zones := .Values.zones | default dict }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -24,6 +25,9 @@ spec:
     metadata:
       labels:
         {{- include "sprawl.labels" . | nindent 8 }}
+        {{- range $name, $value := .Values.podLabels }}
+        {{ $name }}: {{ $value | quote }}
+        {{- end }}
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "9644"
@@ -48,6 +52,15 @@ spec:
                 labelSelector:
                   matchLabels:
                     {{- include "sprawl.selector" . | nindent 20 }}
+      {{- if $zones.label }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: {{ $zones.label }}
+          whenUnsatisfiable: {{ $zones.whenUnsatisfiable }}
+          labelSelector:
+            matchLabels:
+              {{- include "sprawl.selector" . | nindent 14 }}
+      {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector:
         {{- toYaml . | nindent 8 }}
@@ -96,6 +109,12 @@ spec:
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            {{- if include "sprawl.readsNodes" . }}
+            - {name: POD_MACHINE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: POD_ZONE_LABEL, value: {{ $zones.label | quote }}}
+            {{- else if $zones.label }}
+            - {name: POD_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ $zones.label }}']"}}}
+            {{- end }}
             # Where the other nodes find this one.
             - {name: SPRAWL_HOST, value: "$(POD_NAME).{{ .Release.Name }}-nodes"}
             {{- if .Values.existingSecret }}
@@ -128,8 +147,7 @@ spec:
             {{- $copies := min 3 .Values.replicas }}
             {{- $own := dict "default.replication.factor" $copies "min.insync.replicas" (gt $copies 2 | ternary 2 1) }}
             {{- range $key, $value := merge (dict) .Values.settings $own }}
-            {{- /* Large numbers arrive as floats, which would be written as 6.048e+08. */}}
-            - {name: KAFKA_{{ $key | replace "_" "__" | replace "." "_" | upper }}, value: {{ kindIs "float64" $value | ternary (toJson $value) $value | quote }}}
+            - {name: KAFKA_{{ $key | replace "_" "__" | replace "." "_" | replace "-" "___" | upper }}, value: {{ include "sprawl.value" (dict "key" $key "value" $value) | quote }}}
             {{- end }}
             {{- if .Values.autoscaling.enabled }}
             - {name: SPRAWL_AUTOSCALE_COMMAND, value: "python /opt/sprawl/kubernetes_scale.py {{ .Release.Name }} {nodes}"}
