@@ -29,7 +29,7 @@ LISTENERS ?= PLAINTEXT://127.0.0.1:9092
 HTTP ?= 127.0.0.1:9644
 
 .DEFAULT_GOAL := help
-.PHONY: help setup start hello test lint unit oldest compat kafka minio bench docs clean
+.PHONY: help setup start hello test lint unit oldest compat kafka minio emulators bench docs clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-8s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -70,7 +70,7 @@ hello: $(BROKER) ## write a record to this broker, and read it
 test: export REPEATED_TESTS := $(CURDIR)/$(VENV)/repeated-tests.txt
 test: ## run all checks: lint, unit and simulation tests, real clients
 	@# MinIO is built while .venv is made, and Kafka fetched while the code is looked at: none of them fills all cores.
-	@$(MAKE) --no-print-directory --jobs=3 minio kafka lint
+	@$(MAKE) --no-print-directory --jobs=4 minio emulators kafka lint
 	@: > "$$REPEATED_TESTS"
 	@$(MAKE) --no-print-directory unit
 	@$(MAKE) --no-print-directory oldest
@@ -121,7 +121,10 @@ kafka: $(TOOLS) ## download Apache Kafka for comparisons (needs Java and Maven)
 minio: | $(BIN)/python ## build MinIO, an object store for tests (needs Go; takes minutes, once)
 	$(BIN)/python -m tools.minio
 
-compat: $(TOOLS) minio ## test real clients with a real broker, and print the matrix
+emulators: | $(BIN)/python ## fetch fake-gcs-server and Azurite, for tests of gs:// and az:// (needs Go and npm)
+	$(BIN)/python -m tools.emulators
+
+compat: $(TOOLS) minio emulators ## test real clients with a real broker, and print the matrix
 	$(BIN)/python -m tools.run_tests compat_tests -n 3 --dist loadgroup --no-loadscope-reorder $(PYTEST_ARGS)
 
 bench: $(TOOLS) ## measure the hot paths, and compare with Apache Kafka (needs Java and Maven)

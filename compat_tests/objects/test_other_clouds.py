@@ -86,7 +86,7 @@ def first_list(url: str, real: RealPlace) -> None:
 
 
 def test_a_missing_bucket_is_named(url: str, bucket: str, real: RealPlace) -> None:
-    with pytest.raises(NoSuchBucket, match="missing-bucket.*Create it"):
+    with pytest.raises(NoSuchBucket, match=r"missing-bucket.*Create it"):
         first_list(url.replace(bucket, "missing-bucket"), real)
 
 

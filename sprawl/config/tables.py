@@ -50,7 +50,7 @@ class TableConfig:
     sprawl_table_url: str = setting(
         STRING,
         "",
-        "Location of the tables of topics: `s3://bucket/prefix` or `file:///directory`. Empty: `tables` below "
+        "Location of the tables of topics, in the form of `sprawl.tier.url`. Empty: `tables` below "
         "`sprawl.tier.url`, or the directory `tables` in the data directory, for a single node.",
     )
     sprawl_table_worker: bool = setting(

@@ -24,15 +24,16 @@ class TierConfig:
     sprawl_tier_url: str = setting(
         STRING,
         "",
-        "Location of the cloud tier: `s3://bucket/prefix` (endpoint and credentials as for AWS tools) or "
-        "`file:///directory`. Empty: the directory `tier` in the data directory, for a single node.",
+        "Location of the cloud tier: `s3://bucket/prefix`, `gs://bucket/prefix` or `az://container/prefix`, with "
+        "credentials as for the cloud's own tools; or `file:///directory`. Empty: the directory `tier` in the data "
+        "directory, for a single node.",
     )
     sprawl_tier_replica_url: str = setting(
         STRING,
         "",
         "Location of a copy in another region, from which the cluster can be restored, in the form of "
         "`sprawl.tier.url`. With `?profile=NAME`, endpoint, region and credentials come from this AWS profile. "
-        "Empty: no copy.",
+        "`?account=NAME` names another storage account of Azure. Empty: no copy.",
     )
     sprawl_tier_replica_bytes_per_second: int = setting(
         LONG, 67_108_864, "Largest rate at which a node uploads to it.", at_least(1)

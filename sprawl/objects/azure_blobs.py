@@ -1,8 +1,8 @@
 """The backend for Azure Blob Storage: makes one attempt at one request, with Microsoft's library.
 
-Implements `Backend`. Each put has an MD5, so that Azure refuses bytes that were damaged on the way. The CRC-32C is in the
-blob's metadata. A large object is a list of blocks, whose commit has the condition. Azure lists no uncommitted blocks,
-and drops them after a week.
+Implements `Backend`. Each put has an MD5, so that Azure refuses bytes that were damaged on the way. The CRC-32C is in
+the blob's metadata. A large object is a list of blocks, whose commit has the condition. Azure lists no uncommitted
+blocks, and drops them after a week.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ class AzureBlobs:
             return _info(key, await blob.get_blob_properties())
 
     async def list(self, prefix: str, after: str | None, limit: int) -> Page:
-        """A list begins at a marker of Azure, or at the prefix. So pages before the key `after` are read and dropped."""
+        """A list begins at a marker of Azure, or at the prefix. So pages before the key `after` are dropped."""
         behind, marker = after or "", None
         if behind.startswith(_CONTINUED):
             _, behind, marker = behind.split(_CONTINUED, 2)

@@ -1,8 +1,8 @@
 """The backend of a node for a bucket: passes each call to the client's own process (`client_process.py`).
 
-One request keeps a library busy for milliseconds, and producers would wait for that on the node's event loop. Implements
-`Backend`. If the process dies, the next call starts another; the outcome of the calls under way is unknown then. For
-real nodes only: simulated ones have a bucket in memory.
+One request keeps a library busy for milliseconds, and producers would wait for that on the node's event loop.
+Implements `Backend`. If the process dies, the next call starts another; the outcome of the calls under way is unknown
+then. For real nodes only: simulated ones have a bucket in memory.
 """
 
 from __future__ import annotations
