@@ -494,6 +494,17 @@ def test_the_compatibility_of_a_subject_changes_only_after_a_question(page: Brow
     assert [body for _, _, body in cluster.changes] == [{"compatibility": "NONE"}]
 
 
+def test_a_topic_shows_why_it_has_refused_records(page: Browser) -> None:
+    cluster = PretendedCluster()
+    name = cluster.ask("/v1/topics")[0]["name"]
+    client = {"node": 1, "client_id": "<b>shop", "principal": "User:ann", "host": "192.0.2.7"}
+    refusal = {**client, "subject": "orders-value", "reason": "value: it has no schema id", "records": 7, "latest": 0}
+    cluster.answers["/v1/topics/{name}/refusals"] = lambda name: {"validates": True, "refusals": [refusal]}
+    with served(cluster) as url:
+        page.open(f"{url}/console/#/topics/{quote(name)}/clients")
+        page.shows("Refused for their schema", "<b>shop", "orders-value, value: it has no schema id")
+
+
 def test_a_new_version_keeps_the_references_of_the_schema(page: Browser) -> None:
     cluster = PretendedCluster()
     [schema] = cluster.ask("/v1/schema-registry/schemas")

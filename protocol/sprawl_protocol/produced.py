@@ -91,10 +91,15 @@ class TopicRules(Protocol):
 
 class RecordsRefused(ApiError):
     """`wrong`: which records of the batch, counted from 0, are to blame for its refusal (KIP-467). Clients tell their
-    callers which to mend, and which could be sent again as they are. Empty if it is all of them."""
+    callers which to mend, and which could be sent again as they are. Empty if it is all of them.
 
-    def __init__(self, code: ErrorCode, message: str, wrong: tuple[int, ...]) -> None:
+    `reasons` has messages for single records, by their indexes. librdkafka shows no other message."""
+
+    def __init__(
+        self, code: ErrorCode, message: str, wrong: tuple[int, ...], reasons: Mapping[int, str] | None = None
+    ) -> None:
         super().__init__(code, message)
+        self.reasons = reasons or {}
         self.wrong = wrong if len(wrong) <= _MOST_TOLD else ()
 
 

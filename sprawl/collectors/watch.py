@@ -123,6 +123,13 @@ class Watch:
         measure_balance(registry, services.balancer.service, services.balancer.scaling)
         measure_tables(registry, lambda: services.tables.service)
         measure_delays(registry, lambda: services.delays.service)
+        registry.table(
+            "sprawl_schema_refused_records_total",
+            "Produced records that a topic has refused because they break its schema rules.",
+            ("topic", "client_id"),
+            lambda: list(services.validation.refusals.counts.items()),
+            kind="counter",
+        )
         measure_links(registry, lambda: services.mirrors.service)
         registry.table(
             "sprawl_link_findings",

@@ -250,6 +250,20 @@ class BrokerConfig(
         "Number of replicas of a new topic, if the request does not specify it. -1: each request must specify it.",
         at_least(-1),
     )
+    sprawl_topic_replicas_min: int = setting(
+        INT,
+        1,
+        "Smallest number of replicas of a new topic. It does not concern internal topics, diskless topics and mirrors.",
+        at_least(1),
+        dynamic=True,
+    )
+    sprawl_topic_partitions_max: int = setting(
+        INT,
+        2**31 - 1,
+        "Largest number of partitions that a topic can get. It does not concern internal topics and mirrors.",
+        at_least(1),
+        dynamic=True,
+    )
 
     # Storage
     sprawl_memory_bytes: int = setting(

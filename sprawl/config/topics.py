@@ -40,6 +40,7 @@ from sprawl.config.definitions import (
 )
 from sprawl.config.delays import LONGEST_DELAY_MS
 from sprawl.config.tables import OTHER_TABLES, column_problem
+from sprawl.config.validation import DEFAULT_STRATEGY, STRATEGY, SchemaRule, SubjectStrategy
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)
@@ -261,6 +262,32 @@ class TopicConfig(_Derives):
         "set only when the topic is created.",
         between(0, LONGEST_DELAY_MS),
     )
+    confluent_value_schema_validation: bool = setting(
+        BOOLEAN, False, "Refuses records whose value does not have the id of a schema of the topic's subject."
+    )
+    confluent_key_schema_validation: bool = setting(BOOLEAN, False, "The same for keys.")
+    confluent_value_subject_name_strategy: str = setting(
+        STRING, DEFAULT_STRATEGY, "Subject that the schemas of values must belong to, as serializers name it.", STRATEGY
+    )
+    confluent_key_subject_name_strategy: str = setting(STRING, DEFAULT_STRATEGY, "The same for keys.", STRATEGY)
+    redpanda_value_schema_id_validation: bool = setting(
+        BOOLEAN, False, "Another name for `confluent.value.schema.validation`."
+    )
+    redpanda_key_schema_id_validation: bool = setting(
+        BOOLEAN, False, "Another name for `confluent.key.schema.validation`."
+    )
+    redpanda_value_subject_name_strategy: str = setting(
+        STRING, SubjectStrategy.TOPIC.value, "Another name for `confluent.value.subject.name.strategy`.", STRATEGY
+    )
+    redpanda_key_subject_name_strategy: str = setting(
+        STRING, SubjectStrategy.TOPIC.value, "Another name for `confluent.key.subject.name.strategy`.", STRATEGY
+    )
+    sprawl_schema_content_validation: bool = setting(
+        BOOLEAN,
+        False,
+        "Also refuses validated keys and values whose content does not fit their schema. JSON without an id must fit "
+        "the subject's newest JSON Schema. By itself, this setting validates values.",
+    )
     sprawl_table_mode: str = setting(
         STRING,
         "off",
@@ -316,6 +343,28 @@ class TopicConfig(_Derives):
     @cached_property
     def compacts(self) -> bool:
         return "compact" in self.cleanup_policy
+
+    @cached_property
+    def schema_rules(self) -> tuple[SchemaRule, ...]:
+        """Empty if the topic takes records of any schema."""
+        content = self.sprawl_schema_content_validation
+        rules = []
+        if self.confluent_key_schema_validation or self.redpanda_key_schema_id_validation:
+            names = self.confluent_key_subject_name_strategy, self.redpanda_key_subject_name_strategy
+            rules.append(SchemaRule("key", SubjectStrategy.of(*names), content))
+        if (
+            self.confluent_value_schema_validation
+            or self.redpanda_value_schema_id_validation
+            or (content and not rules)
+        ):
+            names = self.confluent_value_subject_name_strategy, self.redpanda_value_subject_name_strategy
+            rules.append(SchemaRule("value", SubjectStrategy.of(*names), content))
+        return tuple(rules)
+
+    @cached_property
+    def may_validate_schemas(self) -> bool:
+        """A delay topic obeys the rules of its target, too. A mirror leaves validation to its source."""
+        return bool(self.schema_rules or self.sprawl_deliver_to) and not self.sprawl_link
 
     @cached_property
     def roll_ms(self) -> int:

@@ -82,6 +82,9 @@ PassOn = Callable[[Partition, memoryview, BatchHeader, Callable[[], Appended], f
 """Passes a batch for a mirror on to the other cluster. The function in the arguments appends it here, which is right
 only after a promotion; the number is the request's timeout in seconds. Returns None if producers may not write to the
 partition, and raises `ApiError` if they may not do so now."""
+CheckSchemas = Callable[[RequestContext, Partition, memoryview, BatchHeader], Callable[[], Awaitable[None]] | None]
+"""Returns None if a batch obeys the schema rules of its topic, or else the rest of the check, which raises
+`ApiError`."""
 
 
 @dataclass(slots=True)
@@ -122,6 +125,7 @@ class ProduceHandlers(ApiHandlers):
         pass_on: PassOn = lambda *_: None,
         traffic: ProducerTraffic | None = None,
         settings_of: TopicSettings = lambda _: None,
+        check_schemas: CheckSchemas = lambda *_: None,
     ) -> None:
         """`hints` adds new leaders to responses. `certain` returns True if no other node can lead this node's
         partitions by now. `read_scheduler` learns of waiting producers. `in_thread` runs long functions. `guard`
@@ -140,6 +144,7 @@ class ProduceHandlers(ApiHandlers):
         self._in_thread = in_thread
         self._transactional = TransactionalProduce(router, authorizer, guard)
         self._pass_on = pass_on
+        self._check_schemas = check_schemas
 
     # librdkafka wants Produce announced from 0 on, and never sends what is refused (KAFKA-18659).
     @api(
@@ -212,6 +217,10 @@ class ProduceHandlers(ApiHandlers):
                     else:
                         checked = check_produce(data.records, partition, version, now_ms, checks, self._settings_of)
                         batch, header = (yield checked) if callable(checked) else checked
+                        if partition.config.may_validate_schemas and (
+                            rest := self._check_schemas(context, partition, batch, header)
+                        ):
+                            yield Wait(rest)
                         records += header.record_count
                         size += header.size
                         appended = self._append(context, request, partition, batch, header)
@@ -341,7 +350,10 @@ class _Answer(Later):
         answer.error_message = error.message or None
         answer.base_offset = answer.log_append_time_ms = answer.log_start_offset = -1
         if isinstance(error, RecordsRefused):
-            answer.record_errors = [BatchIndexAndErrorMessage(batch_index=at) for at in error.wrong]
+            answer.record_errors = [
+                BatchIndexAndErrorMessage(batch_index=at, batch_index_error_message=error.reasons.get(at))
+                for at in error.wrong
+            ]
 
     def hang_up_on_failure(self) -> None:
         """Closes the connection after a refusal with acks=0, because such a client expects no answer."""

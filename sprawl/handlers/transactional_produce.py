@@ -13,7 +13,8 @@ from typing import Final
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.transaction_verification import TransactionGuard, TransactionSupport
 from sprawl.routing.router import Router
-from sprawl.security.access import Authorizer, Operation, topic, transaction
+from sprawl.security.access import Authorizer, Operation, topic
+from sprawl.security.reserved_names import check_transactional_id
 from sprawl.wire.dispatch import Hangup, Outcome, RequestContext, answer_of
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
@@ -72,11 +73,7 @@ class TransactionalProduce:
         ]
         if not sent:
             return []
-        if not self._authorizer.authorize(context, Operation.WRITE, transaction(name)):
-            raise ApiError(
-                ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-                f"{context.principal} may not write with the transactional id {name}",
-            )
+        check_transactional_id(self._authorizer, context, name)
         found = [
             (partition, header)
             for topic_data, data, header in sent

@@ -17,7 +17,7 @@ from sprawl.handlers.fetch import FetchHandlers
 from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.log_dirs import LogDirHandlers
 from sprawl.handlers.log_offsets import LogOffsetHandlers
-from sprawl.handlers.produce import PassOn, ProduceHandlers
+from sprawl.handlers.produce import CheckSchemas, PassOn, ProduceHandlers
 from sprawl.handlers.read_scheduler import ReadScheduler
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
@@ -174,7 +174,7 @@ class RecordsFeature(NodeFeature):
             unwritten.begin,
         )
 
-    def handlers(self, guard: TransactionGuard, pass_on: PassOn) -> Iterable[ApiHandlers]:
+    def handlers(self, guard: TransactionGuard, pass_on: PassOn, check_schemas: CheckSchemas) -> Iterable[ApiHandlers]:
         node, config, access = self._node, self._node.config, self._metadata.authorizer
         runtime, image, node_id = node.runtime, node.image, node.identity.node_id
         nearest = None
@@ -212,6 +212,7 @@ class RecordsFeature(NodeFeature):
                 pass_on,
                 node.producer_traffic,
                 lambda name: node.settings.log_config(node.image(), name) if name in node.image().topics else None,
+                check_schemas,
             ),
         )
 

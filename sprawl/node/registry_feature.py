@@ -9,11 +9,13 @@ from sprawl.handlers.forwarder import SCHEMAS
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
-from sprawl.registry.service import RegistryService
+from sprawl.registry.service import OwnRegistry, RegistryService
+from sprawl.schemas.settings import RegistrySettings, registry_settings
 from sprawl.security.access import Requester
 
 if TYPE_CHECKING:
     from sprawl.schemas.compiled import CompiledSchemas
+    from sprawl.schemas.registry import RegistryAddress
 
 _SECONDS: Final = 30.0
 """Until the other node must have answered. Comparing large schemas takes seconds."""
@@ -38,13 +40,23 @@ class RegistryFeature(NodeFeature):
 
     def record_schemas(self) -> CompiledSchemas:
         """Returns the schemas of the cluster, or of the registry that `sprawl.schema.registry.url` names."""
-        from sprawl.registry.service import OwnRegistry
         from sprawl.schemas.compiled import CompiledSchemas
         from sprawl.schemas.registry import SchemaRegistry
-        from sprawl.schemas.settings import registry_settings
 
-        node = self._node
-        url = node.present().sprawl_schema_registry_url
-        own = OwnRegistry(self.service, node.identity.node_id)
-        registry = SchemaRegistry(registry_settings({"schema.registry.url": url}) or own, node.runtime)
-        return CompiledSchemas(registry, node.runtime)
+        runtime = self._node.runtime
+        return CompiledSchemas(SchemaRegistry(self._outside() or self._own(), runtime), runtime)
+
+    def addresses(self) -> list[RegistryAddress]:
+        """Returns the ways to ask the same registry."""
+        from sprawl.schemas.registry import RegistryUrl
+
+        outside = self._outside()
+        if outside is None:
+            return [self._own()]
+        return [RegistryUrl(url, outside, self._node.runtime) for url in outside.urls]
+
+    def _own(self) -> OwnRegistry:
+        return OwnRegistry(self.service, self._node.identity.node_id)
+
+    def _outside(self) -> RegistrySettings | None:
+        return registry_settings({"schema.registry.url": self._node.present().sprawl_schema_registry_url})

@@ -29,6 +29,7 @@ from sprawl.node.sql_feature import SqlFeature
 from sprawl.node.tables_feature import TablesFeature
 from sprawl.node.tiers_feature import TiersFeature
 from sprawl.node.transactions_feature import TransactionsFeature
+from sprawl.node.validation_feature import ValidationFeature
 from sprawl.tables.unwritten_records import UnwrittenRecords
 from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
@@ -69,19 +70,20 @@ class Services(NodeParts):
         groups = self.groups = GroupsFeature(self, metadata, records, transactions, shares)
         balancer = self.balancer = BalancerFeature(self, metadata, records, groups)
         registry = self.registry = RegistryFeature(self, metadata, records)
+        validation = self.validation = ValidationFeature(self, metadata, registry)
         tables = self.tables = TablesFeature(self, metadata, records, groups, registry, unwritten)
         sql = self.sql = SqlFeature(self, registry, tables)
         delays = self.delays = DelaysFeature(self, metadata, records, groups)
         mirrors = self.mirrors = LinksFeature(self, metadata, records, groups)
         monitoring = self.monitoring = MonitoringFeature(self, metadata, tiers, records, shares, groups)
         serving = metadata, logins, quotas, tiers, records, transactions, shares, groups
-        self.features: Sequence[NodeFeature] = (*serving, balancer, tables, sql, delays, mirrors)
+        self.features: Sequence[NodeFeature] = (*serving, balancer, validation, tables, sql, delays, mirrors)
         """In the order in which they start. They stop in reverse."""
         self._handlers = (
             *metadata.handlers(quotas.client_quotas, records.partitions.served, shares.key_promises.check_may_grow),
             *logins.handlers(),
             *quotas.handlers(),
-            *records.handlers(transactions.guard, mirrors.pass_on),
+            *records.handlers(transactions.guard, mirrors.pass_on, validation.check),
             *transactions.handlers(groups.service),
             *shares.handlers(),
             *groups.handlers(),

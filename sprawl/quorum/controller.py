@@ -40,6 +40,7 @@ from sprawl.quorum.security_changes import QuotaChange, ScramChange, alter_quota
 from sprawl.quorum.security_image import token_record
 from sprawl.quorum.settings import LEADERSHIP_SETTINGS, ClusterSettings
 from sprawl.quorum.topic_changes import Ground, NewPartitions, Placement, WantedTopic
+from sprawl.quorum.topic_policy import check_new_topic, check_partition_count
 from sprawl.quorum.voter_changes import VoterChanges
 from sprawl.runtime import Clock, Runtime
 from sprawl.security.scram import DelegationToken
@@ -90,7 +91,9 @@ class Controller:
 
         def decide(image: MetadataImage, request: WantedTopic) -> list[MetadataRecord]:
             topic_id = new_uuid(self._runtime.token_bytes, image.topics_by_id)
-            records = topic_changes.create_topic(self.ground(), request, topic_id)
+            ground = self.ground()
+            records = topic_changes.create_topic(ground, request, topic_id)
+            check_new_topic(ground.broker, request.name, records)
             charge(_new_partitions(records))
             return records
 
@@ -101,7 +104,9 @@ class Controller:
     ) -> list[TopicImage | ApiError]:
         def decide(image: MetadataImage, request: NewPartitions) -> list[MetadataRecord]:
             check_may_grow(request.topic, image.config(ConfigKind.TOPIC, request.topic))
-            records = topic_changes.create_partitions(self.ground(), request)
+            ground = self.ground()
+            records = topic_changes.create_partitions(ground, request)
+            check_partition_count(ground.broker, request.topic, request.count)
             charge(_new_partitions(records))
             return records
 

@@ -50,6 +50,9 @@ DEAD_LETTERS_SINCE: Final = 2
 DISKLESS: Final = "sprawl.diskless"
 """Brokers that can lead diskless topics register with this feature."""
 
+VALIDATION: Final = "sprawl.schema.validation"
+"""Brokers that can refuse records for their schema register with this feature."""
+
 LINKS: Final = "sprawl.links"
 """Links to other clusters. The first link turns it on, because older versions would let clients write to mirrors."""
 UNIQUE_PRODUCERS_SINCE: Final = 2
@@ -71,7 +74,7 @@ SUPPORTED: Final[Mapping[str, tuple[int, int]]] = {
     **{name: (0, len(since)) for name, since in _INITIAL_SINCE.items()},
 }
 """The least and greatest level of each feature that this software has."""
-REGISTERED: Final = {**SUPPORTED, LINKS: (0, 2)}
+REGISTERED: Final = {**SUPPORTED, VALIDATION: (0, 1), LINKS: (0, 2)}
 """The same, with features that turn themselves on. Clients cannot change their levels."""
 
 
@@ -153,7 +156,10 @@ def check_all_support(brokers: Iterable[BrokerImage], level: int) -> None:
 
 def check_topic_settings(brokers: Iterable[BrokerImage], names: Iterable[str]) -> None:
     """Refuses settings at which a registered broker of the first version would stop. Raises `ApiError`."""
-    if any(name.startswith(("diskless.", "sprawl.")) and name != _FIRST_TOPIC_SETTING for name in names):
+    if any(
+        name.startswith(("confluent.", "diskless.", "redpanda.", "sprawl.")) and name != _FIRST_TOPIC_SETTING
+        for name in names
+    ):
         check_all_support(brokers, SECURITY_RECORDS_LEVEL)
 
 

@@ -38,6 +38,7 @@ from sprawl.quorum.image import (
 from sprawl.quorum.mirrors import check_mirror_settings
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord
 from sprawl.quorum.snapshots import partition_record
+from sprawl.quorum.topic_policy import check_validation
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _DISKLESS: Final = "diskless.enable"
@@ -184,6 +185,7 @@ def _checked_configs(ground: Ground, request: WantedTopic) -> dict[str, str]:
     check_tier(config, ground.broker, internal=internal)
     check_table(config, ground.broker, internal=internal, before=None)
     check_topic_settings(ground.image.brokers.values(), configs)
+    check_validation(ground.image.brokers.values(), request.name, {}, configs)
     return configs
 
 

@@ -53,6 +53,12 @@ class AvroCodec:
             raise SchemaError(f"{source.left:,} bytes are left over: it has another schema than it names")
         return value, ""
 
+    def check(self, framed: Framed) -> str:
+        return self.decode(framed)[1]
+
+    def record_names(self) -> list[str]:
+        return [self.type.name] if isinstance(self.type, AvroRecord | AvroEnum | AvroFixed) else []
+
     def encode(self, value: Any, message: str) -> tuple[bytes, bytes]:
         """Returns no indexes, and the data. Raises `SchemaError`."""
         if message:

@@ -30,6 +30,13 @@ class SchemaCodec(Protocol):
     def decode(self, framed: Framed) -> tuple[Any, str]:
         """Returns a value as JSON has it, and the name of a Protobuf message, otherwise none. Raises `SchemaError`."""
 
+    def check(self, framed: Framed) -> str:
+        """Returns the name of a Protobuf message, otherwise none. Raises `SchemaError`, without values of the record,
+        if the data do not fit."""
+
+    def record_names(self) -> list[str]:
+        """Returns the names by which serializers may call the schema's subject."""
+
     def encode(self, value: Any, message: str) -> tuple[bytes, bytes]:
         """Returns the indexes of a Protobuf message, and the data. An empty `message` is the first one of the schema.
         Raises `SchemaError`."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import Any
+from functools import cached_property
+from typing import Any, NoReturn
 from urllib.parse import urljoin
 
 from sprawl.schemas.errors import SchemaError, needs_extra
@@ -30,10 +31,49 @@ class JsonSchemaCodec:
         if message:
             raise SchemaError(f"a JSON schema has no message {message}: only Protobuf's have several")
         data = write_json(value, COMPACT).encode()
+        if (problem := self._first_problem(value)) is not None:
+            raise SchemaError(_at(problem, problem.message))
+        return b"", data
+
+    def check(self, framed: Framed) -> str:
+        try:
+            value = json.loads(framed.data.decode(), parse_constant=_refuse_constant)
+        except UnicodeDecodeError:
+            raise SchemaError("it is no JSON: it is not UTF-8") from None
+        except (ValueError, RecursionError) as invalid:
+            raise SchemaError(f"it is no JSON: {invalid}") from None
+        if (problem := self._first_problem(value)) is None:
+            return ""
+        if problem.validator in ("required", "additionalProperties"):  # their messages have only names
+            raise SchemaError(_at(problem, problem.message))
+        raise SchemaError(
+            _at(problem, f"it breaks {json.dumps({problem.validator or 'schema': problem.validator_value})}")
+        )
+
+    def record_names(self) -> list[str]:
+        schema = json.loads(self._text)
+        return [str(schema["title"])] if isinstance(schema, dict) and schema.get("title") else []
+
+    def _first_problem(self, value: Any) -> Any:
+        """Returns the library's `ValidationError`, or None. Raises `SchemaError`."""
+        validator = self._validator
+        from referencing.exceptions import Unresolvable
+
+        try:
+            return next(validator.iter_errors(value), None)
+        except RecursionError:
+            raise SchemaError("the value or its JSON schema is nested too deeply") from None
+        except UnicodeEncodeError:
+            raise SchemaError("it contains half a surrogate pair, which is invalid text") from None
+        except Unresolvable as invalid:
+            raise SchemaError(f"the JSON schema cannot be used: {invalid}") from None
+
+    @cached_property
+    def _validator(self) -> Any:
+        """Raises `SchemaError`."""
         with needs_extra("JSON Schema"):
             from jsonschema import exceptions, validators
             from referencing import Registry
-            from referencing.exceptions import Unresolvable
             from referencing.jsonschema import DRAFT7, specification_with
 
             from sprawl.schemas.json_schema_patterns import with_re2, without_dialects
@@ -55,10 +95,15 @@ class JsonSchemaCodec:
         kind = validators.validator_for(schema, default=validators.Draft7Validator)
         try:
             kind.check_schema(schema)
-            problem = next(with_re2(kind)(main.contents, registry=known).iter_errors(value), None)
-        except (exceptions.SchemaError, Unresolvable, RecursionError) as invalid:
+        except (exceptions.SchemaError, RecursionError) as invalid:
             raise SchemaError(f"the JSON schema cannot be used: {invalid}") from None
-        if problem is not None:
-            place = ".".join(map(str, problem.absolute_path))
-            raise SchemaError(f"{place}: {problem.message}" if place else problem.message)
-        return b"", data
+        return with_re2(kind)(main.contents, registry=known)
+
+
+def _at(problem: Any, words: str) -> str:
+    place = ".".join(map(str, problem.absolute_path))
+    return f"{place}: {words}" if place else words
+
+
+def _refuse_constant(name: str) -> NoReturn:
+    raise ValueError(f"JSON has no {name}")

@@ -7,7 +7,9 @@ meanwhile.
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Iterator
+from fractions import Fraction
 from typing import Any
 
 from jsonschema import exceptions, validators
@@ -29,7 +31,7 @@ def with_re2(kind: Any) -> Any:
         yield from others(validator, allowed, value, schema) or ()
 
     checks = {"pattern": _pattern, "patternProperties": _pattern_properties, "additionalProperties": additional}
-    return validators.extend(kind, checks)
+    return validators.extend(kind, {**checks, "multipleOf": _multiple_of})
 
 
 def without_dialects(text: str) -> Any:
@@ -43,6 +45,12 @@ def _without_dialect(found: dict[str, Any]) -> dict[str, Any]:
     if "unevaluatedProperties" in found and "patternProperties" in found:
         raise SchemaError("unevaluatedProperties beside patternProperties cannot be checked: use additionalProperties")
     return found
+
+
+def _multiple_of(validator: Any, step: float, value: Any, schema: Any) -> Iterator[Any]:
+    """Computes with the written digits. The library's binary floats would refuse 19.99 for steps of 0.01."""
+    if validator.is_type(value, "number") and (abs(value) == math.inf or Fraction(str(value)) % Fraction(str(step))):
+        yield exceptions.ValidationError(f"{value!r} is not a multiple of {step}")
 
 
 def _pattern(validator: Any, pattern: str, value: Any, schema: Any) -> Iterator[Any]:

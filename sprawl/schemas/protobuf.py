@@ -61,6 +61,21 @@ class ProtobufCodec:
             raise SchemaError(f"it is no {kind.full_name}: {problem}") from None
         return value, kind.full_name
 
+    def check(self, framed: Framed) -> str:
+        """Most bytes of another message would parse, as unknown fields."""
+        message = self.parse(framed)
+        name: str = message.DESCRIPTOR.full_name
+        if not message.IsInitialized():
+            raise SchemaError(f"it is no {name}: it lacks {', '.join(message.FindInitializationErrors())}")
+        size = message.ByteSize()
+        message.DiscardUnknownFields()
+        if message.ByteSize() != size:
+            raise SchemaError(f"it is no {name}: it has fields with other numbers or types")
+        return name
+
+    def record_names(self) -> list[str]:
+        return [kind.full_name for kind in self.messages.values()]
+
     def encode(self, value: Any, message: str) -> tuple[bytes, bytes]:
         """Returns the indexes of the message, and its data. Raises `SchemaError`."""
         indexes, kind = self._named(message)

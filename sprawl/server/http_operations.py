@@ -25,6 +25,7 @@ from sprawl.api.queues import QueueRoutes
 from sprawl.api.record_search import SearchRoutes
 from sprawl.api.records import RecordRoutes
 from sprawl.api.rights import RightsRoutes
+from sprawl.api.schema_refusals import SchemaRefusalRoutes
 from sprawl.api.sql import SqlRoutes
 from sprawl.api.topic_activity import TopicActivityRoutes
 from sprawl.api.topics import SegmentRoutes, TopicRoutes, TopicSchemaRoutes, TopicTableRoutes
@@ -51,6 +52,7 @@ ROUTES: Final = (
     SearchRoutes,
     SqlRoutes,
     TopicSchemaRoutes,
+    SchemaRefusalRoutes,
     TopicTableRoutes,
     DelayRoutes,
     GroupRoutes,

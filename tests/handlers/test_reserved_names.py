@@ -13,6 +13,7 @@ from sprawl.wire.client import KafkaClient
 from sprawl_protocol import messages
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Struct
+from sprawl_protocol.records import Record, build_batch
 
 DELAYS = "sprawl-delays-orders.later"
 TABLE = "sprawl-table-orders"
@@ -49,6 +50,13 @@ def ways_into_transaction(name: str) -> Iterator[tuple[Request, int]]:
     yield messages.AddPartitionsToTxnRequest(v3_and_below_transactional_id=name, v3_and_below_topics=topics), 3
     yield messages.AddOffsetsToTxnRequest(transactional_id=name, group_id="billing"), 3
     yield commit_in_transaction(name, "billing"), 5
+    batch = build_batch(
+        [Record(0, 0, None, b"copy")], producer_id=0, producer_epoch=0, base_sequence=0, transactional=True
+    )
+    data = messages.TopicProduceData(
+        name="orders", partition_data=[messages.PartitionProduceData(index=0, records=batch)]
+    )
+    yield messages.ProduceRequest(transactional_id=name, acks=-1, timeout_ms=1000, topic_data=[data]), 12
     yield messages.EndTxnRequest(transactional_id=name, committed=True), 5
 
 

@@ -93,6 +93,7 @@ class PretendedCluster:
             "/v1/topics/{name}/partitions": self._partitions,
             "/v1/topics/{name}/configs": lambda name: CONFIGS,
             "/v1/topics/{name}/schemas": lambda name: [],
+            "/v1/topics/{name}/refusals": lambda name: {"validates": False, "refusals": []},
             "/v1/topics/{name}/clients": lambda name: {"groups": ["orders-reader"], "writers": [WRITER]},
             "/v1/topics/{name}/search": self._search,
             "/v1/schema-registry/schemas": lambda **_: [SCHEMA],

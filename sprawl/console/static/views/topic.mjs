@@ -100,6 +100,28 @@ const READERS = [
   { title: "Behind by", kind: "number", by: (row) => row.seconds, of: (row) => duration(row.seconds) },
 ];
 
+const REFUSALS = [
+  { title: "Client", kind: "lead", by: (row) => row.client_id, of: (row) => html`<${Name}>${row.client_id || "(no id)"}<//>` },
+  { title: "User", kind: "wide", by: (row) => row.principal, of: (row) => visible(`${row.principal} at ${row.host}`) },
+  { title: "Reason", by: (row) => row.reason, of: (row) => visible(`${row.subject}, ${row.reason}`) },
+  { title: "Records", kind: "number", by: (row) => row.records, of: (row) => count(row.records) },
+  { title: "Last", by: (row) => row.latest, down: true, of: (row) => ago(row.latest) },
+];
+
+/** Tells whose records broke the topic's schema rules. */
+function Refusals({ topic }) {
+  const live = useLive(path`/v1/topics/${topic.name}/refusals`, 10);
+  return html`<${Loaded} live=${live} what="refused records">
+    ${({ validates, refusals }) =>
+      (validates || refusals.length > 0) &&
+      html`<${Panel} title="Refused for their schema" note="latest reasons since the nodes started">
+        ${refusals.length
+          ? html`<${Table} columns=${REFUSALS} rows=${refusals} label="Refused records" />`
+          : html`<${Empty} title="No record was refused">Producers appear here with the reason.<//>`}
+      <//>`}
+  <//>`;
+}
+
 /** Tells who reads the topic, and who writes to it. */
 function Clients({ topic }) {
   const live = useLive(path`/v1/topics/${topic.name}/clients`, 10);
@@ -224,7 +246,7 @@ export function Topic({ at: [, name, tab = "messages"] }) {
         ${tab === "due" && html`<${Due} topic=${topic} may=${may} />`}
         ${tab === "partitions" && html`<${Partitions} topic=${topic} />`}
         ${tab === "sql" && html`<${Sql} topic=${topic} />`}
-        ${tab === "clients" && html`<${Clients} topic=${topic} />`}
+        ${tab === "clients" && html`<${Clients} topic=${topic} /><${Refusals} topic=${topic} />`}
         ${tab === "settings" && html`<${Settings} path=${path`/v1/topics/${name}/configs`} what=${`topic ${name}`} may=${may("topic", "alter-configs")} />`}`}
     <//>
     ${dialog === "grow" && html`<${Grow} topic=${topic} close=${close} changed=${live.refresh} />`}

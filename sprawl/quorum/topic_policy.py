@@ -1,0 +1,60 @@
+"""Rules that an operator sets for topics, in place of Kafka's policy classes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from sprawl.config.broker import BrokerConfig
+from sprawl.config.validation import SWITCHES
+from sprawl.quorum.features import VALIDATION
+from sprawl.quorum.image import INTERNAL_TOPICS, BrokerImage
+from sprawl.quorum.records import ConfigRecord, MetadataRecord, PartitionRecord
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_OWN_TOPICS: Final = INTERNAL_TOPICS | {"_schemas"}
+"""Nodes create these topics and write to them, also while a cluster has only one node."""
+
+
+def check_new_topic(broker: BrokerConfig, name: str, records: Sequence[MetadataRecord]) -> None:
+    """`records` create the topic. Raises `ApiError`."""
+    partitions = [record for record in records if isinstance(record, PartitionRecord)]
+    check_partition_count(broker, name, len(partitions))
+    settings = {record.name: record.value for record in records if isinstance(record, ConfigRecord)}
+    replicas = min(len(partition.replicas) for partition in partitions)
+    least = broker.sprawl_topic_replicas_min
+    if replicas < least and name not in _OWN_TOPICS and settings.get("diskless.enable") != "true":
+        raise ApiError(
+            ErrorCode.POLICY_VIOLATION,
+            f"Topic '{name}' would have {replicas} replica(s), but sprawl.topic.replicas.min is {least}: ask for a "
+            f"replication factor of at least {least}.",
+        )
+
+
+def check_partition_count(broker: BrokerConfig, name: str, count: int) -> None:
+    """Raises `ApiError`."""
+    most = broker.sprawl_topic_partitions_max
+    if count > most and name not in _OWN_TOPICS:
+        raise ApiError(
+            ErrorCode.POLICY_VIOLATION,
+            f"Topic '{name}' would have {count} partitions, but sprawl.topic.partitions.max is {most}: ask for fewer.",
+        )
+
+
+def check_validation(
+    brokers: Iterable[BrokerImage], name: str, present: Mapping[str, str], wanted: Mapping[str, str]
+) -> None:
+    """Refuses to turn on schema validation where it would not hold. Raises `ApiError`."""
+    turned_on = [
+        key for key in SWITCHES if wanted.get(key, "").strip().lower() == "true" and wanted[key] != present.get(key)
+    ]
+    if not turned_on:
+        return
+    if name in _OWN_TOPICS:
+        raise ApiError(ErrorCode.INVALID_CONFIG, f"{turned_on[0]}: the records of {name} have no schemas.")
+    if older := sorted(broker.id for broker in brokers if VALIDATION not in broker.features):
+        raise ApiError(
+            ErrorCode.INVALID_CONFIG,
+            f"{turned_on[0]}: broker {', '.join(map(str, older))} runs an older version, which would take any record. "
+            "Upgrade it first.",
+        )

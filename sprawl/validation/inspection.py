@@ -1,0 +1,117 @@
+"""Judges each record of a batch by the schema rules of its topic. Pure: a batch and verdicts on ids in, faults out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from sprawl.config.validation import SchemaRule, SubjectStrategy
+from sprawl.schemas.compiled import SchemaCodec
+from sprawl.schemas.errors import NotFramed, SchemaError
+from sprawl.schemas.framing import Framed, RecordPart, SchemaId, headers_of, unframe
+from sprawl_protocol.records import Record
+
+_LONGEST_REASON: Final = 500
+
+
+class SchemaUse(NamedTuple):
+    """A schema in the keys or values of a topic."""
+
+    topic: str
+    rule: SchemaRule
+    schema: SchemaId | None
+    """None: plain JSON, for which the subject's newest schema counts."""
+
+    def subject(self, record_name: str = "<record name>") -> str:
+        match self.rule.strategy:
+            case SubjectStrategy.TOPIC:
+                return f"{self.topic}-{self.rule.part}"
+            case SubjectStrategy.RECORD:
+                return record_name
+            case SubjectStrategy.TOPIC_RECORD:
+                return f"{self.topic}-{record_name}"
+
+
+@dataclass(frozen=True, slots=True)
+class SchemaVerdict:
+    """The registry's word on a `SchemaUse`."""
+
+    subject: str
+    refusal: str = ""
+    """Empty if the topic takes the schema."""
+    codec: SchemaCodec | None = None
+    """Present if the topic takes a record only after a look at its content."""
+    messages: frozenset[str] | None = None
+    """Protobuf messages whose subjects have the schema. None: all."""
+
+
+class RecordFault(NamedTuple):
+    batch_index: int
+    part: str
+    subject: str
+    reason: str
+    """Has no values of the record, because these may be masked."""
+
+    @property
+    def message(self) -> str:
+        record = f"record {self.batch_index} of the batch"
+        return f"{record} breaks the subject {self.subject} in its {self.part}: {self.reason}"
+
+
+@dataclass(slots=True)
+class Inspection:
+    faults: list[RecordFault] = field(default_factory=list)
+    used: set[SchemaUse] = field(default_factory=set)
+    in_doubt: set[SchemaUse] = field(default_factory=set)
+    """Uses without a verdict, and plain JSON that a newer schema might take. The faults count only once the registry
+    was asked about these."""
+
+
+def inspect_records(
+    records: Iterable[Record], rules: Iterable[tuple[str, SchemaRule]], verdicts: Mapping[SchemaUse, SchemaVerdict]
+) -> Inspection:
+    """`rules` come with the names of their topics."""
+    inspection = Inspection()
+    for index, record in enumerate(records):
+        for topic, rule in rules:
+            if fault := _fault_of(record, topic, rule, verdicts, inspection):
+                inspection.faults.append(RecordFault(index, rule.part, *fault))
+                break
+    return inspection
+
+
+def _fault_of(
+    record: Record, topic: str, rule: SchemaRule, verdicts: Mapping[SchemaUse, SchemaVerdict], inspection: Inspection
+) -> tuple[str, str] | None:
+    """Returns the subject and the reason."""
+    part = RecordPart(rule.part)
+    stored = record.key if part is RecordPart.KEY else record.value
+    if stored is None:
+        return None
+    try:
+        framed = unframe(part, bytes(stored), headers_of(record))
+        use = SchemaUse(topic, rule, framed.schema)
+    except NotFramed:
+        framed = Framed(0, bytes(stored))
+        use = SchemaUse(topic, rule, None)
+        if not rule.checks_content or rule.strategy is not SubjectStrategy.TOPIC:
+            return use.subject(), "it has no schema id: send it with a serializer of the schema registry"
+    inspection.used.add(use)
+    verdict = verdicts.get(use)
+    reason = "" if verdict is None else verdict.refusal or _content_problem(framed, verdict)
+    if verdict is None or (reason and use.schema is None):
+        inspection.in_doubt.add(use)
+    return (verdict.subject, reason[:_LONGEST_REASON]) if verdict is not None and reason else None
+
+
+def _content_problem(framed: Framed, verdict: SchemaVerdict) -> str:
+    if verdict.codec is None:
+        return ""
+    try:
+        message = verdict.codec.check(framed)
+    except SchemaError as problem:
+        return f"it does not fit its schema: {problem}"
+    if verdict.messages is not None and message not in verdict.messages:
+        return f"it is a {message}, whose subject does not have schema {framed.schema}"
+    return ""
