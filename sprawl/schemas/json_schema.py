@@ -62,7 +62,7 @@ class JsonSchemaCodec:
         try:
             return next(validator.iter_errors(value), None)
         except RecursionError:
-            raise SchemaError("the value or its JSON schema is nested too deeply") from None
+            raise SchemaError("the JSON schema cannot be used: it or the value is nested too deeply") from None
         except UnicodeEncodeError:
             raise SchemaError("it contains half a surrogate pair, which is invalid text") from None
         except Unresolvable as invalid:

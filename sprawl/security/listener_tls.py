@@ -93,8 +93,8 @@ class ListenerTls:
         locations = [path for key in _LOCATIONS for path in (config.value_of(key) or "").split(",") if path]
         self._directories = frozenset(map(self._directory_of, locations))
         self._stores = self.read()
-        if problem := _not_for_servers(self._stores.key_store.chain):
-            log.warning("listener %s: clients will refuse to connect: %s", name, problem)
+        if reason := _not_for_servers(self._stores.key_store.chain):
+            log.warning("listener %s: clients will refuse to connect: %s", name, reason)
         self._client: ssl.SSLContext | None = None
         self.context = _ListenerContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.present = self._context_of(self._stores)

@@ -72,7 +72,7 @@ def load_start(file: str | None, pairs: Iterable[str], options: Mapping[str, str
 def _default_http(config: BrokerConfig) -> str:
     """Returns the HTTP address of a node whose settings name none; empty if there is no fitting port."""
     port = config.endpoints[0].port + _HTTP_ABOVE
-    taken = {address.port for address in (*config.all_endpoints, *config.http_listeners)}
+    taken = {endpoint.port for endpoint in config.all_endpoints} | {http.port for http in config.http_listeners}
     fits = _HTTP_ABOVE < port < 2**16 and port not in taken
     return f"127.0.0.1:{port}" if fits and KEYS["http"] not in config.given else ""
 

@@ -10,9 +10,13 @@ from typing import Any
 from sprawl.api.asking import ClusterClient
 from sprawl.api.declarations import Caller
 from sprawl.operations.acl_reasons import explain
-from sprawl.security.access import ANONYMOUS, Operation, topic
+from sprawl.security.access import ANONYMOUS, Operation, Principal, topic
 from sprawl.security.acl import AccessQuestion
-from tests.api.asked import asked
+from sprawl.wire.dispatch import RequestContext, answer_of
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.message import Request
+from sprawl_protocol.messages import CreateDelegationTokenRequest, FetchPartition, FetchRequest, FetchTopic
+from tests.api.asked import Asked, asked
 
 WITH_ACLS = {"authorizer_class_name": "StandardAuthorizer", "super_users": "User:ANONYMOUS"}
 DENY = {"resource_type": "topic", "pattern": "literal", "host": "*", "operation": "write", "permission": "deny"}
@@ -86,3 +90,33 @@ async def test_changes_of_schema_rules_are_events(tmp_path: Path) -> None:
             ("schemas-deleted", "orders-value, version 1"),
         ]
         assert {event["principal"] for event in events} == {"User:ANONYMOUS"}
+
+
+async def ask_as_member(api: Asked, request: Request, version: int, *groups: str) -> Any:
+    _, routes, listeners = api.world.built
+    ann = Principal("User", "ann", groups=frozenset(groups))
+    context = RequestContext(version, "app", "127.0.0.1", ann, listeners.name, 1)
+    return await answer_of(routes[request.API_KEY](context, request))
+
+
+async def test_a_fetch_session_loses_the_rights_of_a_group_with_the_next_login(tmp_path: Path) -> None:
+    async with asked(tmp_path, **WITH_ACLS) as api:
+        assert (await api.ask("POST", "/v1/topics", {"name": "orders"}))[0] == 201
+        await api.allow("Group:staff", "orders", "read")
+        assert (await api.ask("POST", "/v1/topics/orders/records", {"records": [{"value": "first"}]}))[0] < 300
+        at_end = FetchPartition(partition=0, fetch_offset=1, partition_max_bytes=1000)
+        request = FetchRequest(session_epoch=0, topics=[FetchTopic(topic="orders", partitions=[at_end])])
+        first = await ask_as_member(api, request, 12, "Group:staff")
+        assert first.responses[0].partitions[0].error_code == ErrorCode.NONE
+        second = await ask_as_member(api, FetchRequest(session_id=first.session_id, session_epoch=1), 12)
+        assert second.responses[0].partitions[0].error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+
+
+async def test_a_delegation_token_is_no_way_around_the_denial_of_a_group(tmp_path: Path) -> None:
+    async with asked(tmp_path, **WITH_ACLS, delegation_token_secret_key="key") as api:
+        denial = {**DENY, "resource": "orders", "principal": "Group:guests"}
+        assert (await api.ask("POST", "/v1/acls", denial))[0] == 201
+        request = CreateDelegationTokenRequest(max_lifetime_ms=-1)
+        assert (await ask_as_member(api, request, 3, "Group:staff")).error_code == ErrorCode.NONE
+        refusal = await ask_as_member(api, request, 3, "Group:staff", "Group:guests")
+        assert refusal.error_code == ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED

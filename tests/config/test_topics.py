@@ -34,7 +34,7 @@ def refusal(name: str, value: str) -> ApiError:
 
 
 def test_every_key_of_kafka_is_known() -> None:
-    own = ("diskless.", "sprawl.")
+    own = ("confluent.", "diskless.", "redpanda.", "sprawl.")
     assert sorted(name for name in TOPIC_DEFINITIONS if not name.startswith(own)) == sorted(KAFKAS_KEYS)
 
 

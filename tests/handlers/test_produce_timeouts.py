@@ -10,6 +10,7 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.config.topics import TopicConfig
 from sprawl.handlers import produce
 from sprawl.handlers.produce import ProduceHandlers
 from sprawl.partitions.waiting import Appended, Commit
@@ -26,6 +27,7 @@ class Node:
     """Partition 1 waits for other replicas, the others for this node alone."""
 
     replica = SimpleNamespace(accepting=True)
+    config = TopicConfig()
     latest_producer = 0
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,6 +8,7 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.config.topics import TopicConfig
 from sprawl.handlers import produce
 from sprawl.handlers.produce import ProduceHandlers
 from sprawl.partitions.waiting import Appended, Commit
@@ -22,6 +23,7 @@ class Refusing:
     """A router, and the partition that it finds."""
 
     replica = SimpleNamespace(accepting=True)
+    config = TopicConfig()
     latest_producer = 0
 
     def __init__(self, code: ErrorCode) -> None:
