@@ -74,7 +74,7 @@ SHELL |= {
     "sprawl/config/named_files.py",
 }
 """The process around a node: command line, environment, signals, its own memory and CPU time; several of them."""
-SHELL |= {"sprawl/sql/locked_database.py", "sprawl/sql/memory_share.py", "sprawl/sql/query_process.py"}
+SHELL |= {"sprawl/sql/locked_database.py", "sprawl/sql/memory_share.py", "sprawl/sql/opened_topic.py"}
 """The process that answers SQL queries."""
 
 

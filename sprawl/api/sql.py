@@ -17,6 +17,7 @@ from sprawl.objects.errors import StoreError
 from sprawl.schemas.errors import RegistryError
 from sprawl.security.access import EVERYWHERE, Operation, ResourceType, check_access, topic
 from sprawl.sql.topic_names import topic_named
+from sprawl.sql.topic_report import QueriedTopic
 
 _ROWS: Final = 10_000
 _MOST_ROWS: Final = 100_000
@@ -32,8 +33,12 @@ QUERIED_TOPIC = obj(
         "left_out": integer("Number of older records that were not read."),
         "since": nullable("integer", "Time since which all records were read, in milliseconds since 1970."),
         "missing_partitions": array(integer(), "Partitions whose leaders do not answer."),
-        "may_lack_fields": boolean("True: fields may be hidden from the caller."),
-        "invalid": integer("Number of records that cannot be read by their schema, and are not in the answer."),
+        "may_lack_fields": boolean("True: fields are hidden from the caller."),
+        "invalid": integer("Number of records that cannot be read, and are not in the answer."),
+        "without_fields": integer(
+            "Number of records that are null in all columns, because their values have no fields."
+        ),
+        "warnings": array(text(), "All reasons why a number in the answer may not be that of all records."),
         "rest": array(
             obj({"field": text("Path of the field."), "values": integer()}),
             "Fields with values that do not fit their column, and are in the column `rest`.",
@@ -76,33 +81,36 @@ class SqlRoutes(HttpRoutes):
         try:
             records = call.body.get("records", _RECORDS)
             topics = CallersTopics(services, call.caller)
-            found = await service.answer(call.body["query"], topics, call.body.get("rows", _ROWS), records)
+            answer = await service.answer(call.body["query"], topics, call.body.get("rows", _ROWS), records)
         except QueryError as problem:
             raise Problem(422 if problem.is_limit else 400, str(problem)) from None
         except (RegistryError, StoreError) as problem:
             raise Problem(503, str(problem), Retry_After="1") from None
-        told: dict[str, Any] = {
-            "columns": [{"name": name, "type": kind} for name, kind in found.rows.columns],
-            "more_rows": found.rows.is_cut,
-            "topics": [
-                {
-                    "name": each.name,
-                    "table_rows": each.table_rows,
-                    "records": each.records,
-                    "left_out": each.left_out,
-                    "since": each.since_ms,
-                    "missing_partitions": each.missing_partitions,
-                    "may_lack_fields": each.may_lack_fields,
-                    "invalid": each.invalid,
-                    "rest": [{"field": name, "values": count} for name, count in each.rest.items()],
-                }
-                for each in found.topics
-            ],
-            "notes": [each.note() for each in found.topics],
-            "milliseconds": round(found.seconds * 1000),
+        facts: dict[str, Any] = {
+            "columns": [{"name": name, "type": kind} for name, kind in answer.rows.columns],
+            "more_rows": answer.rows.is_cut,
+            "topics": list(map(_topic_json, answer.topics)),
+            "notes": [report.note() for report in answer.topics],
+            "milliseconds": round(answer.seconds * 1000),
         }
-        head = json.dumps(told)[:-1].encode()
-        return EncodedAnswer(b"".join((head, b', "rows": ', found.rows.rows, b"}\n")))
+        head = json.dumps(facts)[:-1].encode()
+        return EncodedAnswer(b"".join((head, b', "rows": ', answer.rows.rows, b"}\n")))
+
+
+def _topic_json(report: QueriedTopic) -> dict[str, Any]:
+    return {
+        "name": report.name,
+        "table_rows": report.table_rows,
+        "records": report.records,
+        "left_out": report.left_out,
+        "since": report.since_ms,
+        "missing_partitions": report.missing_partitions,
+        "may_lack_fields": report.rows.has_hidden_fields,
+        "invalid": report.rows.invalid,
+        "without_fields": report.rows.without_fields,
+        "warnings": report.warnings(),
+        "rest": [{"field": name, "values": count} for name, count in report.rows.rest.items()],
+    }
 
 
 class CallersTopics:

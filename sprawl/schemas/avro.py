@@ -31,7 +31,7 @@ from sprawl.schemas.framing import Framed
 class AvroCodec:
     def __init__(self, text: str, references: Sequence[str]) -> None:
         """`references` come in the order of their dependencies. Raises `SchemaError`."""
-        parser = _AvroParser()
+        parser = self._parser = _AvroParser()
         try:
             for each in references:
                 parser.type_of(json.loads(each), "")
@@ -58,6 +58,13 @@ class AvroCodec:
 
     def record_names(self) -> list[str]:
         return [self.type.name] if isinstance(self.type, AvroRecord | AvroEnum | AvroFixed) else []
+
+    def default_of(self, schema: Any, space: str, default: Any) -> Any:
+        """Returns the default of a field of this type as `decode` would. Raises `SchemaError`."""
+        kind = self._parser.type_of(schema, space)
+        written = bytearray()
+        kind.write(default, written, default=True)
+        return kind.read(AvroInput(bytes(written)))
 
     def encode(self, value: Any, message: str) -> tuple[bytes, bytes]:
         """Returns no indexes, and the data. Raises `SchemaError`."""

@@ -75,7 +75,7 @@ def _plain(primitive: str, size: int | None) -> JsonText:
         case "int" | "long":
             return JsonText(_same, partial(_read_whole, _BITS[primitive]))
         case "float":
-            return JsonText(lambda number: _show_float(_shortest(number)), _read_float)
+            return JsonText(lambda number: _show_float(shortest_float(number)), _read_float)
         case "double":
             return JsonText(_show_float, _read_float)
         case "bytes":
@@ -135,7 +135,7 @@ def _show_float(number: float) -> float | str:
     )
 
 
-def _shortest(number: float) -> float:
+def shortest_float(number: float) -> float:
     """Returns 0.1 for the 32-bit number that is nearest to it, because its exact value has many digits."""
     stored = struct.pack("<f", number)
     shorter = (float(f"{number:.{digits}g}") for digits in (6, 7, 8))

@@ -75,6 +75,10 @@ class CompiledSchemas:
             )
         return found.id
 
+    async def subjects(self, schema: int, subject: str) -> list[str]:
+        """Returns the subjects that have a schema. Raises `RegistryError`."""
+        return await self._registry.subjects(schema, subject)
+
     async def references(self, schema: Schema) -> dict[str, str]:
         """Returns schemas by the name that others have for them. Those without references come first. Raises
         `SchemaError`, `RegistryError`."""

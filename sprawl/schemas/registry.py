@@ -32,6 +32,7 @@ _SOON: Final = 2.0
 """Seconds until a registry is asked again that could not answer for a moment."""
 _PASSING: Final = 429
 _KEPT: Final = 10_000
+_SUBJECTS: Final = "subjects?subject="
 _MOST_BYTES: Final = 16 * 1024 * 1024
 _REFUSED: Final = {
     401: "refuses the login: check basic.auth.user.info or bearer.auth.token",
@@ -61,7 +62,7 @@ class Schema:
 @dataclass(frozen=True, slots=True)
 class _CachedAnswer:
     until: float
-    found: Mapping[str, Any]
+    found: Any
     problem: str
     """Empty if the question was answered."""
     is_unknown: bool = False
@@ -139,7 +140,15 @@ class SchemaRegistry:
         kept = math.inf if version else _AGAIN_AFTER
         return _schema(await self._ask(path, f"subject {subject}", kept, at_present=at_present))
 
-    async def _ask(self, path: str, what: str, kept: float, *, at_present: bool = False) -> Mapping[str, Any]:
+    async def subjects(self, schema: int, subject: str) -> list[str]:
+        """Returns the subjects that have a schema. `subject`: see `by_id`."""
+        path = f"/schemas/ids/{schema}/{_SUBJECTS}{quote(subject, safe='')}"
+        try:
+            return list(map(str, await self._ask(path, f"subjects of schema {schema}", _AGAIN_AFTER)))
+        except UnknownSchema:
+            return []
+
+    async def _ask(self, path: str, what: str, kept: float, *, at_present: bool = False) -> Any:
         async with self._asking:
             now = self._runtime.clock.monotonic()
             answer = self._answers.get(path)
@@ -159,7 +168,7 @@ class SchemaRegistry:
             except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
                 problems.append(f"schema registry {address.name} {_reason(problem)}")
                 continue
-            answer = self._read(found, f"schema registry {address.name}", what, kept)
+            answer = self._read(found, f"schema registry {address.name}", what, kept, is_list=_SUBJECTS in path)
             if found.status == _PASSING or found.status >= 500:
                 problems.append(answer.problem)
                 again_after = _SOON
@@ -171,14 +180,15 @@ class SchemaRegistry:
         self._silent = _CachedAnswer(self._runtime.clock.monotonic() + again_after, {}, "; ".join(problems))
         return self._silent
 
-    def _read(self, answer: HttpAnswer, registry: str, what: str, kept: float) -> _CachedAnswer:
+    def _read(self, answer: HttpAnswer, registry: str, what: str, kept: float, *, is_list: bool) -> _CachedAnswer:
         now = self._runtime.clock.monotonic()
         if answer.status != 200:
             reason = _REFUSED.get(answer.status, f"answers with HTTP status {answer.status}")
             return _CachedAnswer(now + _AGAIN_AFTER, {}, f"{what}: {registry} {reason}", answer.status == 404)
         try:
             found = json.loads(answer.body)
-            _schema(found)
+            if not (is_list and isinstance(found, list)):
+                _schema(found)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
             return _CachedAnswer(
                 now + _AGAIN_AFTER, {}, f"{what}: {registry} answers with no schema; is the address right?"

@@ -17,9 +17,9 @@ _SECONDS: Final = 60.0
 class QueryError(Exception):
     """A query that cannot be answered."""
 
-    def __init__(self, message: str, *, is_syntax: bool = False, is_limit: bool = False) -> None:
+    def __init__(self, message: str, *, is_unknown_name: bool = False, is_limit: bool = False) -> None:
         super().__init__(message)
-        self.is_syntax = is_syntax
+        self.is_unknown_name = is_unknown_name
         self.is_limit = is_limit
         """The query needs too much memory or time."""
 
@@ -36,23 +36,25 @@ class Conversation:
 
     async def ask(self, message: QueryMessage, answer: type[M], seconds: float = _SECONDS) -> M:
         """Raises `QueryError`."""
-        found = await self.say(message, seconds)
-        assert isinstance(found, answer), "the process answers each message in its own way"
-        return found
+        reply = await self.say(message, seconds)
+        assert isinstance(reply, answer), "the process answers each message in its own way"
+        return reply
 
     async def say(self, message: QueryMessage, seconds: float = _SECONDS) -> QueryMessage:
         """Returns any answer but a refusal. Raises `QueryError`."""
         self._unanswered += 1
         try:
             async with asyncio.timeout(seconds):
-                found = unpack(await self._worker.ask(*pack(message)))
+                reply = unpack(await self._worker.ask(*pack(message)))
         except TimeoutError:
-            told = f"The query's process gives no answer in {seconds:g} s. Ask for less, or when the node is less busy."
-            raise QueryError(told, is_limit=True) from None
+            reason = (
+                f"The query's process gives no answer in {seconds:g} s. Ask for less, or when the node is less busy."
+            )
+            raise QueryError(reason, is_limit=True) from None
         except OSError as problem:
-            told = f"The query has ended its process, probably because it needs too much memory ({problem})."
-            raise QueryError(told, is_limit=True) from None
+            reason = f"The query has ended its process, probably because it needs too much memory ({problem})."
+            raise QueryError(reason, is_limit=True) from None
         self._unanswered -= 1
-        if isinstance(found, QueryRefused):
-            raise QueryError(found.reason, is_syntax=found.is_syntax, is_limit=found.is_limit)
-        return found
+        if isinstance(reply, QueryRefused):
+            raise QueryError(reply.reason, is_unknown_name=reply.is_unknown_name, is_limit=reply.is_limit)
+        return reply

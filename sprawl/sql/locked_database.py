@@ -5,13 +5,14 @@ DuckDB's own lock refuses files, addresses, extensions and settings. Memory and 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from threading import Timer
 from typing import TYPE_CHECKING, Final
 
 import duckdb
 
-from sprawl.sql.messages import QueryRefused, TableName
+from sprawl.sql.messages import LATEST, QueryRefused, TableName
 from sprawl.sql.result_json import Result, result_of
 from sprawl.sql.sql_text import quoted_name, quoted_text
 
@@ -26,6 +27,18 @@ _SETTINGS: Final = {
 }
 _LOCK: Final = "SET enable_external_access = false; SET lock_configuration = true"
 _DEFAULT_SCHEMA: Final = "main"
+_LATEST_NAME: Final = re.compile(rf'"{re.escape(LATEST)}"\."([^"]*)"')
+_LATEST_ROWS: Final = """
+    FROM ({rows}) AS "all rows" SEMI JOIN (
+        SELECT arg_max(p, (t, p, o)) AS p, arg_max(o, (t, p, o)) AS o FROM (
+            SELECT kafka.key AS k, kafka.partition AS p, max(kafka.offset) AS o,
+                arg_max(kafka.timestamp, kafka.offset) AS t
+            FROM ({rows}) WHERE kafka.key IS NOT NULL GROUP BY kafka.key, kafka.partition
+        ) GROUP BY k
+    ) AS newest ON "all rows".kafka.partition = newest.p AND "all rows".kafka.offset = newest.o
+    WHERE NOT "all rows".kafka.tombstone
+"""
+"""The newest record of each key: by offset within a partition, and by time if the key is in several partitions."""
 
 
 def locked_connection(memory_bytes: int) -> duckdb.DuckDBPyConnection:
@@ -47,21 +60,20 @@ class LockedDatabase:
         self._connection = _connection(memory_bytes)
         self._files: list[str] = []
 
-    def add(self, names: Sequence[TableName], files: Sequence[str], rows: pa.Table | None) -> None:
+    def add(self, names: Sequence[TableName], files: Sequence[str], rows: pa.Table) -> None:
         """Adds a table with the rows of Parquet files, and others. Raises `duckdb.Error`."""
-        sources = []
+        records = f"records {'.'.join(names[0])}"
+        self._connection.register(records, rows)
+        content = f"FROM {quoted_name(records)}"
         if files:
-            paths = ", ".join(map(quoted_text, files))
-            sources.append(f"FROM read_parquet([{paths}], union_by_name = true)")
+            content += (
+                f" UNION ALL BY NAME FROM read_parquet([{', '.join(map(quoted_text, files))}], union_by_name = true)"
+            )
             self._files += files
-        if rows is not None:
-            given = f"records {len(self._files)} {names[0]}"
-            self._connection.register(given, rows)
-            sources.append(f"FROM {quoted_name(given)}")
-        content = " UNION ALL BY NAME ".join(sources)
-        for name in {tuple(map(str.casefold, each)): each for each in names}.values():  # DuckDB ignores case
+        for name in {tuple(map(str.casefold, name)): name for name in names}.values():  # DuckDB ignores case
             self._create_place(name)
-            self._connection.execute(f"CREATE VIEW {'.'.join(map(quoted_name, name))} AS {content}")
+            view = _LATEST_ROWS.format(rows=content) if name[0] == LATEST else content
+            self._connection.execute(f"CREATE VIEW {'.'.join(map(quoted_name, name))} AS {view}")
 
     def run(self, query: str, *, seconds: float, rows: int, most_bytes: int) -> Result:
         """Raises `duckdb.Error`."""
@@ -84,7 +96,7 @@ class LockedDatabase:
         if database is not None:
             self._connection.execute(f"ATTACH IF NOT EXISTS ':memory:' AS {quoted_name(database)}")
         if schema is not None and schema != _DEFAULT_SCHEMA:
-            place = [each for each in (database, schema) if each is not None]
+            place = [part for part in (database, schema) if part is not None]
             self._connection.execute(f"CREATE SCHEMA IF NOT EXISTS {'.'.join(map(quoted_name, place))}")
 
 
@@ -96,5 +108,7 @@ def refusal_of(problem: Exception, seconds: float, memory_bytes: int) -> QueryRe
     elif isinstance(problem, (duckdb.OutOfMemoryException, MemoryError)):
         limit = f"needs more than {memory_bytes // (1024 * 1024)} MB of memory"
     if limit:
-        return QueryRefused(f"The query {limit}. Ask for less, such as fewer rows or groups.", is_limit=True)
-    return QueryRefused(str(problem), is_syntax=isinstance(problem, duckdb.ParserException))
+        return QueryRefused(f"The query {limit}. Ask for less, such as fewer rows, groups or columns.", is_limit=True)
+    return QueryRefused(
+        _LATEST_NAME.sub(r"latest(\1)", str(problem)), is_unknown_name=isinstance(problem, duckdb.BinderException)
+    )

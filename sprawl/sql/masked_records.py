@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from uuid import UUID
 
 from sprawl.config.http_settings import MaskedField
-from sprawl.operations.dead_letters import schema_topic
+from sprawl.operations.dead_letters import origins_of, schema_topic
 from sprawl.operations.topic_mask import OriginNeeded, TopicMask
 from sprawl.schemas.compiled import compiled
 from sprawl.schemas.errors import SchemaError
+from sprawl.schemas.framing import SchemaId
 from sprawl.schemas.record_matching import LoadedCodecs, SchemaNeeded
 from sprawl.schemas.registry import Schema
 from sprawl.sql.messages import MaskFacts, MaskNeeds, MaskTopic
+from sprawl.sql.topic_access import hides_fields
 from sprawl.tables.conversion import KnownSchema, TakeRecords
-from sprawl.tables.record_columns import committed_records
+from sprawl.tables.record_columns import RecordColumns, committed_records
+from sprawl.tables.schema_values import framed_value
 from sprawl_protocol.batches import headers
 from sprawl_protocol.messages import AbortedTransaction
 from sprawl_protocol.records import Record, build_batch
@@ -24,10 +27,20 @@ from sprawl_protocol.transaction_markers import ReadCommitted
 
 
 class MaskedRecords:
-    def __init__(self, asked: MaskTopic) -> None:
-        self._may_alter = dict(asked.may_alter)
-        self._codecs = LoadedCodecs(partial(schema_topic, asked.topic))
-        self._mask = TopicMask(asked.topic, list(map(MaskedField.parse, asked.rules)), self._may_alter.__getitem__)
+    def __init__(self, request: MaskTopic) -> None:
+        self._may_alter = dict(request.may_alter)
+        self._codecs = LoadedCodecs(partial(schema_topic, request.topic))
+        self._mask = TopicMask(request.topic, list(map(MaskedField.parse, request.rules)), self._may_alter.__getitem__)
+        self._hides_own_fields = hides_fields(request.rules, request.topic, self._may_alter[request.topic])
+        self.has_hidden = False
+        self.schemas: set[SchemaId] = set()
+        """Schemas of the values that have become JSON without some fields."""
+        self._unreadable: set[tuple[int, int]] = set()
+        """Partitions and offsets of batches that cannot be read."""
+
+    @property
+    def unreadable(self) -> int:
+        return len(self._unreadable)
 
     def learn(self, facts: MaskFacts) -> None:
         if facts.may_alter:
@@ -40,32 +53,45 @@ class MaskedRecords:
             self._codecs.by_subject[facts.subject, named] = None if isinstance(codec, SchemaError) else codec
 
     def masked(self, take: TakeRecords) -> TakeRecords | MaskNeeds:
-        """Returns the committed records without the hidden fields. Raises `ProtocolError`."""
+        """Returns the committed records without the hidden fields; `take` itself if it has none.
+
+        Raises `ProtocolError`."""
+        aborted = [AbortedTransaction(producer_id=producer, first_offset=first) for first, producer in take.aborted]
+        pieces = list(committed_records(take.batches, ReadCommitted(aborted), take.start))
+        if not self._hides_own_fields and not any(map(_has_dead_letters, pieces)):
+            return take
+        self._unreadable.update((take.partition, piece.offsets[0]) for piece in pieces if piece.problem)
         try:
-            return replace(take, aborted=[], batches=b"".join(self._batches(take)))
+            return replace(take, aborted=[], batches=b"".join(self._batches(pieces)))
         except OriginNeeded as needed:
             return MaskNeeds(sorted(needed.origins))
         except SchemaNeeded as needed:
             return MaskNeeds(schema=(needed.subject, str(needed.schema)))
 
-    def _batches(self, take: TakeRecords) -> Iterator[bytearray]:
-        """Leaves out batches that cannot be read, as tables do."""
-        aborted = [AbortedTransaction(producer_id=producer, first_offset=first) for first, producer in take.aborted]
-        found: list[Record] = []
-        for records in committed_records(take.batches, ReadCommitted(aborted), take.start):
-            if records.problem:
-                continue
-            places = zip(records.offsets, records.timestamps, records.keys, records.values, strict=True)
+    def _batches(self, pieces: Sequence[RecordColumns]) -> Iterator[bytearray]:
+        """Leaves out batches that cannot be read."""
+        run: list[Record] = []
+        for piece in pieces:
+            places = (
+                () if piece.problem else zip(piece.offsets, piece.timestamps, piece.keys, piece.values, strict=True)
+            )
             for at, (offset, timestamp, key, value) in enumerate(places):
-                if found and offset != found[-1].offset + 1:
-                    yield build_batch(found, base_offset=found[0].offset)
-                    found = []
-                record = Record(offset, timestamp, key, value, [*records.headers.get(at, ())])
-                found.append(self._mask.masked(record, self._codecs))
-        if found:
-            yield build_batch(found, base_offset=found[0].offset)
+                if run and offset != run[-1].offset + 1:
+                    yield build_batch(run, base_offset=run[0].offset)
+                    run = []
+                record = Record(offset, timestamp, key, value, [*piece.headers.get(at, ())])
+                run.append(self._mask.masked(record, self._codecs))
+                self.has_hidden = self.has_hidden or run[-1] is not record
+                if run[-1].value is not value and (framed := framed_value(piece, at)):
+                    self.schemas.add(framed.schema)
+        if run:
+            yield build_batch(run, base_offset=run[0].offset)
 
     @staticmethod
     def end_of(take: TakeRecords) -> int:
         """Returns the offset behind the batches, also if their last records are not committed."""
         return max((header.next_offset for _, header in headers(take.batches)), default=take.start)
+
+
+def _has_dead_letters(piece: RecordColumns) -> bool:
+    return any(origins_of(Record(0, 0, None, None, list(headers))) for headers in piece.headers.values())

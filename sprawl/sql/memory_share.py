@@ -19,6 +19,16 @@ def memory_share(root: str = "") -> int:
     return min(max(min(_limits(root), default=_MOST) // _SHARE, _LEAST), _MOST)
 
 
+def record_bytes(share: int) -> int:
+    """Returns the part of a query's memory for its records. Files from a bucket may take as much."""
+    return share // 4
+
+
+def queries_at_once(root: str = "") -> int:
+    """Returns 1 where the least memory of two queries would be more than half of all."""
+    return 2 if min(_limits(root), default=_MOST) >= _LEAST * _SHARE else 1
+
+
 def _limits(root: str) -> Iterator[int]:
     for line in _read(f"{root}/proc/meminfo").splitlines()[:1]:
         yield int(line.split()[1]) * 1024

@@ -1,7 +1,7 @@
 """The messages between a node and the process of a query: a line of JSON, followed by bytes.
 
-A query begins with `ParseQuery`. Each of its topics follows with `OpenTopic`, its schemas and records. `RunQuery` ends
-it. Each message has one answer.
+A query begins with `ParseQuery`. Each of its topics follows with `OpenTopic`, its schemas and records, and
+`FinishTopic`. `RunQuery` ends it. Each message has one answer.
 """
 
 from __future__ import annotations
@@ -11,9 +11,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, get_args
 
-from sprawl.tables.table_columns import NEW_TABLE, Column
+from sprawl.tables.conversion import BeginTable
 from sprawl_protocol.primitives import Buffer
 
+LATEST: Final = "latest()"
+"""First part of the name that stands for `latest(topic)`. No topic can have it."""
 TableName = tuple[str, ...]
 """A table as a query names it: `orders.v1` is `("orders", "v1")`, and `"orders.v1"` is `("orders.v1",)`."""
 
@@ -26,24 +28,72 @@ class ParseQuery:
 
 
 @dataclass(frozen=True, slots=True)
+class TableUse:
+    """A name behind FROM or JOIN, which may be no topic."""
+
+    name: TableName
+    since_ms: int | None = None
+    """Time before which no record counts. None: all may count."""
+    keys: Sequence[str] = ()
+    """The only keys that count, in hexadecimal digits. Empty: all may count."""
+
+    @property
+    def is_latest(self) -> bool:
+        return self.name[0] == LATEST
+
+    @property
+    def topic(self) -> str:
+        return ".".join(self.name[1:] if self.is_latest else self.name)
+
+
+@dataclass(frozen=True, slots=True)
 class ParsedQuery:
-    tables: Sequence[TableName]
-    """Names behind FROM and JOIN. Some may be no topics."""
-    since: Sequence[int | None]
-    """Time for each table, in milliseconds since 1970, before which no record counts. None: all may count."""
+    tables: Sequence[TableUse]
 
 
 @dataclass(frozen=True, slots=True)
 class OpenTopic:
+    """Takes the place of the topic before it, unless that one is finished."""
+
     names: Sequence[TableName]
-    """Names that the query has for this topic."""
-    mode: str
-    types: Mapping[str, str] = field(default_factory=dict)
-    has_registry: bool = True
-    columns: Sequence[Column] = NEW_TABLE.columns
-    last_id: int = NEW_TABLE.last_id
+    """Names that the query has for this topic. None for a sample, which only gives columns to the topic before it."""
+    table: BeginTable
     files: Sequence[str] = ()
-    """Paths of the Parquet files that have the older records."""
+    """Paths of the Parquet files that have the older records, the oldest first."""
+    keys: Sequence[str] = ()
+    """As in `TableUse`."""
+
+
+@dataclass(frozen=True, slots=True)
+class FindOrigins:
+    """Asks for the topics that dead letters in the files were copied from. `MaskNeeds` answers."""
+
+
+@dataclass(frozen=True, slots=True)
+class FinishTopic:
+    """Ends the records of the topic that was opened last. `RowFacts` answers."""
+
+
+@dataclass(frozen=True, slots=True)
+class RowFacts:
+    """Counts the records and values of a topic that are not in its columns as they were written."""
+
+    invalid: int = 0
+    """Records that cannot be read, and have no row."""
+    without_fields: int = 0
+    """Rows whose value has no fields, while others have."""
+    has_hidden_fields: bool = False
+    has_unresolved_versions: bool = False
+    """Records with hidden fields had several schemas."""
+    rest: Mapping[str, int] = field(default_factory=dict)
+    """Values that fit no column, by field."""
+    numbers_as_text: Mapping[str, int] = field(default_factory=dict)
+    other_units: Mapping[str, int] = field(default_factory=dict)
+    """Times whose size suggests another unit than their column has, by field."""
+    split: Sequence[tuple[str, str]] = ()
+    """Pairs of columns that share the values of one field."""
+    left_out: int = 0
+    """Rows of files that could not get the columns of newer records within the limits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +127,7 @@ class MaskFacts:
 
 @dataclass(frozen=True, slots=True)
 class AddFile:
-    """Gives a Parquet file from a bucket to the topic that was opened last."""
+    """Gives a Parquet file from a bucket to the topic that was opened last, the newest file first."""
 
     content: Buffer
 
@@ -117,11 +167,6 @@ class QueryRows:
     """There are more rows than the limit."""
     rows: Buffer
     """JSON: a list of lists."""
-    rest: Sequence[Mapping[str, int]] = ()
-    """Number of values that fit no column, by field, for each topic in the order in which they were opened. Rows in
-    files do not count."""
-    invalid: Sequence[int] = ()
-    """Number of records that cannot be read, for each topic."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,16 +179,17 @@ class QueryRefused:
     """Answers any message."""
 
     reason: str
-    is_syntax: bool = False
+    is_unknown_name: bool = False
+    """The query may name a column that the records lack."""
     is_limit: bool = False
     """The query needs too much memory or time."""
 
 
 QueryMessage = (
     ParseQuery | ParsedQuery | OpenTopic | AddFile | MaskTopic | MaskNeeds | MaskFacts | ForTopic | TopicSize
-) | (RunQuery | QueryRows | Done | QueryRefused)
+) | (FindOrigins | FinishTopic | RowFacts | RunQuery | QueryRows | Done | QueryRefused)
 _BODIES: Final = {"AddFile": "content", "ForTopic": "message", "TopicSize": "answer", "QueryRows": "rows"}
-_KINDS: Final[dict[str, Any]] = {each.__name__: each for each in get_args(QueryMessage)}
+_KINDS: Final[dict[str, Any]] = {kind.__name__: kind for kind in get_args(QueryMessage)}
 
 
 def pack(message: QueryMessage) -> tuple[bytes, Buffer]:
@@ -159,5 +205,9 @@ def unpack(data: bytes) -> QueryMessage:
     kind, fields = json.loads(data[:end])
     if kind in _BODIES:
         fields[_BODIES[kind]] = memoryview(data)[end + 1 :]
-    found: QueryMessage = _KINDS[kind](**fields)
-    return found
+    if kind == "ParsedQuery":
+        fields["tables"] = [TableUse(**{**use, "name": tuple(use["name"])}) for use in fields["tables"]]
+    if kind == "OpenTopic":
+        fields["table"] = BeginTable(**fields["table"])
+    message: QueryMessage = _KINDS[kind](**fields)
+    return message

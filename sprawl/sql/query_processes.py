@@ -10,10 +10,9 @@ from typing import Final
 
 from sprawl.runtime import Runtime, Worker
 from sprawl.sql.conversation import Conversation, QueryError
+from sprawl.sql.memory_share import memory_share, queries_at_once
 
 _FUNCTION: Final = "sprawl.sql.query_process:QueryProcess"
-_BYTES: Final = 1024 * 1024 * 1024
-_MOST: Final = 2
 _IDLE_SECONDS: Final = 60.0
 _WAIT_SECONDS: Final = 30.0
 
@@ -21,7 +20,9 @@ _WAIT_SECONDS: Final = 30.0
 class QueryProcesses:
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._free = asyncio.Semaphore(_MOST)
+        self.memory_bytes = memory_share()
+        self._most = queries_at_once()
+        self._free = asyncio.Semaphore(self._most)
         self._idle: list[Worker] = []
         self._busy: set[Worker] = set()
         self._ending: asyncio.Task[None] | None = None
@@ -34,7 +35,8 @@ class QueryProcesses:
                 await self._free.acquire()
         except TimeoutError:
             raise QueryError(
-                f"{_MOST} other queries run on this node. Try again, or ask another node.", is_limit=True
+                f"Other queries run on this node, which has room for {self._most}. Try again, or ask another node.",
+                is_limit=True,
             ) from None
         try:
             if self._ending is not None:
@@ -63,7 +65,7 @@ class QueryProcesses:
                 return worker
             except OSError:
                 await worker.stop()
-        return await self._runtime.start_worker(_FUNCTION, _BYTES)
+        return await self._runtime.start_worker(_FUNCTION, self.memory_bytes)
 
     async def stop(self) -> None:
         if self._ending is not None:

@@ -7,12 +7,14 @@ UUIDs are text as DuckDB writes them.
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, Final
 
 import duckdb
 
+from sprawl.schemas.avro_text import shortest_float
 from sprawl.schemas.exact_json import bytes_to_json
 from sprawl.sql.sql_text import quoted_name
 
@@ -25,6 +27,8 @@ _PLAIN: Final = frozenset(
 )
 """Types that Python has, too. DuckDB writes all others as text."""
 _EXACT: Final = 1 << 53
+_AT_ONCE: Final = 16
+_RESULT: Final = "rows of the result"
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,12 +42,12 @@ class Result:
 def result_of(connection: duckdb.DuckDBPyConnection, query: str, most_rows: int, most_bytes: int) -> Result:
     """Raises `duckdb.Error`."""
     try:
-        found = connection.sql(query)
-        columns = [(name, str(kind)) for name, kind in zip(found.columns, found.types, strict=True)]
-        wanted = [_readable(each) for each in found.types]
-        if any(kind != str(each) for kind, each in zip(wanted, found.types, strict=True)):
-            found = found.project(", ".join(f"#{at}::{kind}" for at, kind in enumerate(wanted, 1)))
-        return _read(found, columns, most_rows, most_bytes)
+        relation = connection.sql(query)
+        columns = [(name, str(kind)) for name, kind in zip(relation.columns, relation.types, strict=True)]
+        casts = [f"#{at}::{_readable(kind)} AS c{at}" for at, kind in enumerate(relation.types, 1)]
+        connection.register(_RESULT, relation.project(", ".join(casts)).limit(most_rows + 1))
+        connection.execute(f"FROM {quoted_name(_RESULT)}")
+        return _read(connection, columns, relation.types, most_rows, most_bytes)
     except (duckdb.InterruptException, duckdb.OutOfMemoryException):
         raise
     except duckdb.Error:
@@ -51,15 +55,27 @@ def result_of(connection: duckdb.DuckDBPyConnection, query: str, most_rows: int,
         raise
 
 
-def _read(found: duckdb.DuckDBPyRelation, columns: list[tuple[str, str]], most_rows: int, most_bytes: int) -> Result:
+def _read(
+    connection: duckdb.DuckDBPyConnection,
+    columns: list[tuple[str, str]],
+    types: Sequence[Any],
+    most_rows: int,
+    most_bytes: int,
+) -> Result:
+    """Fetches few rows at a time, because DuckDB's limit does not count the objects of Python."""
     rows: list[str] = []
     size = 0
-    for row in found.limit(most_rows + 1).fetchall():
-        text = json.dumps([_value(each) for each in row], ensure_ascii=False)
-        size += len(text)
-        if rows and (len(rows) == most_rows or size > most_bytes):
-            return Result(columns, rows, is_cut=True)
-        rows.append(text)
+    is_float = [kind.id == "float" for kind in types]
+    while fetched := connection.fetchmany(_AT_ONCE):
+        for row in fetched:
+            cells = [
+                shortest_float(cell) if short and cell else cell for cell, short in zip(row, is_float, strict=True)
+            ]
+            text = json.dumps(list(map(_value, cells)), ensure_ascii=False)
+            size += len(text)
+            if rows and (len(rows) == most_rows or size > most_bytes):
+                return Result(columns, rows, is_cut=True)
+            rows.append(text)
     return Result(columns, rows, is_cut=False)
 
 
@@ -84,13 +100,21 @@ def _value(value: Any) -> Any:
             return value if -_EXACT <= value <= _EXACT else str(value)
         case float():
             return value if value - value == 0 else str(value)
+        case Decimal() if value == int(value):
+            return _value(int(value))
         case Decimal():
             number = float(value)
-            return number if Decimal(repr(number)) == value else format(value, "f")
+            return number if Decimal(repr(number)) == value and "e" not in repr(number) else format(value, "f")
         case bytes():
             return bytes_to_json(value)
         case dict():
-            return {name if isinstance(name, str) else str(name): _value(each) for name, each in value.items()}
+            return {_name(key): _value(item) for key, item in value.items()}
         case list() | tuple():
             return [_value(each) for each in value]
     return str(value)
+
+
+def _name(key: Any) -> str:
+    """Returns the key of a map as the name that JSON needs."""
+    value = _value(key)
+    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)

@@ -3,23 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from sprawl.runtime import Runtime
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.sql.conversation import Conversation, QueryError
+from sprawl.sql.memory_share import record_bytes
 from sprawl.sql.messages import (
     ParsedQuery,
     ParseQuery,
     QueryRows,
     RunQuery,
-    TableName,
+    TableUse,
 )
 from sprawl.sql.query_processes import QueryProcesses
 from sprawl.sql.topic_access import TopicAccess
-from sprawl.sql.topic_names import asks_for_topics, list_of_topics, why_ambiguous, with_quotes, with_topics
-from sprawl.sql.topic_reading import QueriedTopic, QuerySources, TopicReading
+from sprawl.sql.topic_names import asks_for_topics, list_of_topics, why_ambiguous, with_topics
+from sprawl.sql.topic_reading import QuerySources, TopicReading, WantedRecords
+from sprawl.sql.topic_report import QueriedTopic
 from sprawl.tables.node_requests import NodeRequests
 
 if TYPE_CHECKING:
@@ -29,6 +31,8 @@ _QUERY_SECONDS: Final = 30.0
 _GRACE: Final = 5.0
 """Seconds after which a process that ignores its limit of time is ended."""
 _ANSWER_BYTES: Final = 16 * 1024 * 1024
+_SAMPLE_RECORDS: Final = 100_000
+"""Newest records of a topic that tell the columns which the wanted ones lack."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,44 +63,61 @@ class SqlService:
         if asks_for_topics(query):
             query = list_of_topics(access.names())
         async with self._processes.one() as process:
-            names: dict[str, list[TableName]] = {}
-            parsed = await self._parsed(process, query, access)
-            since: dict[str, int | None] = {}
-            for table, time_ms in zip(map(tuple, parsed.tables), parsed.since, strict=True):
-                topic = access.find(".".join(table))
-                if topic is not None:
-                    since[topic] = None if topic in names else time_ms
-                    names.setdefault(topic, []).append(table)
-            if reason := why_ambiguous(names):
-                raise QueryError(reason)
-            settings = {topic: access.settings(topic) for topic in names}
-            tables = await self._tables()
-            sources = QuerySources(self._cluster, self._runtime.clock, self._schemas(), tables, most_records)
-            topics = [
-                await TopicReading(sources, process, access, topic).read(settings[topic], named, since[topic])
-                for topic, named in names.items()
-            ]
-            run = RunQuery(_QUERY_SECONDS, most_rows, _ANSWER_BYTES)
-            try:
-                rows = await process.ask(run, QueryRows, _QUERY_SECONDS + _GRACE)
-            except QueryError as problem:
-                raise QueryError(with_topics(str(problem), access.similar), is_limit=problem.is_limit) from None
-        for read, rest, invalid in zip(topics, rows.rest, rows.invalid, strict=True):
-            read.add_rest(rest)
-            read.invalid = invalid
+            schemas = self._schemas()
+            file_bytes = record_bytes(self._processes.memory_bytes)
+            sources = QuerySources(
+                self._cluster, self._runtime.clock, schemas, await self._tables(), most_records, file_bytes
+            )
+            rows, topics = await run_query(query, sources, process, access, most_rows)
         return QueryAnswer(rows, topics, self._runtime.clock.monotonic() - began)
 
     async def stop(self) -> None:
         await self._processes.stop()
 
-    async def _parsed(self, process: Conversation, query: str, access: TopicAccess) -> ParsedQuery:
-        try:
-            return await process.ask(ParseQuery(query), ParsedQuery)
-        except QueryError as problem:
-            quoted = with_quotes(query, lambda name: access.find(name) is not None) if problem.is_syntax else query
-            if quoted == query:
-                raise
-            try:
-                return await process.ask(ParseQuery(quoted), ParsedQuery)
-            except QueryError:
-                raise problem from None
+
+async def run_query(
+    query: str,
+    sources: QuerySources,
+    process: Conversation,
+    access: TopicAccess,
+    most_rows: int,
+    *,
+    samples: bool = False,
+) -> tuple[QueryRows, list[QueriedTopic]]:
+    """Runs a query again with `samples` if it lacks a column that other records than the wanted ones may have.
+
+    Raises `QueryError`, and what `access` raises."""
+    uses: dict[str, list[TableUse]] = {}
+    for use in (await process.ask(ParseQuery(query), ParsedQuery)).tables:
+        if (topic := access.find(use.topic)) is not None:
+            uses.setdefault(topic, []).append(use)
+    if reason := why_ambiguous(uses):
+        raise QueryError(reason)
+    settings = {topic: access.settings(topic) for topic in uses}
+    reports = []
+    is_bounded = False
+    for topic, (first, *others) in uses.items():
+        names = [use.name for use in uses[topic]]
+        wanted = WantedRecords(names) if others else WantedRecords(names, first.since_ms, first.keys)
+        report = await TopicReading(sources, process, access, topic).read(settings[topic], wanted)
+        is_joined = len(uses) > 1 and not any(use.is_latest for use in uses[topic])
+        report.has_old_versions = is_joined and settings[topic].compacts
+        reports.append(report)
+        if wanted.since_ms is not None or wanted.keys:
+            is_bounded = True
+            if samples:
+                few = replace(sources, most_records=min(sources.most_records, _SAMPLE_RECORDS))
+                await TopicReading(few, process, access, topic).read(settings[topic], WantedRecords())
+    try:
+        run = RunQuery(_QUERY_SECONDS, most_rows, _ANSWER_BYTES)
+        return await process.ask(run, QueryRows, _QUERY_SECONDS + _GRACE), reports
+    except QueryError as problem:
+        if problem.is_unknown_name and is_bounded and not samples:
+            return await run_query(query, sources, process, access, most_rows, samples=True)
+        raise QueryError(_explained(problem, reports, access), is_limit=problem.is_limit) from None
+
+
+def _explained(problem: QueryError, reports: Sequence[QueriedTopic], access: TopicAccess) -> str:
+    """A column may be missing because its records are."""
+    notes = [report.note() for report in reports if problem.is_unknown_name and (report.warnings() or report.is_empty)]
+    return "\n".join([with_topics(str(problem), access.similar), *notes])

@@ -8,8 +8,6 @@ from typing import Final
 
 from sprawl.sql.sql_text import quoted_text
 
-_BARE: Final = re.compile(r"(\b(?:FROM|JOIN|PIVOT|UNPIVOT|DESCRIBE|SUMMARIZE)\s+|,\s*)([\w.-]+)", re.IGNORECASE)
-
 _MISSING: Final = re.compile(r'(Table with name (.+) does not exist!)\nDid you mean ".*"\?')
 _SHOW: Final = re.compile(r"\s*SHOW\s+(ALL\s+)?(TABLES|TOPICS)\s*;?\s*", re.IGNORECASE)
 
@@ -22,11 +20,6 @@ def asks_for_topics(query: str) -> bool:
 def list_of_topics(topics: Iterable[str]) -> str:
     """Returns a query for the names of topics."""
     return f"SELECT unnest([{', '.join(map(quoted_text, sorted(topics)))}]::VARCHAR[]) AS name"
-
-
-def with_quotes(query: str, is_topic: Callable[[str], bool]) -> str:
-    """Returns a query that DuckDB cannot read with quotes around the names of topics, such as `orders-v1`."""
-    return _BARE.sub(lambda found: f'{found[1]}"{found[2]}"' if is_topic(found[2]) else found[0], query)
 
 
 def with_topics(error: str, similar: Callable[[str], str]) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from asyncio.tasks import sleep
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from functools import partial
 from math import ceil
 from typing import Final, TypeVar
@@ -53,6 +53,7 @@ class TopicRecords:
         """All partitions were read back to the same time."""
         self.missing: set[int] = set()
         """Partitions without an answer."""
+        self.partitions = 0
 
     async def open(self, known: Mapping[int, int], since_ms: int | None = None) -> None:
         """Finds the partitions and their ends. Records before the offsets in `known`, or before a time, are not needed.
@@ -60,6 +61,7 @@ class TopicRecords:
         Raises `ApiError` if there is no such topic.
         """
         _, leaders = await self._cluster.leaders(self._topic)
+        self.partitions = len(leaders)
         by_node: defaultdict[int, set[int]] = defaultdict(set)
         for partition, leader in leaders.items():
             by_node[leader.node].add(partition)
@@ -102,6 +104,15 @@ class TopicRecords:
     async def older(self, count: int, take: TakeBatches) -> None:
         """Reads about `count` older records."""
         await self._read_back_to(await self._back(count), take)
+
+    async def older_of(self, partitions: Collection[int], count: int, take: TakeBatches) -> None:
+        """Reads about `count` older records of these partitions. Goes on with the others once these have no more."""
+        unread = [partition for partition, begin in self._begins.items() if begin > self._starts[partition]]
+        chosen = [partition for partition in unread if partition in partitions] or unread
+        share = ceil(count / max(len(chosen), 1))
+        earlier = {partition: max(self._begins[partition] - share, self._starts[partition]) for partition in chosen}
+        await self._read_back_to({**self._begins, **earlier}, take)
+        self._is_aligned = False
 
     async def _read_back_to(self, begins: dict[int, int], take: TakeBatches) -> None:
         ends, self._begins = dict(self._begins), begins

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import io
 import json
+import struct
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 import fastavro
@@ -16,11 +18,25 @@ import fastavro.read
 import pyarrow as pa
 
 from sprawl.schemas.avro import AvroCodec, full_name
+from sprawl.schemas.avro_text import text_for
 from sprawl.schemas.decimal_bytes import show_decimal
+from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.framing import Framed
+from sprawl.tables.fitting import as_bytes, as_string
+from sprawl.tables.resolution import (
+    WHOLE,
+    Convert,
+    RecordField,
+    RecordType,
+    Resolution,
+    UnionType,
+    ValueType,
+    has_name,
+    list_type,
+    map_type,
+    record_type,
+)
 
-WHOLE: Final = "value"
-"""Column of values that are no records."""
 _PRIMITIVES: Final = {
     "boolean": pa.bool_(),
     "int": pa.int32(),
@@ -47,95 +63,190 @@ class AvroValues:
     def __init__(self, text: str, references: Sequence[str]) -> None:
         """Raises `SchemaError`."""
         self._codec = AvroCodec(text, references)
-        columns = _AvroColumns()
-        for each in references:
-            columns.kind(json.loads(each), "")
-        found = columns.kind(json.loads(text), "")
-        self._is_record = found is not None and pa.types.is_struct(found) and not isinstance(json.loads(text), list)
-        self.shape = found if self._is_record else pa.struct([(WHOLE, found)] if found is not None else [])
+        types = _AvroTypes(self._codec)
+        for reference in references:
+            types.type_of(json.loads(reference), "")
+        root = types.type_of(json.loads(text), "")
+        self._is_record = isinstance(root, RecordType) and not isinstance(json.loads(text), list)
+        self._type = root if self._is_record else record_type([RecordField(WHOLE, root)])
         self._fast: Any = None
-        if columns.is_plain and self._is_record:
+        if types.is_plain and self._is_record:
             named: dict[str, Any] = {}
-            for each in references:
-                fastavro.parse_schema(json.loads(each), named_schemas=named)
+            for reference in references:
+                fastavro.parse_schema(json.loads(reference), named_schemas=named)
             self._fast = fastavro.parse_schema(json.loads(text), named_schemas=named)
 
-    def read(self, framed: Framed) -> tuple[dict[str, Any], pa.StructType]:
-        """Raises `SchemaError`."""
+    def type_of(self, message: str) -> ValueType | None:
+        return self._type
+
+    def read(self, framed: Framed) -> tuple[dict[str, Any], str]:
+        """Returns the value, and no message. Raises `SchemaError`."""
         if self._fast is not None:
             source = io.BytesIO(framed.data)
             try:
-                found: Any = fastavro.schemaless_reader(source, self._fast, None)
+                record: Any = fastavro.schemaless_reader(source, self._fast, None)
                 if source.tell() == len(framed.data):
-                    return found, self.shape
+                    return record, ""
             except (ValueError, OverflowError, EOFError, IndexError, TypeError, ArithmeticError):
                 pass  # the codec reads it, or knows the reason
         value, _ = self._codec.decode(framed)
-        return (value if self._is_record else {WHOLE: value}), self.shape
+        return (value if self._is_record else {WHOLE: value}), ""
+
+    @staticmethod
+    def resolve_scalars(writer: ValueType, reader: ValueType) -> Resolution | None:
+        source = writer.details.get("type")
+        target = reader.details.get("type")
+        if source is None or target is None:  # a type within itself is JSON
+            return (
+                Resolution(reader.column)
+                if source == target and writer.column == reader.column == pa.string()
+                else None
+            )
+        if source in ("enum", "fixed") and not has_name(writer, reader):
+            return None
+        if source == target == "enum":
+            return _resolve_enums(writer, reader)
+        if writer.details.get("size") != reader.details.get("size"):
+            return None
+        if source != target and (source, target) not in _PROMOTIONS:
+            return None
+        if _is_logical(writer) or _is_logical(reader):
+            return _resolve_logical(writer, reader)
+        if source == target or (source, target) == ("int", "long"):
+            return Resolution(reader.column)
+        return Resolution(reader.column, target, *_PROMOTIONS[source, target])
 
 
-class _AvroColumns:
-    """Turns schemas into types of columns, and remembers the named ones."""
+def _float32(number: Any) -> float:
+    return float(struct.unpack("<f", struct.pack("<f", float(number)))[0])
 
-    def __init__(self) -> None:
+
+def _decoded(data: Any) -> str:
+    return as_bytes(data).decode(errors="replace")
+
+
+_PROMOTIONS: Final[Mapping[tuple[str, str], tuple[Convert, Convert]]] = {
+    ("int", "long"): (int, int),
+    ("int", "float"): (_float32, int),
+    ("int", "double"): (float, int),
+    ("long", "float"): (_float32, int),
+    ("long", "double"): (float, int),
+    ("float", "double"): (_float32, _float32),
+    ("string", "bytes"): (as_bytes, _decoded),
+    ("bytes", "string"): (_decoded, as_bytes),
+}
+
+
+def _resolve_enums(writer: ValueType, reader: ValueType) -> Resolution:
+    """A symbol that the reader lacks becomes its default. Without a default, the symbol stays."""
+    default = reader.details.get("default")
+    removed = frozenset(writer.details["symbols"]) - frozenset(reader.details["symbols"])
+    if default is None or not removed:
+        return Resolution(reader.column)
+    return Resolution(reader.column, (removed, default), lambda symbol: default if symbol in removed else symbol)
+
+
+def _is_logical(kind: ValueType) -> bool:
+    return not pa.types.is_fixed_size_binary(kind.column) and kind.column != _PRIMITIVES.get(kind.details["type"])
+
+
+def _resolve_logical(writer: ValueType, reader: ValueType) -> Resolution | None:
+    """A time or a decimal keeps its meaning, whatever unit or scale the reader has."""
+    effect = (reader.details["type"], reader.details.get("logicalType"), reader.details.get("scale"))
+    source = text_for(writer.details["type"], writer.details)
+    target = text_for(reader.details["type"], reader.details)
+    if not _is_logical(writer):
+        return Resolution(
+            reader.column,
+            effect,
+            lambda value: target.show(as_bytes(value) if reader.details["type"] in ("bytes", "fixed") else value),
+            lambda value: target.read(as_string(value)),
+        )
+    if not _is_logical(reader):
+        return Resolution(reader.column, effect, lambda value: source.read(as_string(value)), source.show)
+    if writer.column == reader.column:
+        return Resolution(reader.column)
+    if pa.types.is_decimal(writer.column) and pa.types.is_decimal(reader.column):
+        return Resolution(writer.column)  # the table's column gets the digits of both
+    if pa.types.is_timestamp(writer.column) and pa.types.is_timestamp(reader.column):
+        return Resolution(reader.column, effect)
+    return None
+
+
+class _AvroTypes:
+    """Turns schemas into types with columns, and remembers the named ones."""
+
+    def __init__(self, codec: AvroCodec) -> None:
         self.is_plain = True
         """False if only Sprawl's own codec can read the values."""
-        self._named: dict[str, pa.DataType | None] = {}
+        self._codec = codec
+        self._named: dict[str, ValueType | None] = {}
         self._open: set[str] = set()
 
-    def kind(self, schema: Any, space: str) -> pa.DataType | None:
-        """Returns None for what has no column."""
+    def type_of(self, schema: Any, space: str) -> ValueType | None:
+        """Returns None for a type without a column."""
         match schema:
             case str():
                 return self._by_name(schema, space)
             case list():
                 return self._union(schema, space)
             case {"type": "array", "items": items}:
-                found = self.kind(items, space)
-                self.is_plain = self.is_plain and found is not None  # a few bytes could have any number of them
-                return None if found is None else pa.list_(found)
+                item = self.type_of(items, space)
+                self.is_plain = self.is_plain and item is not None  # a few bytes could have any number of them
+                return item and list_type(item)
             case {"type": "map", "values": values}:
-                found = self.kind(values, space)
-                return None if found is None else pa.map_(pa.string(), found)
+                item = self.type_of(values, space)
+                return item and map_type(item)
             case {"type": "record" | "error" | "enum" | "fixed"}:
                 return self._define(schema, space)
             case {"logicalType": str()} if schema["type"] in _PRIMITIVES:
-                return self._logical(schema)
-        return self.kind(schema["type"], space)
+                return ValueType(self._logical(schema), schema["type"], details=schema)
+        return self.type_of(schema["type"], space)
 
-    def _by_name(self, name: str, space: str) -> pa.DataType | None:
-        if name == "null" or name in _PRIMITIVES:
-            return _PRIMITIVES.get(name)
+    def _by_name(self, name: str, space: str) -> ValueType | None:
+        if name == "null":
+            return None
+        if name in _PRIMITIVES:
+            return ValueType(_PRIMITIVES[name], name, details={"type": name})
         full = full_name(name, space)
         full = full if full in self._named or full in self._open else name
         if full in self._open:  # the type contains itself
             self.is_plain = False
-            return pa.string()
+            return ValueType(pa.string(), full)
         return self._named[full]
 
-    def _define(self, schema: Mapping[str, Any], space: str) -> pa.DataType | None:
+    def _define(self, schema: Mapping[str, Any], space: str) -> ValueType | None:
         full = full_name(schema["name"], schema.get("namespace", space))
+        aliases = schema.get("aliases", ())
         if schema["type"] == "enum":
-            self._named[full] = pa.string()
+            self._named[full] = ValueType(pa.string(), full, aliases, schema)
         elif schema["type"] == "fixed":
-            self._named[full] = self._logical(schema)
+            self._named[full] = ValueType(self._logical(schema), full, aliases, schema)
         else:
             self._open.add(full)
-            inside = full.rpartition(".")[0]
-            fields = [(each["name"], self.kind(each["type"], inside)) for each in schema["fields"]]
-            known = [(name, kind) for name, kind in fields if kind is not None]
+            record = record_type(
+                [self._field(field, full.rpartition(".")[0]) for field in schema["fields"]], full, aliases
+            )
             self._open.remove(full)
-            self._named[full] = pa.struct(known) if known else None
+            self._named[full] = record if len(record.column) else None
         return self._named[full]
 
-    def _union(self, branches: Sequence[Any], space: str) -> pa.DataType | None:
+    def _field(self, field: Mapping[str, Any], space: str) -> RecordField:
+        default = None
+        if field.get("default") is not None:
+            with suppress(SchemaError):  # registries accept defaults that do not fit their type
+                default = self._codec.default_of(field["type"], space, field["default"])
+        return RecordField(field["name"], self.type_of(field["type"], space), default, field.get("aliases", ()))
+
+    def _union(self, schemas: Sequence[Any], space: str) -> ValueType | None:
         """Several types have a field each, with the name that Avro's JSON has for them."""
-        others = [each for each in branches if each != "null"]
+        others = [schema for schema in schemas if schema != "null"]
         if len(others) == 1:
-            return self.kind(others[0], space)
+            return self.type_of(others[0], space)
         self.is_plain = False
-        fields = [(_branch(each, space), self.kind(each, space)) for each in others]
-        return pa.struct([(name, kind) for name, kind in fields if kind is not None]) if others else None
+        branches = {_branch(schema, space): kind for schema in others if (kind := self.type_of(schema, space))}
+        column = pa.struct([(name, kind.column) for name, kind in branches.items()])
+        return UnionType(column, branches=branches) if others else None
 
     def _logical(self, schema: Mapping[str, Any]) -> pa.DataType:
         kind, logical = schema["type"], schema.get("logicalType", "")

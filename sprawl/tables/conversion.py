@@ -46,6 +46,8 @@ class BeginTable:
     """Rows that the table has."""
     rest: Mapping[str, int] = field(default_factory=dict)
     """Number of their values that have no place in their columns, by field."""
+    kinds: str = ""
+    """The table's stored `FieldKinds`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +82,8 @@ class KnownSchema:
     """Reason why values with this schema are invalid."""
     is_unknown: bool = False
     """The registry does not have it. So the value may just begin like one with a schema."""
+    newest: str = ""
+    """Id of the newest version of its subject; empty if that is not known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +130,7 @@ class GetColumns:
 class TableColumns:
     columns: Sequence[Column]
     last_id: int
+    kinds: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +147,10 @@ class RenewFile:
     content: Buffer
     with_rest: bool
     """Renews also a file with values in `rest`, which may have a place now."""
+    columns: Sequence[Column]
+    last_id: int
+    kinds: str
+    """With `columns` and `last_id`, describes the version of the table that has the file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,6 +182,7 @@ class Files:
     invalid: list[DataFile]
     rest: Mapping[str, int] = field(default_factory=dict)
     """Change of the number of values in `rest`, by field."""
+    kinds: str = ""
 
 
 @dataclass(frozen=True, slots=True)

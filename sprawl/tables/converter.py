@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -36,6 +36,7 @@ from sprawl.tables.conversion import (
     pack,
     unpack,
 )
+from sprawl.tables.field_kinds import FieldKinds
 from sprawl.tables.fitting import paths_of
 from sprawl.tables.parquet_files import CollectedRows, FileWriter, WrittenFile
 from sprawl.tables.record_columns import RecordColumns, committed_records
@@ -46,26 +47,23 @@ from sprawl.tables.schema import (
     extended,
     parse_type,
     value_type,
-    with_texts,
+    with_rest,
     with_types,
 )
-from sprawl.tables.table_columns import INVALID_RECORDS, KAFKA, NEW_TABLE, REST, TableSchema, column_ids, has_renewed
+from sprawl.tables.table_columns import INVALID_RECORDS, KAFKA, SCHEMA, TableSchema, column_ids, has_renewed, readers_of
+from sprawl.tables.time_units import Path, TimeUnits
 from sprawl.tables.values import ConvertedValues, ValueColumns
 from sprawl_protocol.batches import headers
 from sprawl_protocol.messages import AbortedTransaction
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.transaction_markers import ReadCommitted
 
-_KAFKA_TYPE: Final = arrow_schema(NEW_TABLE).field(KAFKA).type
+_KAFKA_TYPE: Final = arrow_schema(INVALID_RECORDS).field(KAFKA).type
 _FIRST_RECORDS: Final = 200
 _WAITING_BYTES: Final = 16 * 1024 * 1024
 _FULL_BYTES: Final = 128 * 1024 * 1024
 """Size of a topic's records, or memory for the rows of all topics, that is enough for files. With 180 MB of rows, the
 process needs 700 MB."""
-_ROWS_OF_A_TYPE: Final = 100
-"""A column of numbers becomes text if more than one in so many rows has another value."""
-_FEW_VALUES: Final = 10
-"""So many other values can be mistakes."""
 _MICROSECONDS: Final = 1000
 _LATEST_MS: Final = (1 << 63) // _MICROSECONDS
 """Times beyond it have no place in a table."""
@@ -103,22 +101,27 @@ class Converters:
 
 
 class Converter:
-    def __init__(self, begin: BeginTable, rows: CollectedRows | None = None) -> None:
-        """`rows` takes the rows in place of files."""
+    def __init__(self, begin: BeginTable, rows: CollectedRows | None = None, keys: Collection[bytes] = ()) -> None:
+        """`rows` takes the rows in place of files. With `keys`, records with other keys are left out."""
+        self._keys = keys
         types = {column_name(name): parse_type(kind) for name, kind in begin.types.items()}
         begun = TableSchema(tuple(begin.columns), begin.last_id)
         self._schema = with_types(begun, types)
         if has_renewed(begun, self._schema):  # some values may not fit the chosen types
-            self._schema = extended(self._schema, pa.struct([(REST, pa.string())]), siblings=False)
+            self._schema = with_rest(self._schema)
         self._types = types
-        self._values = ValueColumns(TableMode(begin.mode), types, has_registry=begin.has_registry)
+        self._values = ValueColumns(TableMode(begin.mode), types, begin.kinds, has_registry=begin.has_registry)
+        if begin.rows:
+            self.kinds.add_uncounted(begun, begin.rows, begin.rest)
+        self._has_new_schemas = True
         self._files, self._invalid, self._merged = FileWriter(), FileWriter(), FileWriter()
         self._rows = rows or self._files
         self._merge_schema = self._schema
         self._rest: Counter[str] = Counter()
         """Values in `rest` since the last `FinishFiles`, by field."""
-        self._table_rows, self._table_rest = begin.rows, Counter(begin.rest)
-        """Numbers of all rows, and of their values in `rest`."""
+        self._table_rows = begin.rows
+        self._settled_rows = begin.rows
+        """Number of rows when the columns last got the types that all values demand."""
         self._merged_rest: Counter[str] = Counter()
         """Changes by merges."""
         self.size = 0
@@ -159,11 +162,11 @@ class Converter:
                 return self._merge(asked)
             case GetColumns():
                 schema = self.settled_schema()
-                return TableColumns(schema.columns, schema.last_id)
+                return TableColumns(schema.columns, schema.last_id, self.kinds.stored())
             case LearnRest():
                 return self._learn_rest(asked)
             case RenewFile():
-                return self._renew(asked)
+                return self.renew(asked)
             case FinishMerge():
                 merged = self._merged.finish(self._merge_schema)
                 return self._described(self._merge_schema, merged, [], self._merged_rest)
@@ -171,18 +174,32 @@ class Converter:
 
     def know(self, schema: KnownSchema) -> None:
         self._values.schemas.know(schema)
+        self._has_new_schemas = True
+
+    @property
+    def kinds(self) -> FieldKinds:
+        return self._values.kinds
 
     def settled_schema(self) -> TableSchema:
         """Returns the schema of all rows, once all records that were taken have one."""
         self._convert_waiting()
-        mixed = {
-            path: pa.string()
-            for path, count in self._table_rest.items()
-            if count > max(_FEW_VALUES, self._table_rows // _ROWS_OF_A_TYPE) and path not in self._types
-        }
-        if mixed:
-            self._change_schema(with_texts(self._schema, mixed))
+        self._follow_newest_schemas()
+        self._settle_kinds()
         return self._schema
+
+    def refitter(self, before: TableSchema, kinds: str) -> Refitter:
+        """Returns the refitter for the files of a table with these columns and stored `FieldKinds`."""
+        return Refitter(self._schema, self._values, before, TimeUnits(before, FieldKinds(kinds)).units())
+
+    def _follow_newest_schemas(self) -> None:
+        if self._has_new_schemas:
+            self._has_new_schemas = False
+            self._change_schema(self._values.schemas.settled(self._schema))
+
+    def _settle_kinds(self) -> None:
+        units = TimeUnits(self._schema, self.kinds).units()
+        self._change_schema(self._values.settled(self._schema), units)
+        self._settled_rows = self._table_rows
 
     def take(self, take: TakeRecords) -> TakenRecords:
         """Takes fewer records if it cannot read, or lacks a schema for, those behind them. Raises `ProtocolError`."""
@@ -200,7 +217,7 @@ class Converter:
 
     def _take_batches(self, take: TakeRecords, batches: Buffer, committed: ReadCommitted) -> TakenRecords:
         rows = 0
-        pieces: Iterable[RecordColumns] = committed_records(batches, committed, take.start)
+        pieces: Iterable[RecordColumns] = committed_records(batches, committed, take.start, self._keys)
         if self._values.schema != take.schema:
             self._convert_waiting()
             self._values.schema = take.schema
@@ -261,6 +278,7 @@ class Converter:
             self._has_begun = True
             first, records = records.split(_FIRST_RECORDS)  # the others are read together, once there are columns
             self._convert(partition, first)
+        self._follow_newest_schemas()
         try:
             found = self._values.convert(records, self._schema)
         except (pa.ArrowException, ArithmeticError, LookupError, RecursionError, TypeError, ValueError) as problem:
@@ -272,6 +290,8 @@ class Converter:
                 raise  # another process, without the other topics, may have enough
             found = self._invalid_value(f"it cannot be converted: {problem!r}")
         self._add(partition, records, found)
+        if self._table_rows >= 2 * self._settled_rows + _FIRST_RECORDS:  # a wrong column is slow to fill and to change
+            self._settle_kinds()
 
     def _invalid_value(self, reason: str) -> ConvertedValues:
         return ConvertedValues(self._schema, pa.nulls(1, value_type(self._schema)), invalid={0: reason})
@@ -279,12 +299,10 @@ class Converter:
     def _add(self, partition: int, records: RecordColumns, found: ConvertedValues) -> None:
         self._change_schema(found.schema)
         self._rest.update(found.rest)
-        self._table_rest.update(found.rest)
         self._table_rows += len(records)
         kafka = _kafka_column(partition, records, {**found.plain, **{at: records.values[at] for at in found.invalid}})
-        valid = _with_columns(
-            kafka, dict(zip((each.name for each in found.rows.type), found.rows.flatten(), strict=True))
-        )
+        columns = dict(zip(found.rows.type.names, found.rows.flatten(), strict=True))
+        valid = _with_columns(_with_writers(kafka, found.writers), columns)
         if found.invalid:
             wrong = sorted(found.invalid)
             reasons = pa.array([found.invalid[at] for at in wrong], pa.string())
@@ -293,18 +311,19 @@ class Converter:
         if len(valid):
             self._rows.add(valid, self._schema)
 
-    def _change_schema(self, schema: TableSchema) -> None:
-        """Takes a schema for all rows since the last `FinishFiles`."""
+    def _change_schema(self, schema: TableSchema, units: Mapping[Path, int] | None = None) -> None:
+        """Takes a schema for all rows since the last `FinishFiles`. Their times have the `units`, if these differ."""
         if has_renewed(self._schema, schema):
             schema = self._with_decimals(schema, self._rows.held())
-            refitter = Refitter(schema)
+            refitter = Refitter(schema, self._values, self._schema, units or {})
             self._rows.rewrite(refitter.fitted, schema)
             self._rest.update(refitter.rest)
-            self._table_rest.update(refitter.rest)
         self._schema = schema
 
     def _with_decimals(self, schema: TableSchema, held: Iterable[pa.StructArray]) -> TableSchema:
-        """Returns the schema with decimals where rows have whole numbers that a double cannot hold."""
+        """Returns the schema with decimals where rows of JSON have whole numbers that a double cannot hold."""
+        if readers_of(schema.columns):
+            return schema
         for rows in held:
             needed = decimals_needed(rows, pa.struct(list(arrow_schema(schema))))
             if needed is not None:
@@ -316,11 +335,16 @@ class Converter:
             objects = [each for each in rest_of(rows) if isinstance(each, dict)]
             for each in objects:
                 self._merged_rest.update(paths_of(each))
-                self._table_rest.update(paths_of(each))
             self._change_schema(self._values.learn(objects, self._schema))
         return SeenFile()
 
-    def _renew(self, asked: RenewFile) -> SeenFile:
+    def renewed_contents(self) -> tuple[list[bytes], Mapping[str, int]]:
+        """Returns the files with the rows of `renew`, and the change of the number of values in `rest`."""
+        changes = dict(self._merged_rest)
+        self._merged_rest.clear()
+        return [file.content for file in self._merged.finish(self._merge_schema)], changes
+
+    def renew(self, asked: RenewFile) -> SeenFile:
         has_rest = asked.with_rest and any(map(rest_of, rows_of_file(asked.content)))
         if ids_of_file(asked.content) <= column_ids(self._schema.columns) and not has_rest:
             return SeenFile()
@@ -328,11 +352,11 @@ class Converter:
         if schema is not self._schema:
             self._change_schema(schema)
             return SeenFile(is_outgrown=True)
-        self._merge_schema, refitter = schema, Refitter(schema)
+        self._merge_schema = schema
+        refitter = self.refitter(TableSchema(tuple(asked.columns), asked.last_id), asked.kinds)
         for rows in rows_of_file(asked.content):
             self._merged.add(refitter.fitted(rows), schema)
         self._merged_rest.update(refitter.rest)
-        self._table_rest.update(refitter.rest)
         return SeenFile(is_current=False)
 
     def _finish(self) -> Files:
@@ -368,6 +392,7 @@ class Converter:
             [each.description for each in rows],
             [each.description for each in invalid],
             changes,
+            self.kinds.stored(),
         )
 
 
@@ -397,6 +422,13 @@ def _kafka_column(partition: int, records: RecordColumns, values: dict[int, byte
     arrays = {name: pa.array(each, _KAFKA_TYPE.field(name).type) for name, each in columns.items()}
     arrays["headers"] = _headers(records)
     return pa.StructArray.from_arrays([arrays[each.name] for each in _KAFKA_TYPE], fields=list(_KAFKA_TYPE))
+
+
+def _with_writers(kafka: pa.StructArray, writers: Mapping[int, str]) -> pa.StructArray:
+    if not writers:
+        return kafka
+    names = pa.array(map(writers.get, range(len(kafka))), pa.string())
+    return pa.StructArray.from_arrays([*kafka.flatten(), names], fields=[*kafka.type, pa.field(SCHEMA, pa.string())])
 
 
 def _headers(records: RecordColumns) -> pa.ListArray:

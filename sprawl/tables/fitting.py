@@ -5,9 +5,11 @@ A `Fitter` takes a value as JSON has it. It returns the value for the column, an
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Iterator, Mapping
-from datetime import UTC, date, datetime, time, timedelta
+from contextlib import suppress
+from datetime import UTC, date, datetime, time
 from decimal import Context, Decimal, InvalidOperation
 from math import isinf
 from typing import Any, Final
@@ -15,17 +17,16 @@ from uuid import UUID
 
 import pyarrow as pa
 
-from sprawl.schemas.exact_json import COMPACT, SpelledNumber, bytes_of_json, bytes_to_json, write_json
+from sprawl.schemas.exact_json import COMPACT, SpelledNumber, bytes_of_json, bytes_to_json, exact_number, write_json
 from sprawl.tables.arrays import NO_FIELDS
+from sprawl.tables.resolution import Narrowed
 from sprawl.tables.schema import column_name, has_no_content, source_name, value_type
 from sprawl.tables.table_columns import TableSchema
 
 NOTHING: Final = object()
 """Stands for no rest, because null is a value."""
 Fitter = Callable[[Any], tuple[Any, Any]]
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_UNITS: Final = ((1, 10**11), (1000, 10**14), (1_000_000, 10**17))
-"""Parts of a second, and the number at which the next smaller unit begins."""
+_JSON_STARTS: Final = tuple("{[-0123456789tf")
 _FRACTION: Final = re.compile(r"(\.\d{6})\d+")
 """Digits behind microseconds."""
 _MANY_DIGITS: Final = Context(prec=100)
@@ -74,6 +75,8 @@ def as_text(value: Any) -> str:
 
 def _plain(value: Any) -> Any:
     """Returns text for the types that Avro and Protobuf have beyond JSON."""
+    if isinstance(value, Narrowed):
+        return value.written
     if isinstance(value, bytes):
         return bytes_to_json(value)
     return value.isoformat() if isinstance(value, (date, time)) else str(value)
@@ -89,7 +92,32 @@ def _typed_struct(columns: pa.StructType, shape: pa.StructType, places: Mapping[
     return _struct(parts)
 
 
+def value_of_row(row: Any, shape: pa.DataType, places: Mapping[str, str], path: str = "") -> Any:
+    """Returns the value that `typed_fitter` has made a row of."""
+    if isinstance(row, dict) and pa.types.is_struct(shape):
+        columns = {field: places.get(path + field.name if path else column_name(field.name)) for field in shape}
+        return {
+            field.name: value_of_row(row.get(name), field.type, places, f"{path}{name}.")
+            for field, name in columns.items()
+            if name is not None
+        }
+    if isinstance(row, dict) and pa.types.is_map(shape):
+        return {key: value_of_row(item, shape.item_type, places, f"{path}value.") for key, item in row.items()}
+    if isinstance(row, list) and pa.types.is_list(shape):
+        return [value_of_row(item, shape.value_type, places, f"{path}element.") for item in row]
+    return row
+
+
 def _typed(column: pa.DataType, shape: pa.DataType, places: Mapping[str, str], path: str) -> Fitter:
+    fit_value = _typed_value(column, shape, places, path)
+
+    def fit(value: Any) -> tuple[Any, Any]:
+        return (fit(value.value)[0], value) if type(value) is Narrowed else fit_value(value)
+
+    return fit
+
+
+def _typed_value(column: pa.DataType, shape: pa.DataType, places: Mapping[str, str], path: str) -> Fitter:
     if pa.types.is_struct(shape):
         return _typed_struct(column, shape, places, path)
     if pa.types.is_map(shape):
@@ -126,16 +154,18 @@ def _fitter(kind: pa.DataType) -> Fitter:
         return _list(_fitter(kind.value_type))
     read = _reader(kind)
     rounds = pa.types.is_floating(kind) or pa.types.is_decimal(kind)
+    unquotes = pa.types.is_boolean(kind) or pa.types.is_integer(kind) or pa.types.is_floating(kind)
 
     def fit(value: Any) -> tuple[Any, Any]:
         """A number with too many digits is rounded, and handed back, too."""
         if value is None:
             return None, NOTHING
         try:
-            found = read(value)
+            plain = _unquoted(value) if unquotes else value
+            cell = read(plain)
         except (ValueError, OverflowError, InvalidOperation):
             return None, value
-        return found, value if rounds and _is_rounded(found, value) else NOTHING
+        return cell, value if rounds and _is_rounded(cell, plain) else NOTHING
 
     return fit
 
@@ -144,10 +174,11 @@ def _struct(parts: Mapping[str, tuple[str, Fitter]]) -> Fitter:
     """`parts`: the column of each field, and its fitter."""
 
     def fit(value: Any) -> tuple[Any, Any]:
-        if not isinstance(value, dict):
+        fields = _unquoted(value)
+        if not isinstance(fields, dict):
             return None, NOTHING if value is None else value
         row, left = {}, {}
-        for name, each in value.items():
+        for name, each in fields.items():
             part = parts.get(name)
             if part is None:
                 left[name] = each
@@ -172,9 +203,10 @@ def _map(item: Fitter) -> Fitter:
 
 def _list(element: Fitter) -> Fitter:
     def fit(value: Any) -> tuple[Any, Any]:
-        if not isinstance(value, list):
+        items = _unquoted(value)
+        if not isinstance(items, list):
             return None, NOTHING if value is None else value
-        pairs = [element(each) for each in value]
+        pairs = list(map(element, items))
         return _whole([each for each, _ in pairs], [left for _, left in pairs], value)
 
     return fit
@@ -185,7 +217,15 @@ def _whole(items: list[Any], rests: list[Any], value: Any) -> tuple[Any, Any]:
     if all(each is NOTHING for each in rests):
         return items, NOTHING
     left = [None if each is NOTHING else each for each in rests]
-    return (None, value) if has_content(left) else (items, left)
+    if not has_content(left):
+        return items, left
+    return items if _is_only_narrowed(left) else None, value
+
+
+def _is_only_narrowed(left: Any) -> bool:
+    if isinstance(left, (dict, list)):
+        return all(map(_is_only_narrowed, left.values() if isinstance(left, dict) else left))
+    return left is None or isinstance(left, Narrowed)
 
 
 def _reader(kind: pa.DataType) -> Callable[[Any], Any]:
@@ -202,10 +242,10 @@ def _reader(kind: pa.DataType) -> Callable[[Any], Any]:
     if pa.types.is_date(kind):
         return _date
     if pa.types.is_timestamp(kind):
-        return lambda value: moment(value, in_utc=kind.tz is not None)
+        return lambda value: _moment(value, in_utc=kind.tz is not None)
     if kind == pa.uuid():
         return lambda value: (value if isinstance(value, UUID) else UUID(_text(value))).bytes
-    return _text_or_json if pa.types.is_string(kind) else _binary
+    return as_string if pa.types.is_string(kind) else as_bytes
 
 
 def _boolean(value: Any) -> bool:
@@ -214,10 +254,10 @@ def _boolean(value: Any) -> bool:
     return value
 
 
-def _number(value: Any) -> int | float:
+def _number(value: Any) -> int | float | Decimal:
     if value in ("NaN", "Infinity", "-Infinity"):
         return float(value)
-    if isinstance(value, bool) or not isinstance(value, (int, float)):
+    if isinstance(value, bool) or not isinstance(value, (int, float, Decimal)):
         raise ValueError("no number")
     return value
 
@@ -236,6 +276,8 @@ def _float(value: Any) -> float:
 
 
 def _integer(value: Any, allowed: range) -> int:
+    if isinstance(value, Decimal) and value == int(value):
+        value = int(value)
     if type(value) is not int or value not in allowed:
         raise ValueError("no integer of this size")
     return value
@@ -256,30 +298,23 @@ def _date(value: Any) -> date:
     return value if isinstance(value, date) else date.fromisoformat(_text(value))
 
 
-def _binary(value: Any) -> bytes:
+def as_bytes(value: Any) -> bytes:
     return value if isinstance(value, bytes) else bytes_of_json(value)
 
 
-def moment(value: Any, *, in_utc: bool) -> datetime:
-    """Reads text as ISO 8601 has it, or the time since 1970.
-
-    Numbers may be seconds, milliseconds, microseconds or nanoseconds. Their sizes differ for times after 1973.
-    """
-    if isinstance(value, datetime):
-        found = value
-    elif isinstance(value, (int, float)) and not isinstance(value, bool):
-        found = _since_1970(value)
-    else:
-        found = datetime.fromisoformat(_FRACTION.sub(r"\1", _text(value)))
-    found = found.replace(tzinfo=UTC) if found.tzinfo is None else found.astimezone(UTC)
-    return found if in_utc else found.replace(tzinfo=None)
+def _moment(value: Any, *, in_utc: bool) -> datetime:
+    """Reads text as ISO 8601 has it. `time_units.py` has turned numbers into times before."""
+    time = value if isinstance(value, datetime) else datetime.fromisoformat(_FRACTION.sub(r"\1", _text(value)))
+    time = time.replace(tzinfo=UTC) if time.tzinfo is None else time.astimezone(UTC)
+    return time if in_utc else time.replace(tzinfo=None)
 
 
-def _since_1970(number: float) -> datetime:
-    """Raises `OverflowError`."""
-    parts = next((each for each, limit in _UNITS if abs(number) < limit), 1_000_000_000)
-    microseconds = number * 1_000_000 // parts if isinstance(number, int) else round(number / parts * 1_000_000)
-    return _EPOCH + timedelta(microseconds=microseconds)
+def _unquoted(value: Any) -> Any:
+    """Returns the number, boolean, object or list that a text spells. Other values stay."""
+    if isinstance(value, str) and value.startswith(_JSON_STARTS):
+        with suppress(ValueError, RecursionError):
+            return json.loads(value, parse_float=exact_number)
+    return value
 
 
 def _text(value: Any) -> str:
@@ -288,7 +323,7 @@ def _text(value: Any) -> str:
     return value
 
 
-def _text_or_json(value: Any) -> str:
+def as_string(value: Any) -> str:
     """Columns of text take any value: all others as JSON has them."""
     if isinstance(value, (dict, list, int, float)):
         return as_text(value)

@@ -13,7 +13,7 @@ from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.exact_json import exact_number
 from sprawl.schemas.framing import Framed
 from sprawl.schemas.json_schema_parts import parts_of
-from sprawl.tables.avro_values import WHOLE
+from sprawl.tables.resolution import WHOLE, RecordField, Resolution, ValueType, list_type, map_type, record_type
 from sprawl.tables.schema import MOST_MESSAGES
 
 _KINDS: Final = {"boolean": pa.bool_(), "integer": pa.int64(), "number": pa.float64(), "string": pa.string()}
@@ -31,21 +31,33 @@ class JsonSchemaValues:
         root = json.loads(text)
         self._others = {name: json.loads(each) for name, each in references.items()}
         self._left = iter(range(MOST_MESSAGES))
-        found = self._kind(root, root, ())
-        self._is_object = pa.types.is_struct(found)
-        self.shape = found if self._is_object else pa.struct([(WHOLE, found)])
+        column = self._kind(root, root, ())
+        self._is_object = pa.types.is_struct(column)
+        self._type = _type_of(column if self._is_object else pa.struct([(WHOLE, column)]))
 
-    def read(self, framed: Framed) -> tuple[dict[str, Any], pa.StructType]:
-        """Raises `SchemaError`."""
+    def type_of(self, message: str) -> ValueType | None:
+        return self._type
+
+    @staticmethod
+    def resolve_scalars(writer: ValueType, reader: ValueType) -> Resolution | None:
+        """A column of text takes any value, and a column of numbers takes integers."""
+        if writer.column == reader.column:
+            return Resolution(reader.column)
+        if reader.column == pa.string() or (writer.column, reader.column) == (pa.int64(), pa.float64()):
+            return Resolution(reader.column, str(reader.column))
+        return None
+
+    def read(self, framed: Framed) -> tuple[dict[str, Any], str]:
+        """Returns the value, and no message. Raises `SchemaError`."""
         try:
             value = json.loads(framed.data, parse_float=_number)
         except (ValueError, RecursionError) as problem:
             raise SchemaError(f"it is no JSON: {problem}") from None
         if value is None:
-            return {}, self.shape
+            return {}, ""
         if self._is_object and not isinstance(value, dict):
             raise SchemaError("it is no object, as its schema demands")
-        return (value if self._is_object else {WHOLE: value}), self.shape
+        return (value if self._is_object else {WHOLE: value}), ""
 
     def _kind(self, schema: Any, root: Any, around: tuple[int, ...]) -> pa.DataType:
         """`root` is the document that `#/...` refers to. Returns text for all that has no other column."""
@@ -61,6 +73,8 @@ class JsonSchemaValues:
     def _own_kind(self, schema: dict[str, Any], root: Any, around: tuple[int, ...]) -> pa.DataType:
         names = schema.get("type", "object" if "properties" in schema else "")
         kinds = [each for each in ([names] if isinstance(names, str) else names) if each != "null"]
+        if set(kinds) == {"integer", "number"}:
+            return pa.float64()
         if len(kinds) != 1:
             return pa.string()
         if kinds[0] == "object" and schema.get("properties"):
@@ -72,3 +86,11 @@ class JsonSchemaValues:
         if kinds[0] == "string":
             return _FORMATS.get(schema.get("format", ""), pa.string())
         return _KINDS.get(kinds[0], pa.string())
+
+
+def _type_of(column: pa.DataType) -> ValueType:
+    if pa.types.is_struct(column):
+        return record_type([RecordField(field.name, _type_of(field.type)) for field in column])
+    if pa.types.is_map(column):
+        return map_type(_type_of(column.item_type))
+    return list_type(_type_of(column.value_type)) if pa.types.is_list(column) else ValueType(column)

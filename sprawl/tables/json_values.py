@@ -1,8 +1,8 @@
 """Columns for JSON values without a schema.
 
-The first type of a field stays, but numbers get a type that holds all of them. A value that does not fit its column is
-null there, and stays in the text column `rest`. Arrow reads thousands of usual values at once. `fitting.py` fits
-unusual ones one by one.
+A new field gets a column by its first values, and numbers get a type that holds all of them. `field_kinds.py` corrects
+the column by all values. A value that does not fit its column is null there, and stays in the text column `rest`. Arrow
+reads thousands of usual values at once. `fitting.py` fits unusual ones one by one.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from pyarrow import compute
 from pyarrow import json as arrow_json
 
 from sprawl.tables.arrays import projected
+from sprawl.tables.field_kinds import DEEPEST
 from sprawl.tables.fitting import is_utf8
 from sprawl.tables.schema import (
     MOST_COLUMNS,
@@ -30,8 +31,6 @@ from sprawl.tables.schema import (
 from sprawl.tables.simple_kinds import EXACT_FLOAT, TEXT, Simple, simple
 from sprawl.tables.table_columns import TableSchema, has_renewed
 
-DEEPEST: Final = 4
-"""Levels of objects that have columns. Deeper ones are text."""
 Shape: TypeAlias = "pa.DataType | Simple | dict[str, Shape] | list[Shape]"
 """Type of a value: objects have names with shapes, lists the shape of their items."""
 _UNKNOWN: Final = pa.null()

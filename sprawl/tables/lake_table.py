@@ -76,6 +76,8 @@ class TableChange:
     """Files whose rows are in `files`, too, or have to leave the table."""
     rest: Mapping[str, int] = field(default_factory=dict)
     """Change of the number of values in `rest`, by field."""
+    kinds: str = ""
+    """The stored `FieldKinds` of all rows; empty if they stay."""
 
 
 class LakeTable:
@@ -228,6 +230,7 @@ class LakeTable:
             invalid=[asdict(each) for each in change.invalid],
             gaps=change.gaps,
             rest=change.rest,
+            kinds=change.kinds,
         )
         return base.then(snapshot, self._runtime.clock.agreed_ms(), self.snapshot_age_ms)
 

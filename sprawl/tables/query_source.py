@@ -1,8 +1,4 @@
-"""Gives queries a topic as rows: the files of its table, and the records that are not there yet.
-
-`table_content` names the files, and the offsets at which they end. `RecordRows` converts later records, or those of a
-topic without a table, into the same columns. It needs Arrow; `table_content` does not.
-"""
+"""Tells queries the files of a topic's table, and the offsets at which they end."""
 
 from __future__ import annotations
 
@@ -10,12 +6,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from sprawl.tables.conversion import BeginTable, DataFile, KnownSchema, TakenRecords, TakeRecords
-from sprawl.tables.table_columns import NEW_TABLE, Column
+from sprawl.tables.conversion import DataFile
+from sprawl.tables.table_columns import Column
 
 if TYPE_CHECKING:
-    import pyarrow as pa
-
     from sprawl.tables.topic_table import TopicTable
 
 
@@ -32,6 +26,10 @@ class TableContent:
     """Offset of the first record that the table lacks, by partition. Partitions without an entry have no rows."""
     rest: Mapping[str, int]
     """Number of values in the column `rest`, by field."""
+    kinds: str
+    """The stored `FieldKinds`."""
+    invalid: Sequence[DataFile]
+    """The files of the table of invalid records."""
 
 
 async def table_content(table: TopicTable) -> TableContent | None:
@@ -42,53 +40,10 @@ async def table_content(table: TopicTable) -> TableContent | None:
     version = await table.rows.newest()
     if version is None:
         return None
-    files = [] if version.snapshot is None else [each.file for each in await table.rows.files(version)]
+    files = [] if version.snapshot is None else [entry.file for entry in await table.rows.files(version)]
+    invalid = await table.invalid.newest()
+    entries = [] if invalid is None or invalid.snapshot is None else await table.invalid.files(invalid)
     schema = version.table_schema
-    positions = {partition: each.offset for partition, each in version.positions.items()}
-    return TableContent(schema.columns, schema.last_id, files, positions, version.rest)
-
-
-class RecordRows:
-    """Converts fetched batches into an Arrow table, in memory."""
-
-    def __init__(
-        self,
-        mode: str = "auto",
-        columns: Sequence[Column] = NEW_TABLE.columns,
-        last_id: int = NEW_TABLE.last_id,
-        types: Mapping[str, str] | None = None,
-        *,
-        has_registry: bool = False,
-    ) -> None:
-        """`columns` and `last_id` are those of the table whose newest records follow. `types` are those of
-        `sprawl.table.columns`, as `sprawl.config.tables.column_types` reads them."""
-        from sprawl.tables.converter import Converter  # imports Arrow
-        from sprawl.tables.parquet_files import CollectedRows
-
-        self._rows = CollectedRows()
-        begin = BeginTable(columns, last_id, mode, has_registry, dict(types or {}))
-        self._converter = Converter(begin, self._rows)
-
-    @property
-    def size(self) -> int:
-        """Returns the memory of the records that were taken."""
-        return self._converter.held
-
-    def take(self, records: TakeRecords) -> TakenRecords:
-        """Takes the records of one partition. If `missing` names schemas, `know` them and take the records again.
-
-        Raises `ProtocolError`.
-        """
-        return self._converter.take(records)
-
-    def know(self, schema: KnownSchema) -> None:
-        self._converter.know(schema)
-
-    @property
-    def rest(self) -> Mapping[str, int]:
-        """Returns the number of values in the column `rest`, by field."""
-        return self._converter.rest
-
-    def finish(self) -> pa.Table:
-        """Returns all records that were taken since the last call. Invalid records are not among them."""
-        return self._rows.finish(self._converter.settled_schema())
+    positions = {partition: position.offset for partition, position in version.positions.items()}
+    invalid_files = [entry.file for entry in entries]
+    return TableContent(schema.columns, schema.last_id, files, positions, version.rest, version.kinds, invalid_files)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl_protocol.batches import BatchHeader, headers
 from sprawl_protocol.contents_in_columns import Column, UnusualError, column_of, read_piece
 from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.key_scan import may_have_key
 from sprawl_protocol.primitives import INT32_MAX, Buffer
 from sprawl_protocol.records import content_of, read_record_headers, records_of
 from sprawl_protocol.transaction_markers import ReadCommitted
@@ -61,6 +62,17 @@ class RecordColumns:
             ),
         )
 
+    def with_keys(self, keys: Collection[bytes]) -> RecordColumns:
+        kept = [at for at, key in enumerate(self.keys) if key in keys]
+        return RecordColumns(
+            [self.offsets[at] for at in kept],
+            [self.timestamps[at] for at in kept],
+            [self.keys[at] for at in kept],
+            [self.values[at] for at in kept],
+            {place: self.headers[at] for place, at in enumerate(kept) if at in self.headers},
+            self.size * len(kept) // max(len(self), 1),
+        )
+
     def extend(self, more: RecordColumns) -> None:
         self.headers.update({len(self) + at: each for at, each in more.headers.items()})
         self.offsets += more.offsets
@@ -70,8 +82,10 @@ class RecordColumns:
         self.size += more.size
 
 
-def committed_records(batches: Buffer, committed: ReadCommitted, start: int) -> Iterator[RecordColumns]:
-    """Yields the records from the offset `start` on, some thousand at a time.
+def committed_records(
+    batches: Buffer, committed: ReadCommitted, start: int, keys: Collection[bytes] = ()
+) -> Iterator[RecordColumns]:
+    """Yields the records from the offset `start` on, some thousand at a time. With `keys`, only those with these keys.
 
     Brokers do not look into compressed batches, so some may be damaged. Raises `ProtocolError` for broken headers.
     """
@@ -81,8 +95,10 @@ def committed_records(batches: Buffer, committed: ReadCommitted, start: int) -> 
         if committed.sees(view, at, header) and header.next_offset > start:
             following = max(start, header.base_offset)
             try:
+                if keys and not may_have_key(view, at, header, keys):
+                    continue
                 for piece in _pieces(view, at, header, start):
-                    found.extend(piece)
+                    found.extend(piece.with_keys(keys) if keys else piece)
                     if len(piece):
                         following = piece.offsets[-1] + 1
                     if found.is_full:

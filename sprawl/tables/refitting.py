@@ -1,13 +1,14 @@
 """Fits rows that were written before into the present columns of their table.
 
-Values in `rest` move to their columns, if these have place for them now.
+Values in `rest` move to their columns, if these have place for them now. Rows of a schema follow its newest version.
 """
 
 from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from decimal import Decimal
 from typing import Any, Final
 
 import pyarrow as pa
@@ -15,13 +16,18 @@ from pyarrow import compute, parquet
 
 from sprawl.schemas.exact_json import exact_number
 from sprawl.tables.arrays import from_rows, projected
-from sprawl.tables.fitting import NOTHING, Fitter, as_text, content_of, fitter, paths_of
-from sprawl.tables.schema import arrow_schema, source_name
+from sprawl.tables.fitting import NOTHING, Fitter, as_text, content_of, fitter, has_content, paths_of, value_of_row
+from sprawl.tables.schema import arrow_schema, has_no_content, source_name, value_type
+from sprawl.tables.schema_values import SchemaView, places_of
 from sprawl.tables.simple_kinds import EXACT_DECIMAL, EXACT_FLOAT
-from sprawl.tables.table_columns import KAFKA, REST, TableSchema
+from sprawl.tables.table_columns import KAFKA, REST, SCHEMA, TableSchema
+from sprawl.tables.time_units import Path, TimeUnits, with_numbers
+from sprawl.tables.values import ValueColumns
 
 _ROWS: Final = 100_000
 """Rows that are read at once from a file."""
+_OBJECTS: Final = 5000
+"""Rows that are in memory at once as objects."""
 
 
 def rows_of_file(content: Any) -> Iterator[pa.StructArray]:
@@ -71,19 +77,49 @@ def rest_of(rows: pa.StructArray) -> list[Any]:
 
 
 class Refitter:
-    def __init__(self, schema: TableSchema) -> None:
+    def __init__(
+        self, schema: TableSchema, values: ValueColumns, before: TableSchema, units_before: Mapping[Path, int]
+    ) -> None:
+        """The rows were written with the columns `before`, whose times had these units."""
+        self._schema = schema
         self._kind = pa.struct(list(arrow_schema(schema)))
         self._fit: Fitter = fitter(schema)
+        self._schemas = values.schemas
+        self._times = TimeUnits(schema, values.kinds)
+        units = self._times.units()
+        self._former_units = {path: unit for path, unit in units_before.items() if units.get(path, unit) != unit}
+        views = {view.writer: view for view in values.schemas.views(schema)}
+        self._views: dict[str, tuple[SchemaView, Mapping[str, str], SchemaView]] = {
+            view.writer: (view, places_of(before, view), views[view.writer]) for view in values.schemas.views(before)
+        }
+        """For the rows of each schema: their view, its columns, and the new view."""
+        self._moved = [
+            writer
+            for writer, (former, places, view) in self._views.items()
+            if former.resolution.effect != view.resolution.effect or places.items() - places_of(schema, view).items()
+        ]
         self.rest: Counter[str] = Counter()
         """Changes of the number of values in `rest`, by field."""
 
+    def only_widens(self, before: TableSchema) -> bool:
+        """Returns True if the rows differ only by whole numbers that have got a wider type."""
+        is_cast = _is_cast(value_type(before), value_type(self._schema), only_whole=True)
+        return is_cast and not self._moved and not self._former_units
+
     def fitted(self, rows: pa.StructArray) -> pa.StructArray:
-        has_rest = rows.type.get_field_index(REST) >= 0 and rows.field(REST).null_count < len(rows)
-        if not has_rest:
+        values = pa.struct([column for column in rows.type if column.name != KAFKA])
+        if self._former_units or not _is_cast(values, self._kind):
+            return self._one_by_one(rows)
+        is_usual = pa.repeat(True, len(rows))
+        if rows.type.get_field_index(REST) >= 0:
+            is_usual = rows.field(REST).is_null()
+        if self._moved and rows.field(KAFKA).type.get_field_index(SCHEMA) >= 0:
+            is_moved = compute.is_in(rows.field(KAFKA).field(SCHEMA), pa.array(self._moved))
+            is_usual = compute.and_not(is_usual, is_moved)
+        count = compute.sum(is_usual).as_py() or 0
+        if count == len(rows):
             return self._together(rows)
-        is_usual = rows.field(REST).is_null()
         order = compute.sort_indices(is_usual.cast(pa.int8()))  # unusual rows first
-        count = compute.sum(is_usual).as_py()
         sorted_rows = rows.take(order)
         unusual = self._one_by_one(sorted_rows.slice(0, len(rows) - count))
         usual = self._together(sorted_rows.slice(len(rows) - count))
@@ -96,39 +132,84 @@ class Refitter:
             return self._one_by_one(rows)
 
     def _one_by_one(self, rows: pa.StructArray) -> pa.StructArray:
+        parts = [self._objects(rows.slice(at, _OBJECTS)) for at in range(0, len(rows), _OBJECTS)]
+        return pa.concat_arrays(parts) if parts else pa.array([], self._kind)
+
+    def _objects(self, rows: pa.StructArray) -> pa.StructArray:
         """Fits each row as the object that the record had."""
         kafka = projected(rows.field(KAFKA), self._kind.field(KAFKA).type)
-        found = []
-        for row in rows.to_pylist(maps_as_pydicts="lossy"):
+        writers = kafka.field(SCHEMA).to_pylist() if self._views else [None] * len(rows)
+        values = projected(rows, pa.struct([column for column in rows.type if column.name != KAFKA]))
+        fitted: dict[int, tuple[Any, Any]] = {}
+        documents: dict[int, dict[str, Any]] = {}
+        for at, row in enumerate(values.to_pylist(maps_as_pydicts="lossy")):
             text = row.pop(REST, None)
-            rest = None if text is None else json.loads(text, parse_float=exact_number)
-            value = {source: _given(each) for name, each in row.items() if (source := source_name(name))}
-            if rest is not None and not isinstance(rest, dict):
-                found.append({REST: text})  # a value that is no object
+            rest = {} if text is None else json.loads(text, parse_float=exact_number)
+            if not isinstance(rest, dict):
+                fitted[at] = {REST: text}, NOTHING  # a value that is no object
                 continue
-            fitted, left = self._fit(_joined(value, rest or {}))
-            self.rest.subtract(paths_of(rest or {}))
-            if left is not NOTHING and (left := content_of(left)):
-                self.rest.update(paths_of(left))
-                fitted[REST] = as_text(left)
-            found.append(fitted)
-        values = pa.struct([each for each in self._kind if each.name != KAFKA])
-        columns = dict(zip((each.name for each in values), from_rows(found, values).flatten(), strict=True))
-        return pa.StructArray.from_arrays(
-            [kafka if each.name == KAFKA else columns[each.name] for each in self._kind], fields=list(self._kind)
+            self.rest.subtract(paths_of(rest))
+            if writers[at] in self._views:
+                former, places, view = self._views[writers[at]]
+                written = former.resolution.backward(_joined(value_of_row(row, former.shape, places), rest))
+                fitted[at] = self._schemas.fit(view.resolution.forward(written), view, self._schema)
+            else:
+                document = {source: _as_json(cell) for name, cell in row.items() if (source := source_name(name))}
+                documents[at] = _joined(with_numbers(document, self._former_units), rest)
+        fitted.update(zip(documents, map(self._fit, self._times.with_times(list(documents.values()))), strict=True))
+        for row, left in fitted.values():
+            if left is not NOTHING and has_content(left):
+                self.rest.update(paths_of(content_of(left)))
+                row[REST] = as_text(content_of(left))
+        columns = from_rows([fitted[at][0] for at in range(len(rows))], value_type(self._schema)).flatten()
+        return pa.StructArray.from_arrays([kafka, *columns], fields=list(self._kind))
+
+
+def _is_cast(source: pa.DataType, target: pa.DataType, *, only_whole: bool = False) -> bool:
+    """Returns True if a cast gives the values that the records would. Arrow also casts numbers to times or booleans.
+
+    `only_whole` allows no other change than that of whole numbers to wider numbers."""
+    if pa.types.is_struct(source) and pa.types.is_struct(target):
+        targets = {column.name: column.type for column in target}
+        return all(
+            column.name in targets
+            and (
+                (has_no_content(column) and not only_whole)
+                or _is_cast(column.type, targets[column.name], only_whole=only_whole)
+            )
+            for column in source
         )
+    if pa.types.is_list(source) and pa.types.is_list(target):
+        return _is_cast(source.value_type, target.value_type, only_whole=only_whole)
+    if pa.types.is_map(source) and pa.types.is_map(target):
+        return _is_cast(source.item_type, target.item_type, only_whole=only_whole)
+    if source == target or (pa.types.is_integer(source) and _is_number(target)):
+        return True
+    if only_whole:
+        return False
+    if pa.types.is_string(target):
+        return bool(pa.types.is_integer(source) or pa.types.is_floating(source) or pa.types.is_boolean(source))
+    return _is_number(source) and _is_number(target)
 
 
-def _given(value: Any) -> Any:
-    """Returns a value without fields that are null. Most of them were not in the record."""
-    if isinstance(value, dict):
-        return {name: _given(each) for name, each in value.items() if each is not None}
-    return list(map(_given, value)) if isinstance(value, list) else value
+def _is_number(kind: pa.DataType) -> bool:
+    return bool(pa.types.is_integer(kind) or pa.types.is_floating(kind) or pa.types.is_decimal(kind))
+
+
+def _as_json(cell: Any) -> Any:
+    """Returns a cell as the record most likely had it: without fields that are null, or zeros behind the point."""
+    if isinstance(cell, dict):
+        return {name: _as_json(part) for name, part in cell.items() if part is not None}
+    if isinstance(cell, list):
+        return list(map(_as_json, cell))
+    if isinstance(cell, Decimal):
+        return int(cell) if cell == int(cell) else exact_number(format(cell, "f").rstrip("0"))
+    return int(cell) if isinstance(cell, float) and cell.is_integer() and abs(cell) < EXACT_FLOAT else cell
 
 
 def _joined(row: dict[str, Any], rest: dict[str, Any]) -> dict[str, Any]:
     """Returns an object with its columns and its rest."""
-    for name, each in rest.items():
+    for name, left in rest.items():
         inner = row.get(name)
-        row[name] = _joined(inner, each) if isinstance(inner, dict) and isinstance(each, dict) else each
+        row[name] = _joined(inner, left) if isinstance(inner, dict) and isinstance(left, dict) else left
     return row

@@ -23,6 +23,8 @@ _READS: Final = (
     "GET /v1/{prefix}/namespaces/{namespace}/tables/{table}",
 )
 
+_LEVELS: Final = "\x1f"
+"""Separates the levels of a namespace in a path."""
 _BEFORE_MS: Final = 1000
 """Longest time between the beginning of a query and its request."""
 
@@ -76,6 +78,8 @@ class RestCatalog:
                 topics = sorted([each async for each in in_turns(self._topics)])
                 return {"identifiers": [{"namespace": [name], "name": each} for each in topics]}
             case ["namespaces", name, "tables", topic]:
+                name, *parts = name.split(_LEVELS)  # clients take the dots of a topic's name for levels of namespaces
+                topic = ".".join([*parts, topic])
                 return await self._table(name, topic, only_newest="refs" in parse_qs(query).get("snapshots", ()))
         raise CatalogError(404, "NoSuchEndpointException", f"there is no {path}")
 

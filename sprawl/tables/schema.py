@@ -44,7 +44,15 @@ _MOST_NAMES: Final = 10
 """Names that are tried for a field whose type has changed."""
 _WHOLE: Final = ("int", "long")
 _NUMBERS: Final = (*_WHOLE, "float", "double")
-_SIMPLE: Final = ("boolean", *_NUMBERS, "decimal(38, 0)", "decimal(38, 9)")
+_COMMON: Final = {
+    frozenset(("int", "float")): "double",
+    frozenset(("int", "double")): "double",
+    frozenset(("long", "float")): "double",
+    frozenset(("long", "double")): "double",
+    frozenset(("int", "decimal(20, 0)")): "decimal(20, 0)",
+    frozenset(("long", "decimal(20, 0)")): "decimal(20, 0)",
+}
+"""The type of one column for the numbers of two schemas."""
 _GROWS: Final = {("int", "long"), ("float", "double")}
 _TURKISH_I: Final = {ord(each): "i" for each in "İı"}
 """Java, and so Spark, takes these letters for an i if it ignores the case. It cannot read tables with both."""
@@ -67,8 +75,8 @@ def extended(
 ) -> TableSchema:
     """Adds what `wanted` has and the table lacks.
 
-    A field whose type does not fit its column gets a column `name_type` with `siblings`. Otherwise the column is
-    renewed for numbers, and the field gets none for other types. `types` are chosen, by the paths of fields.
+    A column is renewed for numbers that do not fit it. A field of another type gets a column `name_type` with
+    `siblings`, and otherwise none. `types` are chosen, by the paths of fields.
     """
     return placed(schema, wanted, siblings=siblings, types=types)[0]
 
@@ -93,26 +101,40 @@ def with_types(schema: TableSchema, types: Mapping[str, pa.DataType]) -> TableSc
     return extended(schema, pa.struct([*present, *new]), siblings=False, types=types)
 
 
-def with_texts(schema: TableSchema, paths: Collection[str]) -> TableSchema:
-    """Makes text of columns for numbers, booleans, or lists of them. Other columns stay."""
-    found = {path for path in paths if _type_at(schema.columns, path) in _SIMPLE}
-    return with_types(schema, {column_name(path): pa.string() for path in found}) if found else schema
+def without_columns(schema: TableSchema, names: Collection[str]) -> TableSchema:
+    """Removes columns. Their values move into new columns, or else into `rest`, when the files are written again."""
+    if not names:
+        return schema
+    remaining = TableSchema(tuple(column for column in schema.columns if column["name"] not in names), schema.last_id)
+    return with_rest(remaining)
 
 
-def _type_at(columns: Sequence[Column], path: str) -> Any:
-    """Returns None if the path has no column. A list has the type of its elements."""
-    for each in columns:
-        name, kind = source_name(each["name"]) or each["name"], each["type"]
-        if name == path:
-            element = kind.get("element") if isinstance(kind, dict) else kind
-            return element if isinstance(element, str) else None
-        if isinstance(kind, dict) and path.startswith(f"{name}."):
-            return _type_at(kind.get("fields", ()), path[len(name) + 1 :])
-    return None
+def with_rest(schema: TableSchema) -> TableSchema:
+    return extended(schema, pa.struct([(REST, pa.string())]), siblings=False)
+
+
+def in_order_of(schema: TableSchema, before: TableSchema) -> TableSchema:
+    """Puts renewed columns back into their places."""
+    places = {column["name"]: at for at, column in enumerate(before.columns)}
+    columns = sorted(schema.columns, key=lambda column: places.get(column["name"], len(places)))
+    return TableSchema(tuple(columns), schema.last_id)
+
+
+def split_fields(columns: pa.DataType, path: str = "") -> Iterator[tuple[str, str]]:
+    """Yields pairs of columns that have values of one field, because its schemas have types without a common one."""
+    if pa.types.is_list(columns):
+        yield from split_fields(columns.value_type, path)
+    elif pa.types.is_struct(columns):
+        names = {column.name for column in columns}
+        for column in columns:
+            field = column.name.rstrip("_").removesuffix(f"_{_word(column.type)}")
+            if field != column.name.rstrip("_") and field in names:
+                yield path + field, path + column.name
+            yield from split_fields(column.type, f"{path}{column.name}.")
 
 
 def has_no_content(field: pa.Field) -> bool:
-    return _DOC in (field.metadata or ())
+    return bool((field.metadata or {}).get(_DOC) == NO_CONTENT[_DOC])
 
 
 def column_name(source: str) -> str:
@@ -168,6 +190,16 @@ def type_name(kind: pa.DataType) -> str:
     if pa.types.is_fixed_size_binary(kind):
         return f"fixed[{kind.byte_width}]"
     return _NAMES[kind]
+
+
+def _common_number(first: str, second: str) -> str | None:
+    """Returns the type for the numbers of two schemas; None if there is none."""
+    decimals = [(int(match[1]), int(match[2])) for name in (first, second) if (match := _DECIMAL.fullmatch(name))]
+    if len(decimals) < 2:
+        return _COMMON.get(frozenset((first, second)))
+    scale = max(scale for _, scale in decimals)
+    digits = scale + max(precision - own_scale for precision, own_scale in decimals)
+    return f"decimal({digits}, {scale})" if digits <= WHOLE_DECIMAL.precision else None
 
 
 def _is_outgrown(column: Any, wanted: pa.DataType) -> bool:
@@ -249,9 +281,20 @@ class _Extension:
         column = {name: each for name, each in column.items() if name != "doc"}
         if kind := self._joined(column["type"], field.type, f"{path}."):
             return {**column, "type": kind}
-        if self._siblings or (had_content and not _is_outgrown(column["type"], field.type)):
+        if self._siblings:
+            return self._for_numbers(column, field, path)
+        if had_content and not _is_outgrown(column["type"], field.type):
             return None
         return self._column(field, path)
+
+    def _for_numbers(self, column: Column, field: pa.Field, path: str) -> Column | None:
+        """Returns one column for the numbers of two schemas; None for other types."""
+        if isinstance(column["type"], dict) or pa.types.is_nested(field.type):
+            return None
+        common = _common_number(column["type"], type_name(field.type))
+        if common is None:
+            return None
+        return column if common == column["type"] else self._column(field.with_type(parse_type(common)), path)
 
     def _joined(self, column: Any, wanted: pa.DataType, path: str) -> Any:
         """Returns the type for both, or None."""

@@ -1,7 +1,13 @@
-"""Reads values that name a schema. The writer asks the registry for schemas that are missing here."""
+"""Reads values that name a schema, as the newest version of that schema sees them.
+
+The writer asks the registry for schemas that are missing here. Each row names its schema in `kafka.schema`, and the
+table names the version that has read the rows of each schema. So rows can follow a later version.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 from uuid import UUID
 
@@ -15,8 +21,9 @@ from sprawl.tables.fitting import Fitter, typed_fitter
 from sprawl.tables.json_schema_values import JsonSchemaValues
 from sprawl.tables.protobuf_values import ProtobufValues
 from sprawl.tables.record_columns import RecordColumns
-from sprawl.tables.schema import column_name, placed
-from sprawl.tables.table_columns import TableSchema
+from sprawl.tables.resolution import Resolution, Resolver
+from sprawl.tables.schema import column_name, in_order_of, placed, without_columns
+from sprawl.tables.table_columns import TableSchema, readers_of, with_readers
 
 _MARKS: Final = (b"\0", b"\1")
 """First byte of values that name their schema."""
@@ -25,43 +32,121 @@ _FIRST_MESSAGE: Final = b"\0"
 SchemaReader = AvroValues | ProtobufValues | JsonSchemaValues
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class SchemaView:
+    """The values of one schema as a version of it sees them."""
+
+    writer: str
+    """Id of the schema, with the name of a Protobuf message behind `#`."""
+    reader: str
+    resolution: Resolution
+    reader_shape: pa.StructType
+    """The reader's own fields. They get their columns first, so that older types cannot take their names."""
+    is_json: bool
+
+    @property
+    def shape(self) -> pa.StructType:
+        return self.resolution.column
+
+
 class SchemaValues:
     def __init__(self) -> None:
         self._readers: dict[SchemaId, SchemaReader | SchemaError] = {}
-        self._extended: dict[int, tuple[pa.StructType, TableSchema]] = {}
-        """The table's schema with the columns of each shape. Readers return the same object for the same type."""
-        self._fitters: dict[int, tuple[TableSchema, Fitter]] = {}
+        self._newest: dict[str, str] = {}
+        """The newest version of each schema."""
+        self._views: dict[tuple[str, str], SchemaView | None] = {}
+        self._extended: dict[SchemaView, TableSchema] = {}
+        """The table's last schema that is known to have the columns of each view."""
+        self._fitters: dict[SchemaView, tuple[TableSchema, Fitter]] = {}
 
     def know(self, schema: KnownSchema) -> None:
-        self._readers[_schema_id(schema.name)] = _reader(schema)
+        number = _schema_id(schema.name)
+        if isinstance(self._readers.get(number, SchemaError()), SchemaError):
+            self._readers[number] = _reader(schema)
+            self._views.clear()
+        if schema.newest:
+            self._newest[schema.name] = schema.newest
 
     def missing(self, records: RecordColumns, schema: int | None = None) -> set[str]:
         """Returns the names of schemas that records have and this object lacks."""
-        found = {each.schema for at in range(len(records)) if (each := framed_value(records, at, schema)) is not None}
-        return {str(each) for each in found - self._readers.keys()}
+        framed = (framed_value(records, at, schema) for at in range(len(records)))
+        return set(map(str, {value.schema for value in framed if value is not None} - self._readers.keys()))
 
-    def read(self, framed: Framed) -> tuple[dict[str, Any], pa.StructType]:
-        """Returns a value, and its shape. Raises `SchemaError`."""
+    def read(self, framed: Framed) -> tuple[dict[str, Any], SchemaView]:
+        """Returns a value as the newest version sees it. Raises `SchemaError`."""
         reader = self._readers[framed.schema]
         if isinstance(reader, SchemaError):
             raise type(reader)(str(reader))
-        return reader.read(framed)
+        value, message = reader.read(framed)
+        name = str(framed.schema)
+        view = self.view(f"{name}#{message}" if message else name, self._newest.get(name, name))
+        assert view is not None, "the schema has read the value"
+        return view.resolution.forward(value), view
 
-    def extend(self, schema: TableSchema, shape: pa.StructType) -> TableSchema:
-        """Returns the table's schema with columns for the shape."""
-        known = self._extended.get(id(shape))
-        if known is None or known[1] is not schema:
-            schema, _ = placed(schema, _with_column_names(shape), siblings=True)
-            self._extended[id(shape)] = shape, schema
+    def view(self, writer: str, reader: str) -> SchemaView | None:
+        """Returns None if the writer's schema is not known. A reader that cannot read it leaves its values alone."""
+        if (writer, reader) not in self._views:
+            self._views[writer, reader] = self._new_view(writer, reader)
+        return self._views[writer, reader]
+
+    def views(self, schema: TableSchema) -> Iterator[SchemaView]:
+        """Yields the views in which the table has its rows."""
+        for writer, reader in readers_of(schema.columns).items():
+            if view := self.view(writer, reader):
+                yield view
+
+    def settled(self, schema: TableSchema) -> TableSchema:
+        """Returns the table's schema for the newest versions. It has renewed columns if rows must change."""
+        recorded = readers_of(schema.columns)
+        newest = dict(recorded)
+        outdated: set[str] = set()
+        rows_change = False
+        for before in self.views(schema):
+            reader = self._newest.setdefault(before.writer.partition("#")[0], before.reader)
+            after = self.view(before.writer, reader) or before
+            newest[before.writer] = after.reader
+            if after.resolution.effect != before.resolution.effect:
+                rows_change = True
+                outdated.update(_outdated_columns(schema, before, after))
+        if newest == recorded:
+            return schema
+        changed = with_readers(without_columns(schema, outdated), newest, renew=rows_change)
+        for view in self.views(changed):
+            changed = self.extend(changed, view)
+        return in_order_of(changed, schema)
+
+    def extend(self, schema: TableSchema, view: SchemaView) -> TableSchema:
+        """Returns the table's schema with columns for the view."""
+        if self._extended.get(view) is not schema:
+            schema = with_readers(schema, {**readers_of(schema.columns), view.writer: view.reader})
+            for shape in (view.reader_shape, view.shape):
+                schema, _ = placed(schema, _with_column_names(shape), siblings=True)
+            self._extended[view] = schema
         return schema
 
-    def fit(self, value: dict[str, Any], shape: pa.StructType, schema: TableSchema) -> tuple[Any, Any]:
+    def fit(self, value: dict[str, Any], view: SchemaView, schema: TableSchema) -> tuple[Any, Any]:
         """Returns the row, by columns, and what has no place in it."""
-        known = self._fitters.get(id(shape))
+        known = self._fitters.get(view)
         if known is None or known[0] is not schema:
-            _, places = placed(schema, _with_column_names(shape), siblings=True)
-            known = self._fitters[id(shape)] = schema, typed_fitter(schema, shape, places)
+            known = self._fitters[view] = schema, typed_fitter(schema, view.shape, places_of(schema, view))
         return known[1](value)
+
+    def _new_view(self, writer: str, reader: str) -> SchemaView | None:
+        name, _, message = writer.partition("#")
+        source = self._readers.get(_schema_id(name))
+        target = self._readers.get(_schema_id(reader))
+        if source is None or isinstance(source, SchemaError) or (written := source.type_of(message)) is None:
+            return None
+        is_json = isinstance(source, JsonSchemaValues)
+        wanted = target.type_of(message) if isinstance(target, type(source)) else None
+        if wanted is not None and (resolution := Resolver(source.resolve_scalars).resolve(written, wanted)):
+            return SchemaView(writer, reader, resolution, wanted.column, is_json)
+        return SchemaView(writer, reader, Resolution(written.column), written.column, is_json)
+
+
+def places_of(schema: TableSchema, view: SchemaView) -> Mapping[str, str]:
+    """Returns the column of each field, as `placed` does."""
+    return placed(schema, _with_column_names(view.shape), siblings=True)[1]
 
 
 def framed_value(records: RecordColumns, at: int, schema: int | None = None) -> Framed | None:
@@ -77,8 +162,17 @@ def framed_value(records: RecordColumns, at: int, schema: int | None = None) -> 
         return None
 
 
+def _outdated_columns(schema: TableSchema, before: SchemaView, after: SchemaView) -> Iterator[str]:
+    """Yields the columns of fields that have got another name or type."""
+    places = places_of(schema, before)
+    types = {field.name: field.type for field in after.shape}
+    for field in before.shape:
+        if types.get(field.name) != field.type and column_name(field.name) in places:
+            yield places[column_name(field.name)]
+
+
 def _with_column_names(shape: pa.StructType) -> pa.StructType:
-    return pa.struct([each.with_name(column_name(each.name)) for each in shape])
+    return pa.struct([field.with_name(column_name(field.name)) for field in shape])
 
 
 def _schema_id(name: str) -> SchemaId:

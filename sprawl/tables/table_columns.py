@@ -5,12 +5,16 @@ This module does without Arrow, because a node reads tables and leaves Arrow to 
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
 KAFKA: Final = "kafka"
 REST: Final = "rest"
+SCHEMA: Final = "schema"
+"""Field of `kafka` that names the schema of a record's value. A table gets it with the first such record."""
+_READERS: Final = "id of the value's schema. The rows of each schema are as this version reads them: "
 Column = Mapping[str, Any]
 """A field: id, name, required and type."""
 
@@ -51,6 +55,30 @@ _KAFKA_COLUMN: Final = _column(
 NEW_TABLE: Final = TableSchema((_KAFKA_COLUMN,), 11)
 INVALID_RECORDS: Final = TableSchema((_KAFKA_COLUMN, _column(12, "reason", "string")), 12)
 """Their values are in `kafka.value`."""
+
+
+def readers_of(columns: Sequence[Column]) -> dict[str, str]:
+    """Returns the schemas of the rows, each with the version that has read them. The description of `kafka.schema`
+    has them, so that they change together with the columns."""
+    column = _schema_column(columns)
+    return {} if column is None else dict(json.loads(column["doc"].removeprefix(_READERS)))
+
+
+def with_readers(schema: TableSchema, readers: Mapping[str, str], *, renew: bool = False) -> TableSchema:
+    """`renew` gives `kafka.schema` a new id, so that the files with such rows are written again."""
+    if readers == readers_of(schema.columns):
+        return schema
+    present = _schema_column(schema.columns)
+    number = schema.last_id + 1 if present is None or renew else present["id"]
+    column = {**_column(number, SCHEMA, "string"), "doc": _READERS + json.dumps(readers)}
+    kafka, *others = schema.columns
+    fields = [field for field in kafka["type"]["fields"] if field is not present]
+    kafka = {**kafka, "type": {"type": "struct", "fields": [*fields, column]}}
+    return TableSchema((kafka, *others), max(schema.last_id, number))
+
+
+def _schema_column(columns: Sequence[Column]) -> Column | None:
+    return next((field for field in columns[0]["type"]["fields"] if field["name"] == SCHEMA), None)
 
 
 def has_renewed(before: TableSchema, after: TableSchema) -> bool:

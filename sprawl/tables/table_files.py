@@ -89,10 +89,13 @@ class TableFiles:
             if not files:
                 return base
             log.info("table at %s: columns need other types; writing %d files again", topic.rows.location, len(files))
-            renewed = await self._renewed(topic.rows, files, unfitted)
+            renewed = await self._renewed(topic.rows, base, files, unfitted)
             if renewed is not None:
                 removed, added, rest = renewed
-                change = TableChange(base.positions, base.positions, schema, added, removed=removed, rest=rest)
+                kinds = (await self._ask(GetColumns(), TableColumns)).kinds  # with the units of the new files
+                change = TableChange(
+                    base.positions, base.positions, schema, added, removed=removed, rest=rest, kinds=kinds
+                )
                 return await topic.change(change)
 
     async def _learn_rest(self, table: LakeTable, base: TableVersion) -> Collection[str]:
@@ -106,13 +109,15 @@ class TableFiles:
         return {each.file.path for each in found}
 
     async def _renewed(
-        self, table: LakeTable, files: Sequence[ManifestEntry], unfitted: Collection[str]
+        self, table: LakeTable, base: TableVersion, files: Sequence[ManifestEntry], unfitted: Collection[str]
     ) -> tuple[list[ManifestEntry], list[DataFile], Mapping[str, int]] | None:
         """Returns files to remove, files to add, and the change of `rest`; None if the columns have changed again."""
         removed, added, rest = [], [], Counter[str]()
+        before = base.table_schema
         for each in files:
-            asked = RenewFile(await table.read(each.file), each.file.path in unfitted)
-            seen = await self._ask(asked, SeenFile)
+            content = await table.read(each.file)
+            renewal = RenewFile(content, each.file.path in unfitted, before.columns, before.last_id, base.kinds)
+            seen = await self._ask(renewal, SeenFile)
             if seen.is_outgrown:
                 await self._ask(FinishMerge(), Files)
                 return None

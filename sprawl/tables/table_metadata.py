@@ -19,6 +19,8 @@ INVALID: Final = "sprawl.invalid"
 GAPS: Final = "sprawl.gaps"
 REST_COUNTS: Final = "sprawl.rest"
 """Property with the number of values in the column `rest`, by field."""
+KINDS: Final = "sprawl.kinds"
+"""Property with the kinds of values that each field of JSON has had: see `field_kinds.py`."""
 FITTED: Final = "sprawl.fitted"
 """Property with the sequence number of the last snapshot. Versions that renewed no columns did not set it: if it is too
 small, later files may have numbers in `rest`."""
@@ -68,6 +70,8 @@ class TableSnapshot:
     gaps: Sequence[Gap] = ()
     rest: Mapping[str, int] = field(default_factory=dict)
     """Change of the number of values in `rest`, by field."""
+    kinds: str = ""
+    """The stored `FieldKinds` of all rows; empty if they stay."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +148,10 @@ class TableVersion:
         return found
 
     @property
+    def kinds(self) -> str:
+        return str(self.content["properties"].get(KINDS, ""))
+
+    @property
     def fitted(self) -> int:
         """Returns the sequence number up to which files have renewed columns."""
         return int(self.content["properties"].get(FITTED, 0))
@@ -201,6 +209,7 @@ class TableVersion:
                 "properties": {
                     **self.content["properties"],
                     **self._counts(snapshot.rest),
+                    **({KINDS: snapshot.kinds} if snapshot.kinds else {}),
                     SNAPSHOT_AGE: str(snapshot_age_ms),
                 },
                 "last-sequence-number": self.sequence + 1,

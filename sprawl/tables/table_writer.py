@@ -10,7 +10,7 @@ import asyncio
 import logging
 import math
 from asyncio.tasks import sleep
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
@@ -25,6 +25,7 @@ from sprawl.tables.conversion import (
     BeginTable,
     Files,
     FinishFiles,
+    KnownSchema,
     Message,
     TableMode,
     TakenRecords,
@@ -33,7 +34,7 @@ from sprawl.tables.conversion import (
     unpack,
 )
 from sprawl.tables.fatal_records import ConverterEndedError, FatalRecords
-from sprawl.tables.known_schemas import known_schema
+from sprawl.tables.known_schemas import SchemaVersions
 from sprawl.tables.lake_table import TableChange
 from sprawl.tables.table_columns import TableSchema
 from sprawl.tables.table_files import FILES_AT_ONCE, TableFiles
@@ -122,6 +123,7 @@ class TableWriter:
         """Without `schemas`, values name none. `apart` converts records that may end its process, so that other topics
         can use `converter`."""
         self._schemas = schemas
+        self._versions: SchemaVersions | None = None
         self._note_event = note_event
         self._reader = reader
         self._lake = lake
@@ -182,7 +184,7 @@ class TableWriter:
                 if lost is self._lost:
                     raise
                 self._lost = lost
-            except (ClientError, StoreError, ApiError, OSError) as problem:
+            except (ClientError, StoreError, ApiError, RegistryError, OSError) as problem:
                 if isinstance(problem, ConverterEndedError):
                     self._fatal.note_death(await self._runtime.in_thread(self._batch.offsets))
                 self._note_waiting()
@@ -226,6 +228,10 @@ class TableWriter:
                 if not batch.rows:
                     await self._show(batch.positions)
                 self._look_at = now + _LOOK_AGAIN
+                if self._versions is not None and await self._tell_schemas(await self._versions.news()):
+                    base = await self._files.renew(topic, base)
+                    if base is None:
+                        return False
             await self._read(batch)
 
     async def _begin(self, topic: TopicTable) -> TableVersion | None:
@@ -239,9 +245,19 @@ class TableWriter:
         self.rest = base.rest
         schema, types = base.table_schema, column_types(self._settings.columns)
         begin = BeginTable(
-            schema.columns, schema.last_id, self._settings.mode, self._schemas is not None, types, base.rows, base.rest
+            schema.columns,
+            schema.last_id,
+            self._settings.mode,
+            self._schemas is not None,
+            types,
+            base.rows,
+            base.rest,
+            base.kinds,
         )
         await self._ask(begin, TakenRecords)
+        if self._schemas is not None:
+            self._versions = SchemaVersions(self._schemas, self._reader.topic)
+            await self._tell_schemas(await self._versions.of_table(schema.columns))
         change = await self._files.without_lost(topic.invalid, invalid, base.positions)
         if change is not None and await topic.invalid.add(invalid, change) is None:
             return None
@@ -254,6 +270,12 @@ class TableWriter:
         if renewed is not None:
             self._note_rest(renewed.rest)
         return renewed
+
+    async def _tell_schemas(self, schemas: Sequence[KnownSchema]) -> bool:
+        """Returns True if there were any."""
+        for schema in schemas:
+            await self._ask(schema, TakenRecords)
+        return bool(schemas)
 
     def _answer(self, committed: Mapping[int, Position]) -> None:
         """Lets queries go on whose records are in the table."""
@@ -317,9 +339,8 @@ class TableWriter:
             self._reader.note_damage(partition)
             return
         if taken.missing:
-            assert self._schemas is not None, "the converter was told so"
-            for name in taken.missing:
-                await self._ask(await known_schema(self._schemas, name, self._subject), TakenRecords)
+            assert self._versions is not None, "the converter was told that there is a registry"
+            await self._tell_schemas(await self._versions.news(taken.missing))
             taken = await self._ask(records, TakenRecords)
         epoch = before.epoch if taken.epoch < 0 else taken.epoch
         others = {at: each for at, each in batch.positions.items() if at != partition}
@@ -350,6 +371,7 @@ class TableWriter:
             invalid=await self._files.store(topic.invalid, invalid, len(files.rows)),
             gaps=batch.gaps,
             rest=files.rest,
+            kinds=files.kinds,
         )
         version = await topic.change(addition)
         if version is not None:

@@ -14,12 +14,14 @@ from sprawl.schemas.errors import SchemaError, UnknownSchema
 from sprawl.schemas.exact_json import exact_number
 from sprawl.tables.arrays import from_rows
 from sprawl.tables.conversion import TableMode
+from sprawl.tables.field_kinds import FieldKinds
 from sprawl.tables.fitting import NOTHING, as_text, content_of, fitter, has_content, paths_of
 from sprawl.tables.json_values import JsonColumns
 from sprawl.tables.record_columns import RecordColumns
-from sprawl.tables.schema import NO_TYPES, extended, value_type
-from sprawl.tables.schema_values import SchemaValues, framed_value
+from sprawl.tables.schema import NO_TYPES, column_name, extended, in_order_of, value_type, with_rest, without_columns
+from sprawl.tables.schema_values import SchemaValues, SchemaView, framed_value
 from sprawl.tables.table_columns import REST, TableSchema, has_renewed
+from sprawl.tables.time_units import TimeUnits
 
 FEW_VALUES: Final = 50
 """So many are read faster one by one: Arrow takes 0.7 ms to begin."""
@@ -40,6 +42,10 @@ class ConvertedValues:
     """Number of values that cannot be read together with others."""
     rest: Mapping[str, int] = field(default_factory=dict)
     """Number of values that have no place in their columns, by field."""
+    writers: Mapping[int, str] = field(default_factory=dict)
+    """Names of the values' schemas, by index."""
+    documents: Sequence[dict[str, Any] | pa.StructArray] = ()
+    """The values in JSON, whose kinds are counted: single ones, and those that were read together."""
 
     def followed_by(self, other: ConvertedValues) -> ConvertedValues:
         """Returns both. They must have the same schema."""
@@ -51,12 +57,18 @@ class ConvertedValues:
             {**self.invalid, **{before + at: each for at, each in other.invalid.items()}},
             self.unusual + other.unusual,
             Counter(self.rest) + Counter(other.rest),
+            {**self.writers, **{before + at: name for at, name in other.writers.items()}},
+            [*self.documents, *other.documents],
         )
 
 
 class ValueColumns:
-    def __init__(self, mode: TableMode, types: Mapping[str, pa.DataType] = NO_TYPES, *, has_registry: bool) -> None:
-        """`types` are chosen for some fields of JSON, by their paths."""
+    def __init__(
+        self, mode: TableMode, types: Mapping[str, pa.DataType] = NO_TYPES, kinds: str = "", *, has_registry: bool
+    ) -> None:
+        """`types` are chosen for some fields of JSON, by their paths. `kinds` are the table's stored `FieldKinds`."""
+        self.kinds = FieldKinds(kinds)
+        self._types = types
         self.has_registry = has_registry and mode not in (TableMode.JSON, TableMode.KEY_VALUE)
         """False if values have no schemas."""
         self.schema: int | None = None
@@ -71,6 +83,15 @@ class ValueColumns:
         """Returns the schema with columns for all fields of JSON objects."""
         return self._json.learn(objects, objects, schema)
 
+    def settled(self, schema: TableSchema) -> TableSchema:
+        """Returns the schema with the types that all values of JSON demand."""
+        fixed = {column_name(field.name) for view in self.schemas.views(schema) for field in view.shape}
+        columns = self.kinds.outdated(schema, self._types, fixed)
+        if not columns:
+            return schema
+        remaining = without_columns(schema, {column.name for column in columns})
+        return in_order_of(extended(remaining, pa.struct(columns), siblings=False, types=self._types), schema)
+
     def convert(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
         found = self._together(records, schema)
         if found is None and self._few_are_unusual:
@@ -78,6 +99,11 @@ class ValueColumns:
         if found is None:
             found = self._one_by_one(records, schema)
         self._few_are_unusual = found.unusual * _SEARCHED <= len(records)
+        for document in found.documents:
+            if isinstance(document, dict):
+                self.kinds.add(document)
+            else:
+                self.kinds.add_rows(document)
         return found
 
     def _in_halves(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
@@ -102,13 +128,13 @@ class ValueColumns:
             given = [b"null" if each is None else each for each in values] if tombstones else values
             found = self._json.read(given, schema)  # type: ignore[arg-type]
             if found is not None and (found.null_count == tombstones or self._mode is TableMode.JSON):
-                return ConvertedValues(schema, found)
+                return ConvertedValues(schema, found, documents=[found])
         return None
 
     def _one_by_one(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
         rows: list[dict[str, Any]] = [{} for _ in records.values]
         objects: dict[int, dict[str, Any]] = {}
-        typed: dict[int, tuple[dict[str, Any], pa.StructType]] = {}
+        typed: dict[int, tuple[dict[str, Any], SchemaView]] = {}
         plain: dict[int, bytes] = {}
         invalid: dict[int, str] = {}
         for at, value in enumerate(records.values):
@@ -136,8 +162,8 @@ class ValueColumns:
                 plain[at] = value
         lefts: dict[int, Any] = {}
         schema = self._add_objects(objects, rows, lefts, schema)
-        for at, (fields, shape) in typed.items():
-            rows[at], lefts[at] = self.schemas.fit(fields, shape, schema)
+        for at, (fields, view) in typed.items():
+            rows[at], lefts[at] = self.schemas.fit(fields, view, schema)
         counts: Counter[str] = Counter()
         for at, left in lefts.items():
             if left is not NOTHING and has_content(left):
@@ -146,9 +172,12 @@ class ValueColumns:
                 rows[at][REST] = as_text(content)
         rests = sum(REST in row for row in rows)
         if rests:
-            schema = extended(schema, pa.struct([(REST, pa.string())]), siblings=False)
+            schema = with_rest(schema)
         unusual = rests + len(typed) + len(plain) + len(invalid)
-        return ConvertedValues(schema, from_rows(rows, value_type(schema)), plain, invalid, unusual, counts)
+        writers = {at: view.writer for at, (_, view) in typed.items()}
+        documents = [*objects.values(), *(fields for fields, view in typed.values() if view.is_json)]
+        array = from_rows(rows, value_type(schema))
+        return ConvertedValues(schema, array, plain, invalid, unusual, counts, writers, documents)
 
     def _document(self, value: bytes) -> tuple[Any, str]:
         """Returns the JSON of a value without a schema, or the reason why it is invalid."""
@@ -170,15 +199,19 @@ class ValueColumns:
     ) -> TableSchema:
         """Fits objects into rows, and notes what is left of them. Those with new fields are fitted again, once there
         are columns for them."""
-        fit = fitter(schema)
-        fitted = {at: fit(each) for at, each in objects.items()}
-        unusual = [at for at, (_, left) in fitted.items() if left is not NOTHING]
+        fitted = self._fitted(objects, schema)
+        unusual = {at: objects[at] for at, (_, left) in fitted.items() if left is not NOTHING}
         if unusual:
             grown = self._json.learn([fitted[at][1] for at in unusual], objects.values(), schema)
             if grown is not schema:
-                again = objects if has_renewed(schema, grown) else unusual
-                schema, fit = grown, fitter(grown)
-                fitted.update({at: fit(objects[at]) for at in again})
+                fitted.update(self._fitted(objects if has_renewed(schema, grown) else unusual, grown))
+                schema = grown
         for at, (row, left) in fitted.items():
             rows[at], lefts[at] = row, left
         return schema
+
+    def _fitted(self, objects: Mapping[int, dict[str, Any]], schema: TableSchema) -> dict[int, tuple[Any, Any]]:
+        if not objects:
+            return {}
+        documents = TimeUnits(schema, self.kinds).with_times(list(objects.values()))
+        return dict(zip(objects, map(fitter(schema), documents), strict=True))

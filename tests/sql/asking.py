@@ -6,6 +6,7 @@ import json
 from typing import Any
 
 from sprawl.sql.messages import (
+    FinishTopic,
     ForTopic,
     OpenTopic,
     ParsedQuery,
@@ -19,6 +20,7 @@ from sprawl.sql.messages import (
 )
 from sprawl.sql.query_process import QueryProcess
 from sprawl.tables import conversion
+from sprawl.tables.table_columns import NEW_TABLE
 from sprawl_protocol.records import Record, build_batch
 
 
@@ -33,12 +35,16 @@ def answer(query: str, topics: dict[str, list[bytes]] | None = None, seconds: fl
     if isinstance(parsed, QueryRefused):
         return parsed
     assert isinstance(parsed, ParsedQuery)
-    for name in map(tuple, parsed.tables):
-        values = (topics or {}).get(".".join(name))
+    for use in parsed.tables:
+        values = (topics or {}).get(use.topic)
         if values is not None:
-            ask(process, OpenTopic([name], "auto"))
+            ask(
+                process,
+                OpenTopic([use.name], conversion.BeginTable(NEW_TABLE.columns, NEW_TABLE.last_id, "auto", True)),
+            )
             batch = build_batch([Record(at, at, None, each) for at, each in enumerate(values)])
             take = conversion.TakeRecords(0, 0, [], None, [], None, batch)
             ask(process, ForTopic(b"".join(conversion.pack(take))))
+            ask(process, FinishTopic())
     found = ask(process, RunQuery(seconds, rows, 1_000_000))
     return json.loads(bytes(found.rows)) if isinstance(found, QueryRows) else found

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -63,6 +64,15 @@ def test_numbers_keep_all_digits_and_times_are_text() -> None:
         "PRAGMA enable_profiling",
         "CREATE TABLE x AS SELECT 1",
         "SELECT 1; SELECT 2",
+        "CREATE TABLE t AS SELECT 1; SELECT 2 -- pivot",
+        "CREATE TABLE t AS SELECT 1 AS a; PIVOT t ON a",
+        "CREATE TABLE t AS PIVOT (SELECT 1 AS a) ON a",
+        "WITH p AS (PIVOT (SELECT 1 AS a) ON a) INSERT INTO t FROM p",
+        "EXPLAIN ANALYZE CREATE TABLE t AS SELECT 1",
+        "FROM enable_logging(storage = 'stdout')",
+        "FROM system.main.\"Enable_Logging\" /* */ (storage = 'stdout')",
+        "PIVOT (FROM range(1) t(a), enable_profiling(save_location = '{file}')) ON a",
+        "FROM query('FROM enable_logging()')",
         "FROM ORDERS",  # a variable of this module
     ],
 )
@@ -126,4 +136,53 @@ def test_a_bug_is_told_as_one(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_older_records_are_not_needed_if_each_row_must_be_newer(query: str, since: int | None) -> None:
-    assert ask(QueryProcess(), ParseQuery(query)).since[0] == since
+    assert ask(QueryProcess(), ParseQuery(query)).tables[0].since_ms == since
+
+
+@pytest.mark.parametrize(
+    ("query", "rows"),
+    [
+        (
+            "SELECT 'timeout from pay-v1', 'ö, pay-v1' FROM pay-v1 -- from pay-v1",
+            [["timeout from pay-v1", "ö, pay-v1"]],
+        ),
+        ("SELECT pay, pay-v1 FROM pay-v1 ORDER BY 1, pay-v1", [[5, 3]]),
+        ("SELECT 3 IS DISTINCT FROM pay-v1, substring('abcd' FROM pay-v1) FROM pay-v1", [[False, "cd"]]),
+        ("SELECT count(*) FROM pay-v1 a, /* ; */ 2026.order b JOIN order c ON true;", [[1]]),
+        ("SELECT count(*) FROM (pay-v1 a JOIN order b ON true), unnest([1, 2])", [[2]]),
+        ("PIVOT pay-v1 ON pay USING sum(v1) GROUP BY v1 -- from nothing", [[2, 2]]),
+        ("SELECT ';', 'enable_logging()', $$latest(x)$$", [[";", "enable_logging()", "latest(x)"]]),
+    ],
+)
+def test_only_the_names_of_tables_get_quotes(query: str, rows: list[object]) -> None:
+    assert answer(query, {name: [b'{"pay": 5, "v1": 2}'] for name in ("pay-v1", "2026.order", "order")}) == rows
+
+
+@pytest.mark.parametrize("start", ["-- why\nEXPLAIN", "EXPLAIN(ANALYZE)", "EXPLAIN (FORMAT JSON)", "explain analyze"])
+def test_each_form_of_explain_finds_the_topics(start: str) -> None:
+    assert "plan" in answer(f"{start} SELECT amount FROM orders", {"orders": ORDERS})[0][0]
+
+
+def test_numbers_are_written_with_their_own_digits() -> None:
+    query = "SELECT 1544712660300000000::DECIMAL(20, 0), 5::DECIMAL(20, 0), 0.00000001::DECIMAL(18, 8), "
+    query += "0.1::FLOAT, MAP {true: 1}"
+    assert json.dumps(answer(query)) == '[["1544712660300000000", 5, "0.00000001", 0.1, {"true": 1}]]'
+
+
+@pytest.mark.parametrize(
+    ("condition", "keys"),
+    [
+        ("kafka.key = 'c77' AND id > 1", [b"c77"]),
+        ("'Björn' = o.kafka.key", ["Björn".encode()]),
+        ("kafka.key IN ('C:\\x', 'it''s', '{\"id\":1}')", [b"C:\\x", b"it's", b'{"id":1}']),
+        ("kafka.key = '\\x00\\xFF' OR decode(kafka.key) = 'ö'", [b"\0\xff", "ö".encode()]),
+        ("kafka.key = 'c77' OR id = 1", []),
+        ("kafka.key <> 'ö'", []),
+        ("kafka.key NOT IN ('ö')", []),
+        ("kafka.key = encode(name)", []),
+        ("decode(kafka.key) = 77", []),
+    ],
+)
+def test_other_keys_are_not_needed_if_each_row_must_have_one_of_some(condition: str, keys: list[bytes]) -> None:
+    [use] = ask(QueryProcess(), ParseQuery(f"FROM orders o WHERE {condition}")).tables
+    assert list(map(bytes.fromhex, use.keys)) == keys

@@ -109,7 +109,7 @@ async def test_a_third_query_waits_for_the_others(monkeypatch: pytest.MonkeyPatc
 
     held = [asyncio.create_task(hold()) for _ in range(2)]
     await asyncio.sleep(0)
-    with pytest.raises(QueryError, match="2 other queries"):
+    with pytest.raises(QueryError, match="has room for 2"):
         await asked(processes)
     leave.set()
     await asyncio.gather(*held)

@@ -18,10 +18,11 @@ from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.sql import topic_reading
 from sprawl.sql.conversation import Conversation
-from sprawl.sql.messages import ParsedQuery, ParseQuery, QueryRows, RunQuery
 from sprawl.sql.query_process import QueryProcess
-from sprawl.sql.topic_reading import QueriedTopic, QuerySources, TopicReading
-from sprawl.tables.conversion import KnownSchema
+from sprawl.sql.service import run_query
+from sprawl.sql.topic_reading import QuerySources
+from sprawl.sql.topic_report import QueriedTopic
+from sprawl.tables.conversion import KnownSchema, TableMode
 from sprawl.tables.table_store import TableDirectory, location
 from sprawl.tables.topic_table import Lake, TopicTable
 from tests.sql.topics import TimedTopic
@@ -43,8 +44,13 @@ class WorkerHere:
 class Author:
     """A caller who may alter some topics, and so sees their masked fields."""
 
-    def __init__(self, masks: Sequence[str] = (), alters: Sequence[str] = ()) -> None:
-        self._masks, self._alters = masks, alters
+    def __init__(self, masks: Sequence[str] = (), alters: Sequence[str] = (), **settings: str) -> None:
+        self._masks = masks
+        self._alters = alters
+        self._settings = {
+            "sprawl.table.mode": "auto",
+            **{name.replace("_", "."): text for name, text in settings.items()},
+        }
 
     def find(self, name: str) -> str | None:
         return name
@@ -56,7 +62,7 @@ class Author:
         return ""
 
     def settings(self, topic: str) -> TopicConfig:
-        return TopicConfig.accepted({"sprawl.table.mode": "auto"}, BrokerConfig.of({}))
+        return TopicConfig.accepted(self._settings, BrokerConfig.of({}))
 
     def masks(self) -> Sequence[str]:
         return self._masks
@@ -71,7 +77,8 @@ async def answer(
     author: Author,
     lake: Path,
     schemas: dict[str, KnownSchema] | None = None,
-    since_ms: int | None = None,
+    records: int = 1000,
+    file_bytes: int = 1 << 28,
 ) -> tuple[list[list[Any]], QueriedTopic]:
     runtime = RealRuntime()
 
@@ -80,16 +87,13 @@ async def answer(
         return await Lake(store, location(store.url), runtime).open(name, UUID(int=7))
 
     registry = cast(CompiledSchemas, SchemasHere(schemas or {}))
-    sources = QuerySources(cast(Any, topic), runtime.clock, registry, cast(Any, SimpleNamespace(table=table)), 1000)
-    process = Conversation(WorkerHere())
-    await process.ask(ParseQuery(query), ParsedQuery)
-    read = await TopicReading(sources, process, author, "orders").read(
-        author.settings("orders"), [("orders",)], since_ms
-    )
-    rows = await process.ask(RunQuery(30, 100, 100_000), QueryRows)
-    runtime.close()
-    [read.invalid] = rows.invalid
-    return json.loads(bytes(rows.rows)), read
+    tables = cast(Any, SimpleNamespace(table=table))
+    sources = QuerySources(cast(Any, topic), runtime.clock, registry, tables, records, file_bytes)
+    try:
+        rows, [report] = await run_query(query, sources, Conversation(WorkerHere()), author, 1000)
+    finally:
+        runtime.close()
+    return json.loads(bytes(rows.rows)), report
 
 
 async def test_a_table_is_read_with_the_records_behind_it(tmp_path: Path) -> None:
@@ -123,8 +127,7 @@ async def test_a_table_in_a_bucket_is_read_by_the_node(tmp_path: Path, monkeypat
     await written([b'{"id": 1}'], tmp_path, topic=topic)
     await written([b'{"id": 2}'], tmp_path, topic=topic)
     assert (await answer("SELECT sum(id) FROM orders", topic, Author(), tmp_path))[0] == [[3]]
-    monkeypatch.setattr(topic_reading, "_MOST_FILE_BYTES", 5000)
-    rows, read = await answer("SELECT sum(id) FROM orders", topic, Author(), tmp_path)
+    rows, read = await answer("SELECT sum(id) FROM orders", topic, Author(), tmp_path, file_bytes=5000)
     assert rows == [[2]]
     assert read.note() == "orders: 1 row of its table and 0 newer records; 1 older one was left out."
 
@@ -137,7 +140,7 @@ async def test_records_that_their_schema_cannot_read_are_counted(tmp_path: Path)
         "SELECT id FROM orders", topic, Author(), tmp_path, {"5": KnownSchema("5", "AVRO", schema)}
     )
     assert rows == [[1]]
-    assert read.records == 2
+    assert (read.records, read.warnings()) == (2, ["left out as unreadable: 1 record"])
 
 
 async def test_few_large_records_are_read_and_the_others_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,9 +161,10 @@ async def test_files_older_than_the_time_of_the_query_are_not_read(tmp_path: Pat
     await written([b'{"id": 1}'], tmp_path, topic=topic)
     topic.partitions[0].append([b'{"id": 2}'], timestamp=90_000)
     await written([b'{"id": 0}'], tmp_path, topic=topic)
-    for since, rows in ((None, [[3]]), (50_000, [[2]]), (99_000, [[None]])):
-        found, read = await answer("SELECT sum(id) FROM orders", topic, Author(), tmp_path, since_ms=since)
-        assert (found, read.records) == (rows, 0)
+    for since, rows in (("00:00:00", 3), ("00:00:50", 2), ("00:01:39", 0)):
+        query = f"SELECT count(*) FROM orders WHERE kafka.timestamp >= '1970-01-01 {since}+00'"
+        _, read = await answer(query, topic, Author(), tmp_path)
+        assert (read.table_rows, read.records) == (rows, 0)
 
 
 async def test_about_as_many_records_are_read_as_the_user_wants(tmp_path: Path) -> None:
@@ -169,3 +173,30 @@ async def test_about_as_many_records_are_read_as_the_user_wants(tmp_path: Path) 
     assert rows == [[read.records, 2000 - read.records]]
     assert 500 <= read.records <= 1000
     assert read.since_ms is not None
+
+
+@pytest.mark.parametrize("value", [b'[{"n": 9}]', b'"{\\"n\\": 9}"', b'{"n": 9,}', b"\0\0\0\0\x77\x14"])
+@pytest.mark.parametrize("mode", ["off", "auto"])
+async def test_records_without_fields_are_counted(value: bytes, mode: str, tmp_path: Path) -> None:
+    topic = TimedTopic([])
+    await written([b'{"n": 1}', value, None], tmp_path, topic=topic)
+    rows, report = await answer("SELECT sum(n) FROM orders", topic, Author(sprawl_table_mode=mode), tmp_path)
+    assert (rows, report.rows.without_fields) == ([[1]], 1)
+    assert "NULL in all columns: 1 record" in report.note()
+
+
+async def test_records_that_a_table_has_set_aside_are_counted(tmp_path: Path) -> None:
+    topic = TimedTopic([])
+    await written([b'{"n": 1}', b'{"n": 9,}', b"[9]"], tmp_path, TableMode.JSON, topic=topic)
+    _, report = await answer("SELECT sum(n) FROM orders", topic, Author(sprawl_table_mode="json"), tmp_path)
+    assert (report.rows.invalid, report.rows.without_fields) == (1, 1)
+
+
+async def test_a_mask_on_another_topic_leaves_the_table_alone(tmp_path: Path) -> None:
+    topic = TimedTopic([])
+    await written([b'{"n": 1}'] * 3, tmp_path, topic=topic)
+    topic.partitions[0].append([b'{"n": 1}'])
+    rows, report = await answer("SELECT sum(n) FROM orders", topic, Author(["pay:value.card"]), tmp_path)
+    assert (rows, report.note()) == ([[4]], "orders: 3 rows of its table and 1 newer record.")
+    _, report = await answer("SELECT sum(n) FROM orders", topic, Author(["orders:value.card"]), tmp_path)
+    assert "rows that only its table has are left out" in report.note()

@@ -46,8 +46,13 @@ class SchemasHere:
             raise UnknownSchema(f"schema {schema}: the registry does not have it")
         return Schema(found.kind, found.text, (), None), found.references
 
+    async def subjects(self, schema: int, subject: str) -> list[str]:
+        return []
+
     async def newest(self, subject: str, *, at_present: bool) -> int:
         assert (subject, at_present) == ("orders-value", True), "records may be newer than a schema of some seconds ago"
+        if not self._schemas:
+            raise UnknownSchema(f"subject {subject}: the registry does not have it")
         return max(map(int, self._schemas))
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final
 
 import typer
@@ -11,9 +11,7 @@ import typer
 from sprawl.admin.options import NodeTarget, Output, OutputOption, chosen, for_people, show_rows
 from sprawl.admin.output import visible
 from sprawl.admin.session import ask
-
-_WARNINGS: Final = ("left_out", "missing_partitions", "may_lack_fields", "invalid", "rest")
-"""Facts about a topic that scripts should know, too."""
+from sprawl.operations.errors import PARTIAL
 
 _SECONDS: Final = 120.0
 """Longer than a node works on a query."""
@@ -34,35 +32,47 @@ def sql(
     """Ask topics with a query in SQL. Topics are its tables, and the fields of their values are the columns.
 
     `kafka.timestamp`, `kafka.offset`, `kafka.partition`, `kafka.key` and `kafka.headers` have the rest of a record.
+    `latest(TOPIC)` has the newest record of each key. Exit code 8: partitions are missing in the answer.
 
     Example: `sprawl-admin sql "SELECT customer.name, sum(amount) FROM orders GROUP BY 1"`
     """
-    found = ask(where, "POST", "/v1/sql", {"query": query, "rows": rows, "records": records}, _SECONDS)
-    names = _distinct([each["name"] for each in found["columns"]])
+    answer = ask(where, "POST", "/v1/sql", {"query": query, "rows": rows, "records": records}, _SECONDS)
+    notes = list(zip(answer["notes"], map(_has_warnings, answer["topics"]), strict=True))
+    for note in (note for note, has_warnings in notes if has_warnings):
+        typer.echo(f"Warning: {visible(note)}", err=True)
+    if answer["more_rows"]:
+        typer.echo(f"There are more than these {len(answer['rows'])} rows: use --rows.", err=True)
+    names = _distinct([column["name"] for column in answer["columns"]])
     keeps_lists = chosen(output) in (Output.JSON, Output.YAML)
     show_rows(
         [
             {name: value if keeps_lists else _cell(value) for name, value in zip(names, row, strict=True)}
-            for row in found["rows"]
+            for row in answer["rows"]
         ],
         output,
     )
-    if found["more_rows"]:
-        typer.echo(f"There are more than these {len(found['rows'])} rows: use --rows.", err=True)
-    for topic, note in zip(found["topics"], found["notes"], strict=True):
-        if for_people(output) or any(topic[each] for each in _WARNINGS):
-            typer.echo(visible(note), err=True)
+    for note in (note for note, has_warnings in notes if not has_warnings and for_people(output)):
+        typer.echo(visible(note), err=True)
+    if any(topic["missing_partitions"] for topic in answer["topics"]):
+        raise typer.Exit(PARTIAL)
+
+
+def _has_warnings(topic: Mapping[str, Any]) -> bool:
+    """Nodes of earlier releases send no `warnings`."""
+    return any(map(topic.get, ("warnings", "left_out", "missing_partitions", "may_lack_fields", "invalid", "rest")))
 
 
 def _distinct(names: Sequence[str]) -> list[str]:
     """Returns names of which none repeats: a join may have two columns `id`."""
-    found: list[str] = []
-    for each in names:
-        name, number = each, 1
-        while name in found:
-            name, number = f"{each}_{number}", number + 1
-        found.append(name)
-    return found
+    distinct: list[str] = []
+    for column in names:
+        name = column
+        number = 1
+        while name in distinct:
+            name = f"{column}_{number}"
+            number += 1
+        distinct.append(name)
+    return distinct
 
 
 def _cell(value: Any) -> Any:

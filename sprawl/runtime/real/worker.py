@@ -9,6 +9,7 @@ message.
 from __future__ import annotations
 
 import os
+import re
 import sys
 from contextlib import suppress
 from subprocess import PIPE, Popen
@@ -25,7 +26,14 @@ Linux wakes this process within 0.1 ms while the other one computes. It takes 1 
 own, because sessions first share the CPU as equals (autogroups).
 """
 _LOWEST: Final = 19
-_ONE_THREAD: Final = dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"), "1")
+_LIBRARIES: Final = {
+    "OMP_NUM_THREADS": "1",
+    "OPENBLAS_NUM_THREADS": "1",
+    "MKL_NUM_THREADS": "1",
+    "ARROW_DEFAULT_MEMORY_POOL": "system",  # Arrow's own pool reserves memory that counts against the limit
+}
+_INHERITED: Final = re.compile(r"PATH|HOME|TMPDIR|TZ|TZDIR|LANG|LC_\w+|PYTHON\w+|(DY)?LD_LIBRARY_PATH|COVERAGE_\w+")
+"""The variables that Python and its libraries need. Workers read users' data, and get no keys or passwords."""
 
 
 class WorkerProcess:
@@ -42,7 +50,8 @@ class WorkerProcess:
 
         def begin() -> Popen[bytes]:
             """Ctrl-C is for the node, so the process has a group of its own."""
-            environment = {**os.environ, **_ONE_THREAD}
+            inherited = {name: value for name, value in os.environ.items() if _INHERITED.fullmatch(name)}
+            environment = {**inherited, **_LIBRARIES}
             process = Popen(command, stdin=PIPE, stdout=PIPE, env=environment, process_group=0)  # noqa: S603
             priority = min(os.getpriority(os.PRIO_PROCESS, 0) + nice, _LOWEST)
             with suppress(ProcessLookupError):  # the first question reports that the process has ended

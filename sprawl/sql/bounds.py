@@ -1,0 +1,134 @@
+"""Finds the records that a query can do without: `WHERE kafka.timestamp > now() - INTERVAL 1 HOUR` needs no older
+ones, and `WHERE kafka.key = 'c77'` none with other keys.
+
+A condition counts if the query reads the topic in one place, and each row must fulfil it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any, Final
+
+import duckdb
+
+Tree = dict[str, Any]
+Paths = list[list[str]]
+
+_LATER: Final = ("COMPARE_GREATERTHAN", "COMPARE_GREATERTHANOREQUALTO")
+_EARLIER: Final = ("COMPARE_LESSTHAN", "COMPARE_LESSTHANOREQUALTO")
+_FUNCTIONS: Final = frozenset(
+    {
+        *("+", "-", "now", "get_current_timestamp", "transaction_timestamp", "today", "current_date", "date_trunc"),
+        "encode",
+        "trunc",  # `INTERVAL 1 HOUR` is `to_hours(trunc(1))`
+        *("to_seconds", "to_minutes", "to_hours", "to_days", "to_weeks", "to_months", "to_years"),
+    }
+)
+"""Functions that are computed to find a bound. Others may take long, or know more than the query may."""
+_CLASSES: Final = ("FUNCTION", "CONSTANT", "CAST", "TYPE")  # the last one in DuckDB 2 only
+
+
+def time_bound(parser: duckdb.DuckDBPyConnection, select: Tree, table: Tree) -> int | None:
+    """Returns the time in milliseconds since 1970 before which no record of the table counts; None if all may count.
+
+    `select` is a SELECT in DuckDB's JSON, from this table alone."""
+    paths = _paths(table, "timestamp", is_alone=True)
+    times = [
+        _computed(parser, bound, "epoch_ms(COLUMNS(*)::TIMESTAMPTZ)")
+        for condition in _conditions(select.get("where_clause"))
+        for bound in _earliest_times(condition, paths)
+    ]
+    return max((time for time in times if time is not None), default=None)
+
+
+def key_bound(parser: duckdb.DuckDBPyConnection, select: Tree, table: Tree, *, is_alone: bool) -> list[str]:
+    """Returns the only keys of the table that count, in hexadecimal digits; none if all may count."""
+    paths = _paths(table, "key", is_alone=is_alone)
+    for condition in _conditions(select.get("where_clause")):
+        keys = _keys(parser, condition, paths)
+        if keys and None not in keys:
+            return sorted({key.hex() for key in keys})
+    return []
+
+
+def _conditions(condition: Any) -> Iterator[Any]:
+    """Yields the conditions that each row must fulfil."""
+    if isinstance(condition, dict) and condition["type"] == "CONJUNCTION_AND":
+        for part in condition["children"]:
+            yield from _conditions(part)
+    else:
+        yield condition
+
+
+def _earliest_times(condition: Any, paths: Paths) -> Iterator[Tree]:
+    match condition:
+        case {"type": kind, "left": left, "right": right} if kind in _LATER and _is_column(left, paths):
+            yield right
+        case {"type": kind, "left": left, "right": right} if kind in _EARLIER and _is_column(right, paths):
+            yield left
+        case {"type": "COMPARE_BETWEEN", "input": value, "lower": lower} if _is_column(value, paths):
+            yield lower
+
+
+def _keys(parser: duckdb.DuckDBPyConnection, condition: Any, paths: Paths) -> list[Any]:
+    """Returns the keys that a condition allows. None among them stands for any key."""
+    match condition:
+        case {"type": "CONJUNCTION_OR", "children": parts}:
+            return [key for part in parts for key in _keys(parser, part, paths)]
+        case {"type": "COMPARE_EQUAL", "left": left, "right": right}:
+            comparisons = [(left, [right]), (right, [left])]
+        case {"type": "COMPARE_IN", "children": [column, *values]}:
+            comparisons = [(column, values)]
+        case _:
+            return [None]
+    for column, values in comparisons:
+        if _is_column(column, paths):
+            return [_computed(parser, value, "COLUMNS(*)::BLOB") for value in values]
+        if _is_column(_decoded(column), paths):
+            return [_computed(parser, value, "encode(COLUMNS(*))") for value in values]
+    return [None]
+
+
+def _decoded(value: Tree) -> Tree:
+    """Returns the argument of `decode(...)`; an empty tree for any other expression."""
+    arguments = value.get("children") or [argument["expression"] for argument in value.get("arguments", ())]  # 1 and 2
+    return arguments[0] if value.get("function_name", "").lower() == "decode" and len(arguments) == 1 else {}
+
+
+def _paths(table: Tree, field: str, *, is_alone: bool) -> Paths:
+    """Returns the names that a query has for a field of `kafka`. A table called `kafka` may have this field itself."""
+    name = (table["alias"] or table["table_name"]).lower()
+    if name == "kafka":
+        return []
+    return [[name, "kafka", field], ["kafka", field]] if is_alone else [[name, "kafka", field]]
+
+
+def _is_column(value: Tree, paths: Paths) -> bool:
+    return [name.lower() for name in value.get("column_names", ())] in paths
+
+
+def _computed(parser: duckdb.DuckDBPyConnection, expression: Tree, form: str) -> Any:
+    """Returns the value of a constant expression in the form of a SQL text; None for any other expression."""
+    if not _is_plain(expression):
+        return None
+    tree = json.loads(parser.execute("SELECT json_serialize_sql('SELECT 1')").fetchall()[0][0])
+    tree["statements"][0]["node"]["select_list"] = [expression]
+    try:
+        query = f"SELECT {form} FROM json_execute_serialized_sql($1)"  # noqa: S608 - the form is a constant
+        return parser.execute(query, [json.dumps(tree)]).fetchall()[0][0]
+    except duckdb.Error:
+        return None  # the query itself will tell what is wrong
+
+
+def _is_plain(value: Any) -> bool:
+    """Returns True for constants and the functions above, also in each other."""
+    if isinstance(value, list):
+        return all(map(_is_plain, value))
+    if not isinstance(value, dict):
+        return True
+    if "class" in value and value["class"] not in _CLASSES:
+        return False
+    if value.get("class") == "FUNCTION" and value["function_name"].lower() not in _FUNCTIONS:
+        return False
+    return all(map(_is_plain, value.values()))
