@@ -35,13 +35,15 @@ from sprawl.operations.record_reading import next_offset, visible_records
 from sprawl.operations.topic_mask import TopicMask
 from sprawl.runtime.turns import rest
 from sprawl.schemas.field_mask import MaskedRecord
+from sprawl.schemas.framing import RecordPart
 from sprawl.schemas.record_filter import FilterError, RecordFilter
 from sprawl.schemas.record_matching import LoadedCodecs, RecordMatcher
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ErrorCode, ProtocolError
+from sprawl_protocol.key_scan import may_have_key
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.primitives import Buffer
-from sprawl_protocol.records import Record
+from sprawl_protocol.records import Record, records_of
 
 MOST_PARTITIONS: Final = 100
 MOST_RECORDS: Final = 500
@@ -199,6 +201,12 @@ def slice_of(
     first = last = None
     begin = low
     try:
+        if (
+            matcher.key
+            and (mask is None or not mask.hides_own_fields)
+            and (skipped := _without_key(data, low, high, matcher.key))
+        ):
+            return skipped
         for record in visible_records(data, low):
             if record.offset >= high:
                 return RecordSlice(list(matches), scanned, begin, high, first, last)
@@ -222,6 +230,38 @@ def slice_of(
     except ProtocolError as problem:
         raise Problem(500, f"a record batch behind offset {low} cannot be read: {problem}") from problem
     return RecordSlice(list(matches), scanned, begin, min(next_offset(data.records, low), high), first, last)
+
+
+def _without_key(data: PartitionData, low: int, high: int, key: bytes) -> RecordSlice | None:
+    """Returns an empty slice if the bytes of the batches show that they lack the key. Raises `ProtocolError`."""
+    batches = data.records or b""
+    wanted = [(at, header) for at, header in headers(batches) if header.base_offset < high and header.next_offset > low]
+    if not wanted or any(may_have_key(batches, at, header, (key,)) for at, header in wanted):
+        return None
+    full = [(at, header) for at, header in wanted if header.record_count and not header.is_control]
+    if not all(_has_plain_key(next(records_of(batches, at))) for at, _ in (*full[:1], *full[-1:])):
+        return None
+    scanned = sum(header.record_count for _, header in full)
+    following = min(wanted[-1][1].next_offset, high)
+    return RecordSlice(
+        [], min(scanned, following - low), low, following, wanted[0][1].base_timestamp, wanted[-1][1].max_timestamp
+    )
+
+
+def _has_plain_key(record: Record) -> bool:
+    """Returns False for a key that a filter decodes: by a schema, or as JSON."""
+    has_schema = any(name == RecordPart.KEY.header for name, _ in record.headers)
+    return not has_schema and bytes(record.key or b"").lstrip()[:1] not in (b"\0", b"\1", b'"')
+
+
+def found_json(partition: int, record: Record, decoded: dict[str, Any]) -> dict[str, Any]:
+    """Returns a record as `FOUND` describes it."""
+    return {
+        "partition": partition,
+        **record_json(record),
+        **({"decoded": decoded} if decoded else {}),
+        **({"masked": True} if isinstance(record, MaskedRecord) else {}),
+    }
 
 
 def _size(record: Record) -> int:
@@ -303,12 +343,7 @@ class SearchRoutes(HttpRoutes):
         decoded = await self._cluster.decoder.decode(call.path["topic"], [record for _, record in records])
         return {
             "records": [
-                {
-                    "partition": partition,
-                    **record_json(record),
-                    **({"decoded": parts} if parts else {}),
-                    **({"masked": True} if isinstance(record, MaskedRecord) else {}),
-                }
+                found_json(partition, record, parts)
                 for (partition, record), parts in zip(records, decoded, strict=True)
             ],
             "positions": [

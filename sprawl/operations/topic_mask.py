@@ -37,6 +37,11 @@ class TopicMask:
         self._by_origins: dict[frozenset[str], FieldMask | None] = {}
         self.judge(frozenset())
 
+    @property
+    def hides_own_fields(self) -> bool:
+        """Returns False if only dead letters of other topics can lose fields."""
+        return self._by_origins[frozenset()] is not None
+
     def masked(self, record: Record, codecs: LoadedCodecs | None) -> Record:
         """Returns the record itself if nothing of it is hidden. Raises `SchemaNeeded`, `OriginNeeded`."""
         origins = frozenset(origins_of(record) if record.headers else ())

@@ -80,6 +80,8 @@ class RecordFilter:
     matches: _Test
     needle: bytes = b""
     """A value in plain JSON can only match if it has these bytes or a backslash."""
+    key: bytes = b""
+    """A record whose key is plain text can only match if it has this key."""
 
     @classmethod
     def parse(cls, text: str) -> RecordFilter:
@@ -87,7 +89,7 @@ class RecordFilter:
         if len(text) > MOST_CHARACTERS:
             raise FilterError(f"the filter has {len(text):,} characters: {MOST_CHARACTERS:,} are allowed")
         found = _FilterParser(text).whole()
-        return cls(partial(_without_recursion, found.matches), found.needle)
+        return cls(partial(_without_recursion, found.matches), found.needle, found.key)
 
 
 def _without_recursion(test: _Test, record: RecordFields) -> bool:
@@ -135,7 +137,8 @@ class _FilterParser:
         if len(parts) == 1:
             return parts[0]
         needle = max((each.needle for each in parts), key=len)
-        return RecordFilter(lambda record: all(each.matches(record) for each in parts), needle)
+        key = max((part.key for part in parts), key=len)
+        return RecordFilter(lambda record: all(part.matches(record) for part in parts), needle, key)
 
     def _one(self) -> RecordFilter:
         self._depth += 1
@@ -154,7 +157,9 @@ class _FilterParser:
             self._depth -= 1
 
     def _comparison(self) -> RecordFilter:
+        begin = self._begin
         left, root, constant = self._operand()
+        is_key = self._text[begin : self._begin].strip() == "key"
         sign = self._token
         if self._kind not in ("sign", "name") or sign not in _COMPARISONS:
             if not root:
@@ -170,7 +175,8 @@ class _FilterParser:
             return RecordFilter(lambda record: not _fits(_equal, left(record), right(record)))
         test = _equal if sign == "==" else _contains if sign == "contains" else _ordered(_ORDERS[sign])
         needle = _needle(other) if sign == "==" and root == "value" else b""
-        return RecordFilter(lambda record: _fits(test, left(record), right(record)), needle)
+        key = other.encode(errors="replace") if sign == "==" and is_key and isinstance(other, str) else b""
+        return RecordFilter(lambda record: _fits(test, left(record), right(record)), needle, key)
 
     def _operand(self) -> tuple[_Operand, str, Any]:
         """Returns a path with its root, or a constant with its value."""

@@ -60,6 +60,11 @@ class RecordMatcher:
     def takes_all(self) -> bool:
         return self._search is None and self._wanted is None
 
+    @property
+    def key(self) -> bytes:
+        """Returns `RecordFilter.key`."""
+        return b"" if self._wanted is None else self._wanted.key
+
     def matches(self, record: Record, partition: int = 0) -> bool:
         """Raises `SchemaNeeded`."""
         if self._search is not None and not _contains(record, self._search):

@@ -16,7 +16,6 @@ from sprawl.schemas.framing import SchemaId
 from sprawl.schemas.record_matching import LoadedCodecs, SchemaNeeded
 from sprawl.schemas.registry import Schema
 from sprawl.sql.messages import MaskFacts, MaskNeeds, MaskTopic
-from sprawl.sql.topic_access import hides_fields
 from sprawl.tables.conversion import KnownSchema, TakeRecords
 from sprawl.tables.record_columns import RecordColumns, committed_records
 from sprawl.tables.schema_values import framed_value
@@ -31,7 +30,6 @@ class MaskedRecords:
         self._may_alter = dict(request.may_alter)
         self._codecs = LoadedCodecs(partial(schema_topic, request.topic))
         self._mask = TopicMask(request.topic, list(map(MaskedField.parse, request.rules)), self._may_alter.__getitem__)
-        self._hides_own_fields = hides_fields(request.rules, request.topic, self._may_alter[request.topic])
         self.has_hidden = False
         self.schemas: set[SchemaId] = set()
         """Schemas of the values that have become JSON without some fields."""
@@ -58,7 +56,7 @@ class MaskedRecords:
         Raises `ProtocolError`."""
         aborted = [AbortedTransaction(producer_id=producer, first_offset=first) for first, producer in take.aborted]
         pieces = list(committed_records(take.batches, ReadCommitted(aborted), take.start))
-        if not self._hides_own_fields and not any(map(_has_dead_letters, pieces)):
+        if not self._mask.hides_own_fields and not any(map(_has_dead_letters, pieces)):
             return take
         self._unreadable.update((take.partition, piece.offsets[0]) for piece in pieces if piece.problem)
         try:

@@ -316,6 +316,9 @@ class Converter:
         if has_renewed(self._schema, schema):
             schema = self._with_decimals(schema, self._rows.held())
             refitter = Refitter(schema, self._values, self._schema, units or {})
+            if not refitter.only_widens(self._schema):  # some values may not fit the new columns
+                schema = with_rest(schema)
+                refitter = Refitter(schema, self._values, self._schema, units or {})
             self._rows.rewrite(refitter.fitted, schema)
             self._rest.update(refitter.rest)
         self._schema = schema

@@ -219,7 +219,7 @@ def _whole(items: list[Any], rests: list[Any], value: Any) -> tuple[Any, Any]:
     left = [None if each is NOTHING else each for each in rests]
     if not has_content(left):
         return items, left
-    return items if _is_only_narrowed(left) else None, value
+    return (items, Narrowed(items, value)) if _is_only_narrowed(left) else (None, value)
 
 
 def _is_only_narrowed(left: Any) -> bool:

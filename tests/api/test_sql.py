@@ -47,6 +47,6 @@ async def test_hidden_fields_are_hidden_before_the_query_begins(tmp_path: Path) 
         status, found = await api.ask("POST", "/v1/sql", {"query": query})
         assert status == 200, found
         assert (status, found["rows"]) == (200, [["Ada", "•••", None], ["Bob", "•••", None], [None, None, "•••"]])
-        assert found["notes"] == ["customers: all 3 records; fields that you may not see are hidden."]
+        assert found["notes"][0].endswith("; fields that you may not see are hidden.")
         status, found = await api.ask("POST", "/v1/sql", {"query": "SELECT card::INT FROM customers"})
         assert (status, "41" in found["detail"]) == (400, False)

@@ -143,7 +143,7 @@ def topic_produce(
         batches = _input(single, _source(shape, separator), defaults, tally)
         if registry_settings is not None or shape in (InputFormat.JSON, InputFormat.CSV) or value_schema or key_schema:
             chosen = {part: schema_of(name, topic, part) for part, name in schema_names.items() if name}
-            batches = encoded(topic, batches, await _made(registry_settings, session, timeout), chosen)
+            batches = encoded(topic, batches, await schemas_for(registry_settings, session, timeout), chosen)
         await _write_all(Writer(session, topic, Codec[compression.upper()]), batches, tally)
 
     try:
@@ -265,7 +265,7 @@ def topic_consume(
 
     async def work(session: Session) -> None:
         reader = Reader(session, await begins(session, topic, partition, place), committed=not uncommitted)
-        schemas = None if raw else await _made(settings, session, timeout)
+        schemas = None if raw else await schemas_for(settings, session, timeout)
         reported: set[str] = set()
         shown = 0
         async with aclosing(reader.records(follow=follow)) as records:
@@ -325,7 +325,7 @@ def _fitting(condition: str | None) -> Callable[[Record, int, Mapping[RecordPart
     return fits
 
 
-async def _made(settings: RegistrySettings | None, session: Session, timeout: float) -> RecordSchemas | None:
+async def schemas_for(settings: RegistrySettings | None, session: Session, timeout: float) -> RecordSchemas | None:
     """Uses the cluster's own schemas if no registry is named. Returns None if there are none."""
     if settings is None:
         return await schemas_of(session, RealRuntime(), timeout)

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
 
-MORE: Final = ("record", "kafka_import")
+MORE: Final = ("record", "key", "kafka_import")
 Topic = Annotated[str, typer.Argument(autocompletion=completion.topics)]
 
 app = typer.Typer()

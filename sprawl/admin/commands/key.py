@@ -1,0 +1,77 @@
+"""`sprawl-admin topic get TOPIC KEY`: the newest record of a key, or its history."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import typer
+
+from sprawl.admin.command_line import bytes_of
+from sprawl.admin.commands.record import Separator, Topic, schemas_for
+from sprawl.admin.errors import fail, wrong_usage
+from sprawl.admin.options import LOCAL, Bootstrap, Timeout, target
+from sprawl.admin.output import visible
+from sprawl.admin.schema_settings import RegistryOption, registry_for
+from sprawl.admin.session import Session, run
+from sprawl.admin.times import utc
+from sprawl.operations.errors import NOT_FOUND, PARTIAL
+from sprawl.operations.key_search import KeyRecords, KeySearch, key_forms
+from sprawl.operations.record_lines import LineFormat, write_line
+from sprawl.schemas.exact_json import bytes_of_json
+
+app: Final = typer.Typer()
+
+
+@app.command("get")
+def topic_get(
+    topic: Topic,
+    key: Annotated[str, typer.Argument(show_default=False)],
+    history: Annotated[bool, typer.Option("--history", help="Print older records, too, the newest first.")] = False,
+    count: Annotated[int, typer.Option("--count", "-c", help="Most records of the history.", min=1)] = 10_000,
+    is_base64: Annotated[bool, typer.Option("--base64", help="KEY is the key's bytes in base64.")] = False,
+    shape: Annotated[
+        LineFormat | None,
+        typer.Option("--format", "-f", help="As for `topic consume`.", show_default="value, or json for --history"),
+    ] = None,
+    separator: Separator = "\t",
+    registry: RegistryOption = None,
+    bootstrap: Bootstrap = LOCAL,
+    timeout: Timeout = 10.0,
+) -> None:
+    """Print the newest record of a key. If keys have a schema, KEY may be JSON.
+
+    Exit code 3: the key has no record, or was deleted. Exit code 8: a partition does not answer.
+
+    Example: `sprawl-admin topic get customers c77 --history`
+    """
+    with wrong_usage(ValueError):
+        wanted = bytes_of_json({"base64": key}) if is_base64 else bytes_of(key)
+    settings = registry_for(registry, bootstrap)
+    shape = shape or (LineFormat.JSON if history else LineFormat.VALUE)
+
+    async def work(session: Session) -> tuple[KeyRecords, list[str]]:
+        schemas = await schemas_for(settings, session, timeout)
+        search = KeySearch(session, topic, await key_forms(schemas, topic, wanted))
+        result = await (search.history(count) if history else search.newest())
+        lines = []
+        for partition, record in result.records:
+            decoded = {} if schemas is None else await schemas.contents(topic, record)
+            if history or record.value is not None:
+                lines.append(write_line(topic, partition, record, shape, separator, decoded))
+        return result, lines
+
+    result, lines = run(target(bootstrap, timeout), work)
+    if result.unavailable:
+        partitions = ", ".join(map(str, result.unavailable))
+        typer.echo(f"Warning: partitions {partitions} do not answer, and may have newer records of the key.", err=True)
+    if result.has_more:
+        typer.echo(f"There are more than these {count} records: use --count.", err=True)
+    for line in lines:
+        typer.echo(line)
+    if result.unavailable:
+        raise typer.Exit(PARTIAL)
+    if not result.records:
+        fail(f"{topic} has no record with the key {visible(key)}.", NOT_FOUND)
+    if not lines:
+        deleted = utc(result.records[0][1].timestamp)
+        fail(f"the key {visible(key)} was deleted at {deleted}; --history shows its older records.", NOT_FOUND)
