@@ -9,7 +9,7 @@ import base64
 import io
 import json
 import random
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from copy import deepcopy
 from dataclasses import dataclass, field
 from math import isclose
@@ -378,7 +378,11 @@ class EvolvingJsonSchema:
         return {name: json.loads(data).get(name) for name in self.names()}
 
 
-FORMATS: Final = {"avro": EvolvingAvro, "protobuf": EvolvingProtobuf, "json-schema": EvolvingJsonSchema}
+FORMATS: Final[Mapping[str, Callable[[random.Random], EvolvingSchema]]] = {
+    "avro": EvolvingAvro,
+    "protobuf": EvolvingProtobuf,
+    "json-schema": EvolvingJsonSchema,
+}
 
 
 def is_same(cell: Any, judged: Any) -> bool:

@@ -2,7 +2,8 @@
 
 `python -m tools.sql_answers` starts a node and writes 20 kinds of records in JSON, Avro, Protobuf and JSON Schema with
 the serializers of Confluent's client. For each field it compares numbers, sums, smallest, largest and distinct values.
-With `--tables`, the topics are Iceberg tables, too.
+Then it registers generated versions of schemas, and compares each row with what the format's own library reads by the
+newest version. With `--tables`, the topics are Iceberg tables, too.
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
+from functools import cache, partial
+from itertools import product
 from math import isclose
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -23,7 +26,9 @@ from uuid import UUID
 
 import typer
 from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.admin import AdminClient
+from confluent_kafka.cimpl import NewTopic
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
@@ -32,10 +37,14 @@ from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 
 from tools.bench.sprawl_server import SprawlServer
+from tools.schema_evolution import FORMATS, EvolvingSchema, is_same
 
 _ADMIN: Final = str(Path(sys.executable).with_name("sprawl-admin"))
 _WORDS: Final = ("tea", "Zürich", "naïve", "東京", "", "a b", "O'Neil", "line\nbreak", 'say "hi"', "x" * 300)
 _START: Final = datetime(2026, 1, 1, tzinfo=UTC)
+_VERSIONS: Final = 6
+_STEPS: Final = 3
+_RECORDS_OF_A_VERSION: Final = 20
 Make = Callable[[int, random.Random], Any]
 
 
@@ -81,6 +90,7 @@ def avro(name: str, kinds: dict[str, Any], make: Make, *fields: ComparedField) -
     return ComparedKind(f"avro-{name}", make, fields or [path(each) for each in kinds], avro=schema)
 
 
+@cache
 def _messages() -> Any:
     """Returns the class that `protoc` would write."""
     file = FileDescriptorProto(name="shop/order.proto", package="shop", syntax="proto3")
@@ -279,7 +289,7 @@ def consumed(kind: ComparedKind, format_: KindFormat, bootstrap: str, records: i
     consumer.assign([TopicPartition(kind.name, each, 0) for each in partitions])
     read = 0
     while read < records:
-        for message in consumer.consume(10_000, 1.0):
+        for message in consumer.consume(min(records - read, 10_000), 1.0):
             assert message.error() is None, message.error()
             read += 1
             yield format_.read(message.value())
@@ -306,12 +316,15 @@ def answered(kind: ComparedKind, http: str, sums: Sequence[bool]) -> list[Any]:
             f"max({name})",
             f"sum({name})" if has_sum else "NULL",
         ]
-    query = f'SELECT {", ".join(parts)} FROM "{kind.name}"'
+    return rows_of(f'SELECT {", ".join(parts)} FROM "{kind.name}"', http)[0]
+
+
+def rows_of(query: str, http: str) -> list[list[Any]]:
     command = [_ADMIN, "sql", query, "--http", http, "--output", "json", "--timeout", "120"]
     done = subprocess.run(command, capture_output=True, text=True)
     if done.returncode:
-        raise SystemExit(f"{kind.name}: {done.stderr}\n{query}")
-    return list(json.loads(done.stdout)[0].values())
+        raise SystemExit(f"{done.stderr}\n{query}")
+    return [list(row.values()) for row in json.loads(done.stdout)]
 
 
 def same(ours: Any, theirs: Any) -> bool:
@@ -328,34 +341,73 @@ def same(ours: Any, theirs: Any) -> bool:
     return str(ours) == str(theirs)
 
 
+class ComparedNode:
+    """Writes topics to a node, and returns the differences between its answers and the computed ones."""
+
+    def __init__(self, bootstrap: str, http: str, *, tables: bool) -> None:
+        self._bootstrap = bootstrap
+        self._http = http
+        self._registry = SchemaRegistryClient({"url": f"http://{http}"})
+        self._admin = AdminClient({"bootstrap.servers": bootstrap})
+        self._settings = {"sprawl.table.mode": "auto", "sprawl.table.target.lag.ms": "1000"} if tables else {}
+
+    def differences(self, kind: ComparedKind, records: int) -> list[Any]:
+        self._create(kind.name, partitions=3)
+        format_ = KindFormat(kind, self._registry)
+        produce(kind, format_, self._bootstrap, records)
+        computed = expected(kind, list(consumed(kind, format_, self._bootstrap, records)))
+        answer = answered(kind, self._http, [total is not None for total in computed[5::5]])
+        pairs = enumerate(zip(answer, computed, strict=True))
+        return [(at, ours, theirs) for at, (ours, theirs) in pairs if not same(ours, theirs)]
+
+    def differences_of_versions(self, topic: str, schema: EvolvingSchema, versions: int) -> list[Any]:
+        """The registry checks that each version is compatible."""
+        self._create(topic, partitions=1)
+        producer = Producer({"bootstrap.servers": self._bootstrap})
+        records = []
+        for _ in range(versions):
+            for _ in range(_STEPS):
+                schema.step()
+            number = self._registry.register_schema(f"{topic}-value", Schema(schema.text(), schema.kind))
+            for _ in range(_RECORDS_OF_A_VERSION):
+                records.append((schema.record(), schema.text()))
+                producer.produce(topic, b"\0" + number.to_bytes(4) + records[-1][0])
+            producer.flush()
+        names = schema.names()
+        rows = rows_of(f'SELECT {", ".join(names)} FROM "{topic}" ORDER BY kafka.offset', self._http)
+        judged = [schema.judge(value, writer) for value, writer in records]
+        return [
+            (offset, name, cell, fields[name])
+            for offset, (row, fields) in enumerate(zip(rows, judged, strict=True))
+            for name, cell in zip(names, row, strict=True)
+            if not is_same(cell, fields[name])
+        ]
+
+    def close(self) -> None:
+        self._registry.close()
+
+    def _create(self, topic: str, partitions: int) -> None:
+        self._admin.create_topics([NewTopic(topic, partitions, config=self._settings)])[topic].result()
+
+
 def main(
     records: Annotated[int, typer.Option(help="Records of each kind")] = 100_000,
+    seeds: Annotated[int, typer.Option(help="Generated histories of a schema in each format")] = 20,
     tables: Annotated[bool, typer.Option(help="The topics are tables, too")] = False,
     only: Annotated[str, typer.Option(help="Only kinds with this text in their name")] = "",
 ) -> None:
-    wrong = 0
-    settings = {"auto.create.topics.enable": "false", "num.partitions": "3"}
-    with TemporaryDirectory() as directory, SprawlServer(Path(directory), settings=settings) as server:
-        http = f"127.0.0.1:{server.http_port}"
-        registry = SchemaRegistryClient({"url": f"http://{http}"})
-        for kind in kinds():
-            if only not in kind.name:
-                continue
-            create = [_ADMIN, "topic", "create", kind.name, "--bootstrap", server.bootstrap]
-            if tables:
-                create += ["--set", "sprawl.table.mode=auto", "--set", "sprawl.table.target.lag.ms=2000"]
-            subprocess.run(create, check=True, capture_output=True)
-            format_ = KindFormat(kind, registry)
-            produce(kind, format_, server.bootstrap, records)
-            theirs = expected(kind, list(consumed(kind, format_, server.bootstrap, records)))
-            ours = answered(kind, http, [each is not None for each in theirs[5::5]])
-            differences = [
-                (at, one, other)
-                for at, (one, other) in enumerate(zip(ours, theirs, strict=True))
-                if not same(one, other)
-            ]
+    with TemporaryDirectory() as directory, SprawlServer(Path(directory)) as server:
+        node = ComparedNode(server.bootstrap, f"127.0.0.1:{server.http_port}", tables=tables)
+        checks = {kind.name: partial(node.differences, kind, records) for kind in kinds()}
+        for (name, evolving), seed in product(FORMATS.items(), range(seeds)):
+            topic = f"{name}-versions-{seed}"
+            checks[topic] = partial(node.differences_of_versions, topic, evolving(random.Random(seed)), _VERSIONS)
+        wrong = 0
+        for name in filter(lambda name: only in name, checks):
+            differences = checks[name]()
             wrong += bool(differences)
-            print(f"{kind.name:28} {differences or 'as computed'}", flush=True)
+            print(f"{name:28} {differences or 'as computed'}", flush=True)
+        node.close()
     raise SystemExit(min(wrong, 1))
 
 

@@ -89,7 +89,7 @@ class SqlRoutes(HttpRoutes):
         facts: dict[str, Any] = {
             "columns": [{"name": name, "type": kind} for name, kind in answer.rows.columns],
             "more_rows": answer.rows.is_cut,
-            "topics": list(map(_topic_json, answer.topics)),
+            "topics": list(map(topic_json, answer.topics)),
             "notes": [report.note() for report in answer.topics],
             "milliseconds": round(answer.seconds * 1000),
         }
@@ -97,7 +97,7 @@ class SqlRoutes(HttpRoutes):
         return EncodedAnswer(b"".join((head, b', "rows": ', answer.rows.rows, b"}\n")))
 
 
-def _topic_json(report: QueriedTopic) -> dict[str, Any]:
+def topic_json(report: QueriedTopic) -> dict[str, Any]:
     return {
         "name": report.name,
         "table_rows": report.table_rows,

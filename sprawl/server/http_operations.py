@@ -17,6 +17,7 @@ from sprawl.api.diagnosis import AlertRoutes, DiagnosisRoutes
 from sprawl.api.groups import GroupRoutes
 from sprawl.api.histories import HistoryRoutes
 from sprawl.api.http_logins import HttpLogins
+from sprawl.api.keys import KeyRoutes
 from sprawl.api.links import LinkRoutes
 from sprawl.api.loads import LoadRoutes
 from sprawl.api.login_routes import LoginRoutes
@@ -50,6 +51,7 @@ ROUTES: Final = (
     ConfigRoutes,
     RecordRoutes,
     SearchRoutes,
+    KeyRoutes,
     SqlRoutes,
     TopicSchemaRoutes,
     SchemaRefusalRoutes,

@@ -25,7 +25,8 @@ class QueryError(Exception):
 
 
 class Conversation:
-    def __init__(self, worker: Worker) -> None:
+    def __init__(self, worker: Worker, memory_bytes: int) -> None:
+        self._megabytes = memory_bytes // (1024 * 1024)
         self._worker = worker
         self._unanswered = 0
 
@@ -52,7 +53,10 @@ class Conversation:
             )
             raise QueryError(reason, is_limit=True) from None
         except OSError as problem:
-            reason = f"The query has ended its process, probably because it needs too much memory ({problem})."
+            reason = (
+                f"The query has ended its process, probably because it needs more than {self._megabytes} MB of memory. "
+                f"Ask for less, such as fewer records, rows or columns ({problem})."
+            )
             raise QueryError(reason, is_limit=True) from None
         self._unanswered -= 1
         if isinstance(reply, QueryRefused):

@@ -10,9 +10,9 @@ from typing import Final
 
 from sprawl.runtime import Runtime, Worker
 from sprawl.sql.conversation import Conversation, QueryError
-from sprawl.sql.memory_share import memory_share, queries_at_once
+from sprawl.sql.memory_share import RESERVED_BYTES, memory_share, queries_at_once
 
-_FUNCTION: Final = "sprawl.sql.query_process:QueryProcess"
+_FUNCTION: Final = "sprawl.sql.query_process:guarded_process"
 _IDLE_SECONDS: Final = 60.0
 _WAIT_SECONDS: Final = 30.0
 
@@ -43,7 +43,7 @@ class QueryProcesses:
                 self._ending.cancel()
             worker = await self._next()
             self._busy.add(worker)
-            conversation = Conversation(worker)
+            conversation = Conversation(worker, self.memory_bytes)
             try:
                 yield conversation
             finally:
@@ -65,7 +65,7 @@ class QueryProcesses:
                 return worker
             except OSError:
                 await worker.stop()
-        return await self._runtime.start_worker(_FUNCTION, self.memory_bytes)
+        return await self._runtime.start_worker(_FUNCTION, self.memory_bytes + RESERVED_BYTES)
 
     async def stop(self) -> None:
         if self._ending is not None:

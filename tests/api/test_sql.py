@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 from tests.api.asked import RESTRICTED, Asked, asked
 
@@ -50,3 +51,64 @@ async def test_hidden_fields_are_hidden_before_the_query_begins(tmp_path: Path) 
         assert found["notes"][0].endswith("; fields that you may not see are hidden.")
         status, found = await api.ask("POST", "/v1/sql", {"query": "SELECT card::INT FROM customers"})
         assert (status, "41" in found["detail"]) == (400, False)
+
+
+async def keyed(api: Asked, topic: str, *records: tuple[str | None, Any], **more: Any) -> None:
+    body = [{"key": key, "value": value and {"json": value}, **more} for key, value in records]
+    assert (await api.ask("POST", f"/v1/topics/{topic}/records", {"records": body}))[0] == 200
+
+
+async def test_a_join_with_the_latest_records_counts_each_key_once(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        await api.ask(
+            "POST",
+            "/v1/topics",
+            {"name": "shop.customers-v1", "partitions": 2, "configs": {"cleanup.policy": "compact"}},
+        )
+        await api.world.create("orders")
+        await keyed(api, "shop.customers-v1", ("moved", {"city": "Rome"}), partition=1, timestamp=1)
+        await keyed(
+            api, "shop.customers-v1", ("ö", {"city": "Ulm"}), ("gone", {"city": "Ulm"}), partition=0, timestamp=9
+        )
+        await keyed(
+            api,
+            "shop.customers-v1",
+            ("ö", {"city": "Bonn"}),
+            ("gone", None),
+            ("moved", {"city": "Oslo"}),
+            partition=0,
+            timestamp=5,
+        )
+        await keyed(api, "orders", *((None, {"who": who}) for who in ("ö", "gone", "moved")))
+        join = "SELECT who, city FROM orders JOIN {} c ON who = decode(c.kafka.key) ORDER BY 1"
+        _, answer = await api.ask("POST", "/v1/sql", {"query": join.format("latest(shop.customers-v1)")})
+        assert answer["rows"] == [["moved", "Oslo"], ["ö", "Bonn"]]
+        assert [topic["warnings"] for topic in answer["topics"]] == [[], []]
+        _, answer = await api.ask("POST", "/v1/sql", {"query": join.format("shop.customers-v1")})
+        assert "the join counts old versions of keys" in answer["notes"][1]
+        query = "SELECT city FROM latest('shop.customers-v1') WHERE kafka.key = 'ö'"
+        assert (await api.ask("POST", "/v1/sql", {"query": query}))[1]["rows"] == [["Bonn"]]
+
+
+async def test_a_key_is_found_beyond_the_limit_of_records(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        await api.world.create("customers", partitions=3)
+        await keyed(api, "customers", ("Björn", {"n": 1}), ("Björn2", {"n": 2}))
+        await keyed(api, "customers", *((f"c{at}", {"n": 3}) for at in range(900)))
+        query = "SELECT n FROM customers WHERE kafka.key = 'Björn'"
+        _, answer = await api.ask("POST", "/v1/sql", {"query": query, "records": 200})
+        assert (answer["rows"], answer["notes"]) == ([[1]], ["customers: all 1 record with the key."])
+
+
+async def test_dead_letters_in_a_table_hide_what_their_origin_hides(tmp_path: Path) -> None:
+    async with asked(
+        tmp_path, **RESTRICTED, sprawl_masked_fields="pay:value.card", sprawl_table_url=f"file://{tmp_path}/tables"
+    ) as api:
+        await api.ask("POST", "/v1/topics", {"name": "letters", "configs": {"sprawl.table.mode": "auto"}})
+        await api.allow("User:ann", "pay", "alter")
+        await keyed(api, "letters", (None, {"card": 41}), headers=[{"name": "__connect.errors.topic", "value": "pay"}])
+        tables = await api.world.node.services.tables.begun()
+        while not (await (await tables.table("letters")).rows.newest()).rows:
+            await tables.catch_up("letters")
+        _, answer = await api.ask("POST", "/v1/sql", {"query": "SELECT card FROM letters"})
+        assert (answer["rows"], answer["topics"][0]["table_rows"]) == ([["•••"]], None)

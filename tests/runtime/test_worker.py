@@ -32,6 +32,8 @@ def echo() -> Callable[[bytes], bytes]:
         match message:
             case b"who":
                 return f"{os.getpid()} {os.nice(0)} {resource.getrlimit(resource.RLIMIT_DATA)[0]}".encode()
+            case b"environment":
+                return " ".join(os.environ).encode()
             case b"print":
                 print("this is not an answer")
             case b"too much":
@@ -53,6 +55,19 @@ def test_it_answers_at_its_priority_and_within_its_memory() -> None:
         with pytest.raises(OSError, match="ended with code 1"):
             await worker.ask(b"too much")
         await worker.stop()
+
+    run(story())
+
+
+def test_it_gets_no_keys_of_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("AWS_SECRET_ACCESS_KEY", "KAFKA_SSL_KEY_PASSWORD"):
+        monkeypatch.setenv(name, "invented")
+
+    async def story() -> None:
+        worker = await WorkerProcess.start(ECHO, 256 * MIB)
+        names = set((await worker.ask(b"environment")).split())
+        await worker.stop()
+        assert names & {b"PATH", b"AWS_SECRET_ACCESS_KEY", b"KAFKA_SSL_KEY_PASSWORD"} == {b"PATH"}
 
     run(story())
 

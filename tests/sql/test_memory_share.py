@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.sql.memory_share import memory_share
+from sprawl.sql.memory_share import memory_share, queries_at_once
 
 MIB = 1024 * 1024
 
@@ -20,3 +20,11 @@ def test_the_share_follows_the_limit_of_the_container(tmp_path: Path, limit: str
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
     assert memory_share(str(tmp_path)) == share * MIB
+
+
+def test_a_small_container_runs_one_query_at_a_time(tmp_path: Path) -> None:
+    limit = tmp_path / "sys/fs/cgroup/memory.max"
+    limit.parent.mkdir(parents=True)
+    for megabytes, queries in ((512, 1), (1024, 2)):
+        limit.write_text(str(megabytes << 20))
+        assert queries_at_once(str(tmp_path)) == queries

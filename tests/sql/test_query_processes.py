@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import os
+from pathlib import Path
 from typing import Any, cast
 
 import pytest
 
 from sprawl.runtime import Buffer
-from sprawl.sql import query_processes
+from sprawl.runtime.real.worker import WorkerProcess
+from sprawl.sql import query_process, query_processes
 from sprawl.sql.conversation import Conversation, QueryError
-from sprawl.sql.messages import Done, MaskFacts, pack
+from sprawl.sql.memory_share import RESERVED_BYTES
+from sprawl.sql.messages import Done, MaskFacts, ParsedQuery, ParseQuery, QueryRows, RunQuery, pack
 from sprawl.sql.query_processes import QueryProcesses
+
+SMALL = 256 << 20
 
 
 class FakeWorker:
@@ -99,6 +105,7 @@ async def test_a_query_whose_author_has_gone_ends_its_process() -> None:
 
 async def test_a_third_query_waits_for_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(query_processes, "_WAIT_SECONDS", 0.01)
+    monkeypatch.setattr(query_processes, "queries_at_once", lambda: 2)
     processes = QueryProcesses(cast(Any, FakeRuntime()))
     leave = asyncio.Event()
 
@@ -115,3 +122,24 @@ async def test_a_third_query_waits_for_the_others(monkeypatch: pytest.MonkeyPatc
     await asyncio.gather(*held)
     await asked(processes)
     await processes.stop()
+
+
+def in_small_container():
+    """Runs in the process of a query."""
+    query_process.memory_share = lambda: SMALL
+    return query_process.guarded_process()
+
+
+@pytest.mark.real_processes
+async def test_a_query_cannot_take_more_than_its_share_of_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]), prepend=os.pathsep)
+    worker = await WorkerProcess.start(f"{__name__}:in_small_container", SMALL + RESERVED_BYTES)
+    process = Conversation(worker, SMALL)
+    try:
+        await process.ask(ParseQuery("SELECT repeat('x', 5000 + n) FROM range(10000) t(n)"), ParsedQuery)
+        assert (await process.ask(RunQuery(30, 10_000, 1 << 20), QueryRows)).is_cut
+        await process.ask(ParseQuery("SELECT max(len(repeat('x', 200000 + n))) FROM range(2000) t(n)"), ParsedQuery)
+        with pytest.raises(QueryError, match="more than 256 MB of memory"):
+            await process.ask(RunQuery(30, 10_000, 1 << 20), QueryRows)
+    finally:
+        await worker.stop()

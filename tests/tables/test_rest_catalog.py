@@ -53,6 +53,13 @@ async def test_spark_finds_parts_of_tables(tmp_path: Path) -> None:
     assert missing.value.kind == "NoSuchTableException"
 
 
+async def test_the_dots_of_a_topic_may_come_as_levels_of_the_namespace(tmp_path: Path) -> None:
+    """pyiceberg asks so for `topics.shop.public.users`."""
+    dotted = catalog(tmp_path, ["shop.public.users"])
+    table = await dotted.answer("GET", "namespaces/topics%1Fshop%1Fpublic/tables/users")
+    assert table["metadata"]["location"].endswith("/topics/shop.public.users")
+
+
 async def test_only_readable_tables_are_listed(tmp_path: Path) -> None:
     found = await catalog(tmp_path, ["orders"]).answer("GET", "namespaces/topics/tables")
     assert found == {"identifiers": [{"namespace": ["topics"], "name": "orders"}]}

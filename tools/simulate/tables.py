@@ -345,9 +345,10 @@ def _matches(row: dict[str, Any], value: bytes | None) -> bool:
     return bool(rest == document)
 
 
-def _is_same(found: Any, value: Any) -> bool:
-    """Columns with several types have text."""
-    return bool(found == value or found == json.dumps(value))
+def _is_same(cell: Any, value: Any) -> bool:
+    """Columns with several types have text, and columns of numbers take numbers in quotes."""
+    is_quoted_number = isinstance(value, str) and value.isdecimal()
+    return bool(cell == value or cell == json.dumps(value) or (is_quoted_number and cell == int(value)))
 
 
 async def rows_of(table: LakeTable, store: ObjectStore) -> list[dict[str, Any]]:

@@ -1,0 +1,94 @@
+"""`sprawl-admin topic get`, and the exit code of answers that lack partitions."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+import pytest
+from confluent_kafka import Producer
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
+from typer.testing import CliRunner
+
+from sprawl.admin import cli
+from sprawl.api.sql import topic_json
+from sprawl.operations.errors import NOT_FOUND, PARTIAL
+from sprawl.operations.key_search import usual_partitions
+from sprawl.sql.topic_report import QueriedTopic
+from sprawl.testing import Cluster
+from tests.admin.test_records import ask
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with Cluster(1, in_memory=True) as running:
+        yield running
+
+
+@pytest.mark.parametrize("partitioner", ["murmur2", "consistent", "fnv1a"])
+def test_the_search_begins_where_producers_put_a_key(cluster: Cluster, partitioner: str) -> None:
+    cluster.create_topic(partitioner, partitions=7)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap_servers, "partitioner": partitioner})
+    written = []
+    for number in range(40):
+        producer.produce(partitioner, b"", key=f"ö{number}", on_delivery=lambda _, record: written.append(record))
+    producer.flush()
+    assert [record.partition() in usual_partitions(record.key(), 7) for record in written] == [True] * 40
+
+
+def test_only_committed_records_count_and_a_tombstone_deletes_the_key(cluster: Cluster) -> None:
+    cluster.create_topic("customers", partitions=3)
+    producer = Producer(
+        {"bootstrap.servers": cluster.bootstrap_servers, "transactional.id": "t", "compression.type": "zstd"}
+    )
+    producer.init_transactions()
+    for value, end in (
+        ("old", producer.commit_transaction),
+        ("new", producer.commit_transaction),
+        ("no", producer.abort_transaction),
+    ):
+        producer.begin_transaction()
+        producer.produce("customers", value * 100, key="c77")
+        producer.flush()
+        end()
+    assert ask(cluster, "get", "customers", "c77").stdout == "new" * 100 + "\n"
+    ask(cluster, "produce", "customers", "--key", "c77", "--tombstone")
+    deleted = ask(cluster, "get", "customers", "c77")
+    assert (deleted.exit_code, deleted.stdout, "was deleted" in deleted.stderr) == (NOT_FOUND, "", True)
+    history = map(json.loads, ask(cluster, "get", "customers", "c77", "--history").stdout.splitlines())
+    assert [record["value"] for record in history] == [None, "new" * 100, "old" * 100]
+    assert ask(cluster, "get", "customers", "c7").exit_code == NOT_FOUND
+
+
+def test_a_key_with_a_schema_is_typed_as_json(cluster: Cluster) -> None:
+    cluster.create_topic("users", partitions=3)
+    schema = {"type": "record", "name": "Key", "fields": [{"name": "id", "type": "long"}]}
+    with SchemaRegistryClient({"url": cluster.schema_registry_url}) as registry:
+        registry.register_schema("users-key", Schema(json.dumps(schema)))
+    ask(cluster, "produce", "users", "--key", '{"id": 7}', "--key-schema", "topic", "--value", "Ada")
+    assert ask(cluster, "get", "users", '{"id":7}').stdout == "Ada\n"
+
+
+def test_a_key_without_one_of_its_partitions_ends_with_8() -> None:
+    with Cluster(3, in_memory=True) as three:
+        three.create_topic("orders", partitions=3, replication_factor=1)
+        for partition in "012":
+            ask(three, "produce", "orders", "--partition", partition, "--key", "k", "--value", "v")
+        three.node(3).kill()
+        history = ask(three, "get", "orders", "k", "--history", "--format", "value")
+    assert (history.exit_code, history.stdout, history.output[:19]) == (PARTIAL, "v\nv\n", "Warning: partitions")
+
+
+def test_a_query_without_a_partition_warns_first_and_ends_with_8(monkeypatch: pytest.MonkeyPatch) -> None:
+    report = QueriedTopic("orders", records=2, missing_partitions=[1])
+    answer = {
+        "columns": [{"name": "n"}],
+        "rows": [[2]],
+        "more_rows": False,
+        "topics": [topic_json(report)],
+        "notes": [report.note()],
+    }
+    monkeypatch.setattr("sprawl.admin.commands.sql.ask", lambda *_: answer)
+    done = CliRunner().invoke(cli.app, ["sql", "FROM orders", "--http", "127.0.0.1:23999", "-o", "csv"])
+    warning = "Warning: orders: only 2 records; partitions 1 are missing, because their leaders do not answer."
+    assert (done.exit_code, done.output) == (PARTIAL, f"{warning}\nn\n2\n")
