@@ -198,7 +198,7 @@ def _scan(data: PartitionData, keys: Sequence[bytes], begin: int, end: int) -> t
     """Returns the committed records of the key, the next offset, and the newest time. Raises `ProtocolError`."""
     committed = ReadCommitted(data.aborted_transactions)
     batches = memoryview(data.records or b"")
-    matches = []
+    matches: list[Record] = []
     following = begin
     newest_ms = -1
     for position, header in headers(batches):

@@ -46,7 +46,7 @@ class SchemaVersions:
         """Records stay readable by their own schemas while the registry does not tell the newest ones."""
         self.problem = ""
         try:
-            if own := names and await self._newest_of(self._subject):
+            if names and (own := await self._newest_of(self._subject)):
                 return dict.fromkeys(names, own)
             subjects = {name: await self._other_subject(name) for name in names if name.isdecimal()}
             newest = {subject: await self._newest_of(subject) for subject in set(subjects.values()) if subject}

@@ -138,7 +138,7 @@ class Refitter:
     def _objects(self, rows: pa.StructArray) -> pa.StructArray:
         """Fits each row as the object that the record had."""
         kafka = projected(rows.field(KAFKA), self._kind.field(KAFKA).type)
-        writers = kafka.field(SCHEMA).to_pylist() if self._views else [None] * len(rows)
+        writers = kafka.field(SCHEMA).to_pylist() if self._views else [""] * len(rows)
         values = projected(rows, pa.struct([column for column in rows.type if column.name != KAFKA]))
         fitted: dict[int, tuple[Any, Any]] = {}
         documents: dict[int, dict[str, Any]] = {}
