@@ -63,7 +63,7 @@ class _Lap:
 
 class WriteAheadLog:
     def __init__(self, runtime: Runtime, directory: str, lap_bytes: int, budget: MemoryBudget) -> None:
-        """With `lap_bytes` 0, it only replays what a former process left."""
+        """With `lap_bytes` 0, it only replays what a former process left, and removes that when it is closed."""
         self._runtime = runtime
         self._files = runtime.files
         self._directory = directory
@@ -71,6 +71,7 @@ class WriteAheadLog:
         self._lap_bytes = lap_bytes
         self._budget = budget
         self.replay = Replay(runtime, directory)
+        self._has_replayed = False
         self._lap: _Lap | None = None
         """The lap that takes frames; None until the files are made."""
         self._other: _Lap | None = None
@@ -90,7 +91,9 @@ class WriteAheadLog:
     async def start(self) -> None:
         """Raises `OSError` if the files of the former process cannot be read."""
         await self.replay.run()
-        self._task = asyncio.create_task(self._run(), name="write-ahead log")
+        self._has_replayed = True
+        if self._lap_bytes:
+            self._task = asyncio.create_task(self._run(), name="write-ahead log")
 
     def generation_of(
         self, directory: PartitionDirectory, sync_entries: Callable[[], Awaitable[None]]
@@ -215,17 +218,14 @@ class WriteAheadLog:
 
         def make() -> None:
             self._remove_files()
-            if self._lap_bytes:
-                self._files.open(f"{self._directory}/{GUARD_FILE}", create=True).close()
-                self._files.make_dirs(self._laps_directory)
-                self._files.sync_dir(self._directory)
-                for name in names:
-                    self._files.open(f"{self._laps_directory}/{name}", create=True).close()
-                self._files.sync_dir(self._laps_directory)
+            self._files.open(f"{self._directory}/{GUARD_FILE}", create=True).close()
+            self._files.make_dirs(self._laps_directory)
+            self._files.sync_dir(self._directory)
+            for name in names:
+                self._files.open(f"{self._laps_directory}/{name}", create=True).close()
+            self._files.sync_dir(self._laps_directory)
 
         await self._to_its_end(make)
-        if not self._lap_bytes:
-            await asyncio.Event().wait()
         self._lap, self._other = [_Lap(name, self._files.open(f"{self._laps_directory}/{name}")) for name in names]
 
     async def _next_lap(self) -> None:
@@ -270,7 +270,7 @@ class WriteAheadLog:
         try:
             for lap in laps:
                 await _sync_segments(lap)
-            if self._task is not None and self.replay.is_complete:
+            if self._has_replayed and self.replay.is_complete:
                 self._remove_files()
         except (ApiError, OSError) as error:
             log_.error("the write-ahead log keeps records for the next start, which needs this version: %s", error)
