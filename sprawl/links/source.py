@@ -48,6 +48,8 @@ R = TypeVar("R", bound=Response)
 T = TypeVar("T")
 ANY: Final = -1
 """Stands for any broker."""
+OPTIONAL: Final = "optional"
+"""Lane for requests that a managed service may answer by closing the connection."""
 _CONNECT_SECONDS: Final = 10.0
 _ANSWER_SECONDS: Final = 30.0
 _DESCRIBED_AT_ONCE: Final = 200
@@ -144,14 +146,14 @@ class SourceCluster:
         version = newest if version is None else min(version, newest)
         return await client.request(request, version, expect=expect, timeout=timeout)
 
-    async def read(self, request: Request, read: Callable[[R], T], broker: int = ANY) -> T:
+    async def read(self, request: Request, read: Callable[[R], T], broker: int = ANY, *, lane: str = "") -> T:
         """Returns what `read` makes of the answer. A thread parses the answer and calls `read`, because both take long
         for thousands of topics. Raises `ClientError`."""
-        return await self._parsed(request, *await self._unparsed(request, broker), read)
+        return await self._parsed(request, *await self._unparsed(request, broker, lane), read)
 
     async def news(self, subject: str, request: Request, read: Callable[[R], T]) -> T | None:
         """Does the same, but returns None if the answer about this `subject` is as before. Raises `ClientError`."""
-        body, version = await self._unparsed(request, ANY)
+        body, version = await self._unparsed(request, ANY, "")
         digest = blake2b(body, digest_size=16).digest()
         if self._known_answers.get(subject) == digest:
             return None
@@ -159,8 +161,8 @@ class SourceCluster:
         self._known_answers[subject] = digest
         return news
 
-    async def _unparsed(self, request: Request, broker: int) -> tuple[bytes, int]:
-        client = await self._client(broker, "")
+    async def _unparsed(self, request: Request, broker: int, lane: str) -> tuple[bytes, int]:
+        client = await self._client(broker, lane)
         version = client.version_for(type(request))
         return bytes(await client.request_bytes(request, version, _ANSWER_SECONDS)), version
 

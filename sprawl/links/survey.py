@@ -15,7 +15,7 @@ from sprawl.config.delays import DELIVER_TO
 from sprawl.links.changes import mirrors_of, promoted_topics, why_not_followed
 from sprawl.links.fetcher import whole_batches
 from sprawl.links.settings import FORWARD, LinkSettings
-from sprawl.links.source import SourceCluster, settings_requests
+from sprawl.links.source import OPTIONAL, SourceCluster, settings_requests
 from sprawl.links.topic_settings import SourceSettings, read_settings, why_unknown
 from sprawl.links.verify.findings import some_names
 from sprawl.links.watcher import check_source, source_topic, topics_to_follow
@@ -223,7 +223,7 @@ async def local_sizes(source: SourceCluster, brokers: list[int]) -> Mapping[str,
     largest: Counter[tuple[str, int]] = Counter()
     for broker in brokers:
         try:
-            answer = await source.read(DescribeLogDirsRequest(topics=None), _log_dirs, broker)
+            answer = await source.read(DescribeLogDirsRequest(topics=None), _log_dirs, broker, lane=OPTIONAL)
         except ClientError:
             return None  # managed services do not offer this request
         if answer.error_code or not answer.results:

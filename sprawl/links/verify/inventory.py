@@ -16,7 +16,7 @@ from sprawl.links.acl_follower import ALL_ACLS, read_acls
 from sprawl.links.changes import is_followed, linked_topic, mirrors_of, promoted_topics
 from sprawl.links.group_settings import read_group_settings
 from sprawl.links.settings import FORWARD
-from sprawl.links.source import SourceCluster, settings_requests
+from sprawl.links.source import OPTIONAL, SourceCluster, settings_requests
 from sprawl.links.source_groups import list_groups
 from sprawl.links.survey import all_topics, local_sizes
 from sprawl.links.topic_settings import SourceSettings, read_settings
@@ -25,7 +25,7 @@ from sprawl.links.verify.topics import PartitionBounds, TopicComparison, hidden_
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
 from sprawl.quorum.mirrors import MirrorState
 from sprawl.quorum.topic_changes import Ground
-from sprawl.routing.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, Place, offsets_of
+from sprawl.routing.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, Place, check, offsets_of
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -44,6 +44,7 @@ from sprawl_protocol.messages import (
 
 _FIRST_ANSWER_SECONDS: Final = 8.0
 _PART_SECONDS: Final = 12.0
+_OPTIONAL_SECONDS: Final = 2.8
 _PLACES_AT_ONCE: Final = 500
 _CATCH_UP_PAUSE: Final = 0.1
 _CATCH_UP_ATTEMPTS: Final = 15
@@ -99,6 +100,7 @@ class SourceInventory:
         }
         if not only:
             parts["topics that the link's user may not see"] = self._hidden(answer)
+            parts["excluded groups"] = self._excluded_groups()
             parts["clients"] = self._clients()
         for node in () if self._source.settings.paused else self._image.brokers.values():
             if not node.fenced:
@@ -242,41 +244,55 @@ class SourceInventory:
             if missing := wanted - set(self._image.security.acls.values()):
                 text = f"{len(missing)} of {some_names(sorted({entry.principal for entry in missing}))} are not here"
                 return [LinkFinding(FindingKind.ACLS_DIFFER, "ACLs", text, "the link copies them within ten seconds")]
-        if await self._source.version_of(DescribeAclsRequest) < 0:
-            return []
-        error, principals = await self._source.read(ALL_ACLS, _principals)
-        if error == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
-            return [_not_copied("ACLs", "those of the source, which the link's user may not see,", "`acl create`")]
-        others = sorted(principal for principal in principals if not settings.follows_acls(principal))
-        return [_not_copied("ACLs", f"those of {some_names(others)}", "acls.include")] if others else []
+        return []
+
+    async def _excluded_groups(self) -> list[LinkFinding]:
+        excluded = sorted(filter(self._source.settings.excludes_group, await list_groups(self._source)))
+        return [_not_copied("groups", f"the positions of {some_names(excluded)}", "groups.include")] if excluded else []
 
     async def _clients(self) -> list[LinkFinding]:
-        """Names what belongs to clients, and is never copied."""
-        source = self._source
+        """Names what belongs to clients, and is not copied. A source that does not tell it gets a note, too."""
         findings = []
-        if excluded := sorted(name for name in await list_groups(source) if source.settings.excludes_group(name)):
-            findings.append(_not_copied("groups", some_names(excluded), "groups.include and groups.exclude"))
-        if await source.version_of(DescribeUserScramCredentialsRequest) >= 0:
-            request = DescribeUserScramCredentialsRequest(users=None)
-            users = await source.ask(request, DescribeUserScramCredentialsResponse)
-            if unknown := sorted(
-                {user.user for user in users.results} - {name for name, _ in self._image.security.scram}
-            ):
-                findings.append(_not_copied("users", f"the passwords of {some_names(unknown)}", "`user create`"))
-        if await source.version_of(DescribeClientQuotasRequest) >= 0:
-            quotas = await source.ask(DescribeClientQuotasRequest(), DescribeClientQuotasResponse)
-            if quotas.error_code:
-                findings.append(_not_copied("quotas", "those of the source, which it does not tell,", "`quota alter`"))
-            elif quotas.entries:
-                findings.append(_not_copied("quotas", f"the {len(quotas.entries)} of the source", "`quota alter`"))
-        ids: list[str] = []
-        for broker in await source.brokers() if await source.version_of(ListTransactionsRequest) >= 0 else ():
-            ids += await source.read(ListTransactionsRequest(), _transactional_ids, broker)
-        if ids:
-            text = f"{some_names(sorted(ids))} cannot write to mirrors, and what they write here has no way back"
-            remedy = "stop them, promote their topics, and start them here"
-            findings.append(LinkFinding(FindingKind.NOTE, "transactional producers", text, remedy))
+        for subject, request, read in (
+            ("ACLs", DescribeAclsRequest, self._other_acls),
+            ("users", DescribeUserScramCredentialsRequest, self._users),
+            ("quotas", DescribeClientQuotasRequest, self._quotas),
+            ("transactional producers", ListTransactionsRequest, self._transactional_producers),
+        ):
+            try:
+                async with asyncio.timeout(_OPTIONAL_SECONDS):
+                    findings += await read() if await self._source.version_of(request) >= 0 else []
+            except (ApiError, ClientError, TimeoutError) as problem:
+                text = f"not copied, and the source does not list them ({str(problem) or 'no answer'})"
+                findings.append(LinkFinding(FindingKind.NOTE, subject, text, "compare them yourself"))
         return findings
+
+    async def _other_acls(self) -> list[LinkFinding]:
+        error, principals = await self._source.read(ALL_ACLS, _principals, lane=OPTIONAL)
+        check(0 if error == ErrorCode.SECURITY_DISABLED else error, "")
+        others = sorted(principal for principal in principals if not self._source.settings.follows_acls(principal))
+        return [_not_copied("ACLs", f"those of {some_names(others)}", "acls.include")] if others else []
+
+    async def _users(self) -> list[LinkFinding]:
+        request = DescribeUserScramCredentialsRequest(users=[])  # Kafka does not answer null if it refuses the request
+        answer = await self._source.ask(request, DescribeUserScramCredentialsResponse, lane=OPTIONAL)
+        check(answer.error_code, "")
+        unknown = sorted({user.user for user in answer.results} - {name for name, _ in self._image.security.scram})
+        return [_not_copied("users", f"the passwords of {some_names(unknown)}", "`user create`")] if unknown else []
+
+    async def _quotas(self) -> list[LinkFinding]:
+        answer = await self._source.ask(DescribeClientQuotasRequest(), DescribeClientQuotasResponse, lane=OPTIONAL)
+        check(answer.error_code, "")
+        count = len(answer.entries or ())
+        return [_not_copied("quotas", f"the source's quotas ({count})", "`quota alter`")] if count else []
+
+    async def _transactional_producers(self) -> list[LinkFinding]:
+        ids: list[str] = []
+        for broker in await self._source.brokers():
+            ids += await self._source.read(ListTransactionsRequest(), _transactional_ids, broker, lane=OPTIONAL)
+        text = f"{some_names(sorted(ids))} cannot write to mirrors, and what they write here has no way back"
+        remedy = "stop them, promote their topics, and start them here"
+        return [LinkFinding(FindingKind.NOTE, "transactional producers", text, remedy)] if ids else []
 
 
 def _names(topics: Sequence[MetadataResponseTopic]) -> set[str]:
