@@ -63,7 +63,8 @@ class AclFollower:
         """Raises `ApiError`, `ClientError`."""
         news = await self._source.news("acls", ALL_ACLS, partial(read_acls, self._source.settings.follows_acls))
         if news is not None:
-            self._wanted, self._done = news, None
+            self._wanted = news
+            self._done = None
         wanted = self._wanted
         settings = self._source.settings
         assert wanted is not None, "the first answer is news"

@@ -47,6 +47,7 @@ from sprawl.quorum.mirrors import EPOCHS, LinkedTopic, MirrorState
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.share.state_client import ShareStateClient
+from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)
@@ -129,7 +130,7 @@ class GroupFollower:
             await self._exchange_all()
         for followed in self._groups.values():
             if followed.failure is not None:
-                raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, str(followed.failure))
+                raise ClientError(str(followed.failure))
 
     async def verify(self) -> tuple[int, list[LinkFinding]]:
         """Exchanges the positions now, and then compares them. Returns the number of groups, and their findings.

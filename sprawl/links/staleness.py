@@ -14,7 +14,8 @@ async def why_stale(partition: Partition, records: memoryview, current_ms: int, 
     """Returns the reason why a mirror is stale once it has these records; empty if it is not.
 
     `current_ms`: the latest time at which this node saw that nothing was missing; 0 if it never did."""
-    log, config = partition.log, partition.config
+    log = partition.log
+    config = partition.config
     limit = now_ms - config.delete_retention_ms
     if not config.compacts or config.sprawl_link_stale or max(current_ms, config.sprawl_link_begun) >= limit:
         return ""

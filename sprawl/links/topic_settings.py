@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from sprawl.config.delays import DELIVER_TO
-from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
+from sprawl.config.topics import FOREVER, TOPIC_DEFINITIONS, TopicConfig
 from sprawl.quorum.config_descriptions import ConfigSource
 from sprawl.quorum.mirrors import FOLLOWED
 from sprawl.routing.topic_client import error_code
@@ -46,6 +46,8 @@ def read_settings(answer: DescribeConfigsResponse) -> dict[str, SourceSettings |
                 is_default = name not in settings or settings[name].origin == ConfigSource.DEFAULT
                 if name not in settings or (is_default and difference.origin != ConfigSource.DEFAULT):
                     settings[name] = difference
+        if "message.timestamp.type" in settings:  # a source without such limits, like Redpanda 24, takes any time
+            settings = dict.fromkeys(_TIMESTAMP_LIMITS, SourceSetting(str(FOREVER), ConfigSource.DEFAULT)) | settings
         resources[result.resource_name] = error_code(result.error_code) if result.error_code else settings
     return resources
 

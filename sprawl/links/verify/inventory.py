@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from sprawl.links.acl_follower import ALL_ACLS, read_acls
-from sprawl.links.changes import is_followed, linked_topic, mirrors_of, promoted_topics
+from sprawl.links.changes import is_followed, linked_topic
 from sprawl.links.group_settings import read_group_settings
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import OPTIONAL, SourceCluster, settings_requests
@@ -23,7 +23,6 @@ from sprawl.links.topic_settings import SourceSettings, read_settings
 from sprawl.links.verify.findings import FindingKind, LinkFinding, NodeFindings, RecordRange, Verification, some_names
 from sprawl.links.verify.topics import PartitionBounds, TopicComparison, hidden_topic, promoted_at
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
-from sprawl.quorum.mirrors import MirrorState
 from sprawl.quorum.topic_changes import Ground
 from sprawl.routing.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, Place, check, offsets_of
 from sprawl.runtime.turns import in_turns
@@ -67,10 +66,7 @@ class SourceInventory:
         self._nodes = nodes
         self._ask_node = ask_node
         self._comparison = TopicComparison(ground, link, source.settings)
-        self._result = Verification([], mirrors=sorted(mirrors_of(self._image, link)))
-        for name in promoted_topics(self._image, link):
-            if linked_topic(self._image, name).state is MirrorState.PROMOTED:
-                self._result.promoted.append(name)
+        self._result = Verification([])
         self.suspects: list[RecordRange] = []
         """Last records of the source that a forgotten producer may have written. Only their content tells."""
 
@@ -94,7 +90,7 @@ class SourceInventory:
         topics = [topic for topic in answer.topics if not topic.is_internal and (not only or topic.name in only)]
         parts = {
             "topics": self._topics(topics, answer, only),
-            "records": self._bounds([topic for topic in topics if self._comparison.is_linked(topic)]),
+            "records": self._bounds(topics),
             "settings of groups": self._group_settings(),
             "ACLs": self._acls(),
         }
@@ -162,19 +158,23 @@ class SourceInventory:
     # -- records ----------------------------------------------------------------------------------------------------
 
     async def _bounds(self, topics: Sequence[MetadataResponseTopic]) -> list[LinkFinding]:
-        self._result.topics = len(topics)
         there: dict[Place, Leader] = {}
         here: dict[Place, Leader] = {}
+        mirrors: set[str] = set()
         async for topic in in_turns(topics):
+            if not self._comparison.is_linked(topic):
+                continue
+            self._result.topics += 1
             own = self._image.topics[topic.name or ""]
+            if linked_topic(self._image, own.name).is_mirror:
+                mirrors.add(own.name)
             for partition in topic.partitions:
                 if partition.partition_index < len(own.partitions):
                     place = own.name, partition.partition_index
                     there[place] = Leader(partition.leader_id)
                     here[place] = Leader(own.partitions[partition.partition_index].leader)
-        mirrors = {place for place in there if linked_topic(self._image, place[0]).is_mirror}
         source_ends = await _offsets(self._source, there, LATEST)
-        ends = await _ends(self._nodes, here, {place: end for place, end in source_ends.items() if place in mirrors})
+        ends = await _ends(self._nodes, here, {place: end for place, end in source_ends.items() if place[0] in mirrors})
         starts = await _offsets(self._nodes, here, EARLIEST)
         forwards = self._source.settings.writes == FORWARD
         written_back = await _ends(self._source, there, ends if forwards else {})

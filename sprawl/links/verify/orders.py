@@ -54,6 +54,7 @@ class VerifyOrders:
                 return msgspec.to_builtins(await self._verifier.recent(parse(fields, _Verify).link_name))
             case "compare":
                 order = parse(fields, _Compare)
+                self._check_topics(order.link_name, [offsets.topic for offsets in order.ranges])
                 return msgspec.to_builtins(await self._verifier.compare(order.link_name, order.ranges))
             case "gap":
                 gap = parse(fields.get("gap"), MirrorGap)
@@ -62,13 +63,17 @@ class VerifyOrders:
             case _:
                 return await self._verify(requester, parse(fields, _Verify))
 
-    async def _verify(self, requester: Requester, order: _Verify) -> Any:
-        name = order.link_name
+    def _check_topics(self, name: str, topics: Sequence[str]) -> None:
+        """Raises `ApiError`."""
         image = self._controller.ground().image
         link_settings(image, name)
-        if others := [topic for topic in order.topics if _link_of(image, topic) != name]:
+        if others := [topic for topic in topics if _link_of(image, topic) != name]:
             why = f"The topic {others[0]!r} does not belong to the link {name!r}."
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, why)
+
+    async def _verify(self, requester: Requester, order: _Verify) -> Any:
+        name = order.link_name
+        self._check_topics(name, order.topics)
         if order.accept_gaps:
             await self._controller.commit(lambda ground: forget_gaps(ground.image, name, order.topics or None))
             self._audit(requester, "links-changed", [f"{name}: accept gaps {','.join(order.topics)}".strip()])

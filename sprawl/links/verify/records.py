@@ -26,7 +26,7 @@ from sprawl.quorum.topic_changes import Ground
 from sprawl.routing.topic_client import EARLIEST, BrokerRequests, Leader, Place, check, fetch_of, offsets_of
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
-from sprawl_protocol.batches import BatchHeader, check_crc, headers
+from sprawl_protocol.batches import BatchHeader, check_crc, headers, read_header
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import Record, records_of
 
@@ -67,6 +67,12 @@ def compare_batches(there: bytes, here: bytes, start: int, end: int, *, compacte
         elif not compacted:
             return ComparedRecords(offset, equal, "is only here" if offset in our_records else "is only at the source")
     return ComparedRecords(end, equal)
+
+
+def _left_out(here: bytes) -> int:
+    """Returns the end of the empty batch with which a diskless mirror leaves out the records before `start`."""
+    first = read_header(here) if here else None
+    return first.next_offset if first is not None and first.base_offset == first.record_count == 0 else 0
 
 
 def _batches(records: bytes, start: int) -> list[tuple[int, BatchHeader]]:
@@ -169,6 +175,8 @@ class RecordComparison:
             check(fetched[place].error_code, "the source refuses" if cluster is self.source else "its leader refuses")
             answers.append(bytes(fetched[place].records or b""))
         there, here = answers
+        if self.source.settings.start_ms is not None and (skipped := _left_out(here)) > wanted.start:
+            return skipped
         await sleep(rate.spend(len(there), self.clock.monotonic()))
         compacted = TopicConfig.accepted(image.config(ConfigKind.TOPIC, topic.name), self.ground.broker).compacts
         compared = await self.source.in_thread(

@@ -257,7 +257,7 @@ def way_back_findings(written_back: Sequence[Mapping[str, Any]]) -> list[LinkFin
             FindingKind.WAY_BACK_BEHIND if partition["left_behind"] is None else FindingKind.RECORDS_ONLY_AT_SOURCE,
             f"topic {partition['topic']}",
             f"partition {partition['partition']} has no way back: {partition['stopped']}",
-            "let no client go back, because it would not find the newer records"
+            "let no client go back; `--set writes=refuse` ends the way back for all topics"
             if partition["left_behind"] is None
             else "`link describe` shows the command that copies these records",
             (partition["topic"],),

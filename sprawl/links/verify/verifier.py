@@ -9,14 +9,14 @@ import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from sprawl.links.changes import link_settings, mirrors_of, promoted_topics
-from sprawl.links.facts import gaps_of
+from sprawl.links.changes import link_settings, linked_topic, mirrors_of, promoted_topics
+from sprawl.links.facts import MirrorGap, gaps_of
 from sprawl.links.secrets import LinkSecrets
 from sprawl.links.settings import LinkSettings
 from sprawl.links.source import SourceCluster
@@ -24,13 +24,14 @@ from sprawl.links.verify.findings import FindingKind, LinkFinding, NodeFindings,
 from sprawl.links.verify.inventory import SourceInventory
 from sprawl.links.verify.records import RecordComparison
 from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import ConfigKind
+from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.quorum.mirrors import MirrorState
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.routing.topic_client import BrokerRequests
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger(__name__)
 
@@ -40,6 +41,8 @@ _RECENT: Final = 2.0
 """Age up to which an inventory answers `link describe`."""
 _REST_FACTOR: Final = 20
 """Both times grow to this multiple of an inventory's duration, because a source may have thousands of topics."""
+_MANY: Final = 100
+"""Number of topics and groups from which they grow. An inventory of a few is slow only if the source is."""
 _LONGEST_REST: Final = 300.0
 _DESCRIBE_SECONDS: Final = 3.0
 _RECORD_SECONDS: Final = 4.0
@@ -47,11 +50,29 @@ _CONFIRMED_SECONDS: Final = 15.0
 """Time after which a finding alerts. The link removes a shorter difference by itself."""
 
 
+@dataclass(frozen=True, slots=True)
+class _LinkState:
+    """The facts that an operator's steps change."""
+
+    settings: Mapping[str, str]
+    mirrors: Mapping[str, str]
+    promoted: list[str]
+    gaps: list[MirrorGap]
+
+    @classmethod
+    def of(cls, image: MetadataImage, link: str) -> _LinkState:
+        """Raises `ApiError` if there is no such link."""
+        promoted = [
+            name for name in promoted_topics(image, link) if linked_topic(image, name).state is MirrorState.PROMOTED
+        ]
+        return cls(link_settings(image, link), mirrors_of(image, link), promoted, gaps_of(image, link))
+
+
 @dataclass(slots=True)
 class _VerifiedLink:
     latest: Verification | None = None
-    state: object = None
-    """The link's settings and topics when the latest inventory began."""
+    state: _LinkState | None = None
+    """The state in which the latest inventory began."""
     ended_at: float = 0.0
     rest: float = 0.0
     first_seen: dict[tuple[FindingKind, str], float] = field(default_factory=dict)
@@ -111,7 +132,7 @@ class LinkVerifier:
 
     async def recent(self, name: str) -> Verification | None:
         """Returns a recent inventory, or None if none is ready in time. Raises `ApiError`."""
-        state = self._state(name)
+        state = await self._state(name)
         link = self._links[name]
         if link.state != state or self._runtime.clock.monotonic() - link.ended_at > max(_RECENT, link.rest / 4):
             await asyncio.wait([self._begin(name)], timeout=_DESCRIBE_SECONDS)
@@ -137,12 +158,14 @@ class LinkVerifier:
         `last_records` also compares the last batch of each partition, as far as a few seconds allow."""
         clock = self._runtime.clock
         began = clock.monotonic()
-        state = self._state(name)
+        state = await self._state(name)
         link = self._links[name]
         async with self._source(name) as source:
             ground = self._controller.ground()
             inventory = SourceInventory(ground, name, source, self._nodes, partial(self._ask_node, name))
             result = await inventory.take(only)
+            result.mirrors = sorted(state.mirrors)
+            result.promoted = state.promoted
             last = [RecordRange(at.topic, at.partition, at.end - 1, at.end) for at in result.unread if last_records]
             places = {(at.topic, at.partition): at for at in result.unread}
             again = [at for at in link.differing if _is_within(at, places.get((at.topic, at.partition)))]
@@ -152,18 +175,15 @@ class LinkVerifier:
             link.latest = result
             link.state = state
             link.ended_at = clock.monotonic()
-            link.rest = min(_REST_FACTOR * (link.ended_at - began), _LONGEST_REST) if result.topics > 100 else 0.0
+            is_large = result.topics + result.groups >= _MANY
+            link.rest = min(_REST_FACTOR * (link.ended_at - began), _LONGEST_REST) if is_large else 0.0
             keys = [(finding.kind, finding.subject) for finding in result.findings]
             link.first_seen = {key: link.first_seen.get(key, link.ended_at) for key in keys}
         return result
 
     async def compare(self, name: str, ranges: Sequence[RecordRange]) -> Verification:
         """Compares records for a few seconds. The result has the rest as `unread`. Raises `ApiError`."""
-        own = {*mirrors_of(self._quorum.image, name), *promoted_topics(self._quorum.image, name)}
         async with self._source(name) as source:
-            if others := sorted({at.topic for at in ranges} - own):
-                why = f"The topic {others[0]!r} does not belong to the link {name!r}."
-                raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, why)
             return await self._compare(name, source, ranges)
 
     async def _compare(self, name: str, source: SourceCluster, ranges: Sequence[RecordRange]) -> Verification:
@@ -188,10 +208,9 @@ class LinkVerifier:
         finally:
             await source.close()
 
-    def _state(self, name: str) -> object:
-        """Returns what an operator's steps change. Raises `ApiError` if there is no such link."""
-        image = self._quorum.image
-        return link_settings(image, name), mirrors_of(image, name), promoted_topics(image, name), gaps_of(image, name)
+    async def _state(self, name: str) -> _LinkState:
+        """Raises `ApiError`."""
+        return await self._runtime.in_thread(partial(_LinkState.of, self._quorum.image, name))
 
 
 def _is_within(record: RecordRange, whole: RecordRange | None) -> bool:

@@ -1,0 +1,110 @@
+"""Consumers of other kinds move from Apache Kafka to Sprawl, and back."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+
+import pytest
+from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
+
+from compat_tests.admin.test_import import PATIENCE
+from compat_tests.admin.test_link import until
+from compat_tests.admin.test_link_redpanda import admin
+from compat_tests.brokers import is_kafka
+from compat_tests.conftest import StartBroker
+from tools.bench.kafka_dist import KafkaServer
+
+pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")
+
+
+def produce(bootstrap: str, topic: str, numbers: range) -> None:
+    producer = Producer({"bootstrap.servers": bootstrap})
+    for number in numbers:
+        producer.produce(topic, b"%d" % number)
+    assert producer.flush(60) == 0
+
+
+def follow(kafka: KafkaServer, start_broker: StartBroker, *topics: str) -> str:
+    """Creates the topics at Kafka. Returns the address of a broker that follows them, and groups with their prefix."""
+    client = AdminClient({"bootstrap.servers": kafka.bootstrap})
+    for created in client.create_topics([NewTopic(topic, 1, 1) for topic in topics]).values():
+        created.result(60)
+    here = start_broker({}).bootstrap
+    settings = f"--set writes=forward --set groups.include={topics[0]}.*"
+    admin(here, f"link create old --from {kafka.bootstrap} --topics {','.join(topics)} {settings} --yes")
+    return here
+
+
+def verified(here: str) -> Callable[[], bool]:
+    """A verification also exchanges the positions of groups."""
+    return lambda: admin(here, "link verify old --quick", None).exit_code == 0
+
+
+def test_a_share_group_gets_its_waiting_jobs_on_either_side(kafka: KafkaServer, start_broker: StartBroker) -> None:
+    def work(bootstrap: str, last: int) -> list[int]:
+        done: list[int] = []
+        with ShareConsumer({"bootstrap.servers": bootstrap, "group.id": "jobs-workers"}) as worker:
+            worker.subscribe(["jobs"])
+            until(lambda: done.extend(int(job.value()) for job in worker.poll(0.5)) or last in done)
+            worker.commit_sync()
+        return sorted(done)
+
+    here = follow(kafka, start_broker, "jobs")
+    reset = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
+    group = ConfigResource(ResourceType.GROUP, "jobs-workers", incremental_configs=[reset])
+    client = AdminClient({"bootstrap.servers": kafka.bootstrap})
+    client.incremental_alter_configs([group])[group].result(60)
+    produce(kafka.bootstrap, "jobs", range(100))
+    assert work(kafka.bootstrap, 99) == list(range(100))
+    until(lambda: verified(here)() and '"lag": 0' in admin(here, "share describe jobs-workers", None).output)
+    assert "earliest" in admin(here, "config describe group jobs-workers").output
+    produce(kafka.bootstrap, "jobs", range(100, 600))
+    until(verified(here))
+    assert work(here, 599) == list(range(100, 600))
+    until(lambda: '"lag": 0' in admin(kafka.bootstrap, "share describe jobs-workers").output)
+    produce(here, "jobs", range(600, 650))
+    assert work(kafka.bootstrap, 649) == list(range(600, 650))
+
+
+def test_an_exactly_once_application_skips_no_input_when_it_goes_back(
+    kafka: KafkaServer, start_broker: StartBroker
+) -> None:
+    def copy_up_to(bootstrap: str, last: int) -> list[int]:
+        """Returns the input that it has processed."""
+        consumer = Consumer(
+            {
+                "bootstrap.servers": bootstrap,
+                "group.id": "once-app",
+                "enable.auto.commit": False,
+                "auto.offset.reset": "earliest",
+            }
+        )
+        consumer.subscribe(["once"])
+        numbers: list[int] = []
+        while last not in numbers:
+            numbers.append(int(consumer.poll(PATIENCE).value()))
+        producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": "once-app"})
+        producer.init_transactions(60)
+        producer.begin_transaction()
+        for number in numbers:
+            producer.produce("once-out", b"%d" % number)
+        producer.send_offsets_to_transaction([TopicPartition("once", 0, last + 1)], consumer.consumer_group_metadata())
+        producer.commit_transaction(60)
+        consumer.close()
+        return numbers
+
+    def kinds() -> set[str]:
+        return {finding["kind"] for finding in json.loads(admin(here, "link verify old", None).stdout)["findings"]}
+
+    here = follow(kafka, start_broker, "once", "once-out")
+    produce(kafka.bootstrap, "once", range(100))
+    assert copy_up_to(kafka.bootstrap, 99) == list(range(100))
+    until(verified(here))
+    until(lambda: admin(here, "link promote old --all --quiet 0 --yes", None).exit_code == 0)
+    produce(here, "once", range(100, 200))
+    assert copy_up_to(here, 199) == list(range(100, 200))
+    for _ in range(2):  # an offset would go back at the second exchange
+        until(lambda: {"group-in-transactions", "way-back-behind"} <= kinds())
+    assert copy_up_to(kafka.bootstrap, 199) == list(range(100, 200)), "Kafka does not have their output"
