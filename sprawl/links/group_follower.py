@@ -279,6 +279,7 @@ class GroupFollower:
         taken = {at: positions[at] for at, error in results.items() if not error}
         followed.at_source = {**(followed.at_source or {}), **taken}
         followed.latest = {**followed.latest, **taken}
+        followed.changed_at = None if taken else followed.changed_at  # it reads here by now
         refused = {at: error for at, error in results.items() if error and error not in _HAS_MEMBERS}
         error = next(iter(refused.values()), None)
         if error is None:

@@ -184,6 +184,18 @@ def test_a_forgotten_producer_is_found_also_if_this_cluster_has_more_records() -
     tell(story)
 
 
+def test_a_mirror_with_a_late_start_has_a_note() -> None:
+    async def story(pair: Pair) -> None:
+        await pair.write(pair.at_source, 5)
+        await asyncio.sleep(1)
+        await pair.follow(start="latest")
+        await pair.until((5, await pair.write(pair.at_source)))
+        (note,) = (await verify(pair)).findings
+        assert (note.kind, note.text[:20]) == (FindingKind.NOTE, "the oldest 5 records")
+
+    tell(story)
+
+
 def test_offsets_keep_their_side_through_a_restart() -> None:
     async def story(pair: Pair) -> None:
         for name in ("flink", "reset"):

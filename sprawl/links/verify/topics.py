@@ -252,19 +252,21 @@ def hidden_topic(name: str) -> LinkFinding:
 
 def way_back_findings(written_back: Sequence[Mapping[str, Any]]) -> list[LinkFinding]:
     """Names the partitions that are no longer written back. `written_back`: as `LinkService.progress` has it."""
-    return [
-        LinkFinding(
-            FindingKind.WAY_BACK_BEHIND if partition["left_behind"] is None else FindingKind.RECORDS_ONLY_AT_SOURCE,
-            f"topic {partition['topic']}",
-            f"partition {partition['partition']} has no way back: {partition['stopped']}",
-            "let no client go back; `--set writes=refuse` ends the way back for all topics"
-            if partition["left_behind"] is None
-            else "`link describe` shows the command that copies these records",
-            (partition["topic"],),
-        )
-        for partition in written_back
-        if partition["stopped"]
-    ]
+    stopped = defaultdict[tuple[str, bool], list[Mapping[str, Any]]](list)
+    for partition in written_back:
+        if partition["stopped"]:
+            stopped[partition["topic"], partition["left_behind"] is not None].append(partition)
+    findings = []
+    for (topic, has_other_records), partitions in stopped.items():
+        indexes = some_names([str(partition["partition"]) for partition in partitions])
+        text = f"partition {indexes} has no way back: {partitions[0]['stopped']}"
+        if has_other_records:
+            remedy = "`link describe` shows the command that copies these records"
+            findings.append(_finding(FindingKind.RECORDS_ONLY_AT_SOURCE, topic, text, remedy))
+        else:
+            remedy = "if no topic needs one, use `link alter --set writes=refuse`"
+            findings.append(_finding(FindingKind.WAY_BACK_BEHIND, topic, text, remedy))
+    return findings
 
 
 def promoted_at(image: MetadataImage, topic: str, partition: int) -> int | None:
