@@ -52,16 +52,17 @@ def test_a_share_group_gets_its_waiting_jobs_on_either_side(kafka: KafkaServer, 
         return sorted(done)
 
     here = follow(kafka, start_broker, "jobs")
+    admin(here, "link pause old")
     reset = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
     group = ConfigResource(ResourceType.GROUP, "jobs-workers", incremental_configs=[reset])
     client = AdminClient({"bootstrap.servers": kafka.bootstrap})
     client.incremental_alter_configs([group])[group].result(60)
     produce(kafka.bootstrap, "jobs", range(100))
     assert work(kafka.bootstrap, 99) == list(range(100))
-    until(lambda: verified(here)() and '"lag": 0' in admin(here, "share describe jobs-workers", None).output)
-    assert "earliest" in admin(here, "config describe group jobs-workers").output
     produce(kafka.bootstrap, "jobs", range(100, 600))
+    admin(here, "link resume old")
     until(verified(here))
+    assert "earliest" in admin(here, "config describe group jobs-workers").output
     assert work(here, 599) == list(range(100, 600))
     until(lambda: '"lag": 0' in admin(kafka.bootstrap, "share describe jobs-workers").output)
     produce(here, "jobs", range(600, 650))

@@ -23,20 +23,24 @@ from sprawl.links.group_offsets import (
     Ends,
     GroupHere,
     SourceOffsets,
+    first_unfinished,
     offsets_seen,
     offsets_to_copy,
     offsets_to_send,
     share_start,
+    without_setbacks,
 )
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster, keep_looking
 from sprawl.links.source_groups import (
     SHARE,
     SourceGroup,
+    SourcePosition,
     SourcePositions,
     coordinator_of,
     list_groups,
     read_positions,
+    read_record_states,
     write_positions,
 )
 from sprawl.links.verify.findings import FindingKind, LinkFinding
@@ -46,6 +50,7 @@ from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import EPOCHS, LinkedTopic, MirrorState
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
+from sprawl.share.partition_state import SharePartitionKey
 from sprawl.share.state_client import ShareStateClient
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -98,6 +103,8 @@ class _FollowedGroup:
     """Time at which the group itself last changed a position at the source."""
     share_starts: dict[TopicNamePartition, tuple[int, int]] = field(default_factory=dict)
     """The start offsets that the source told, each with the result of `share_start`."""
+    share_moved: set[TopicNamePartition] = field(default_factory=set)
+    """Partitions whose start offset has changed at the source since the last exchange."""
     share_copies: dict[TopicNamePartition, int] = field(default_factory=dict)
     """The start offsets that the link has set here."""
     failure: LinkFinding | None = None
@@ -116,6 +123,8 @@ class GroupFollower:
         """Groups whose positions in the present look are out of date, because a member has joined meanwhile."""
         self._written: Ends | None = None
         """Ends of the records that were written back; None: not asked for in this look."""
+        self._reads_states = True
+        """False once the source has refused to tell the states of a share group's records."""
         self._looking = asyncio.Lock()
         self.problem = ""
         """Reason why the latest look failed."""
@@ -257,14 +266,18 @@ class GroupFollower:
         sends = sends and self._source.settings.writes == FORWARD
         if not sends and self._members_here(name):
             followed.at_source = at_source
+            followed.share_moved.clear()
             return None
         own = await self._positions_here(followed)
         ends = followed.ends = await self._ends({*at_source, *own})
         own = await self._positions_here(followed)  # a client may have committed meanwhile
         here = self._group_here(followed, own)
         copied = offsets_to_copy(at_source, before, here, ends)
+        if followed.group.kind == SHARE:
+            copied = without_setbacks(copied, own, followed.share_moved)
         if copied:
             await self._commit_here(followed, copied)
+        followed.share_moved.clear()
         followed.at_source = at_source if here.members else offsets_seen(at_source, before, ends)
         here_before = followed.here
         back = offsets_to_send(at_source, before, own | copied, here_before, ends) if sends else {}
@@ -327,20 +340,40 @@ class GroupFollower:
         async for followed in in_turns(groups):
             answer = answers.get(followed.group.name, ErrorCode.COORDINATOR_NOT_AVAILABLE)
             if not isinstance(answer, ErrorCode) and followed.group.kind == SHARE:
-                answer = self._finished(followed, answer, ends)
+                answer = await self._finished(followed, answer, ends, exactly=stable or not followed.group.has_members)
             positions[followed.group.name] = answer if isinstance(answer, ErrorCode) else self._as_here(answer)
         return positions
 
-    def _finished(self, followed: _FollowedGroup, starts: SourcePositions, ends: Ends) -> SourcePositions:
+    async def _finished(
+        self, followed: _FollowedGroup, starts: SourcePositions, ends: Ends, *, exactly: bool
+    ) -> SourcePositions:
         """Moves the start offsets of a share group behind the records that it has surely finished."""
         finished = {}
         for at, position in starts.items():
             start, earlier = followed.share_starts.get(at, (-1, -1))
             end = ends.get((at.topic, at.partition), -1)
             offset = share_start(position.offset, position.lag, end, earlier if start == position.offset else None)
+            if exactly and 0 < position.lag < end - offset:
+                offset = max(offset, await self._first_unfinished(followed.group.name, at, position))
             followed.share_starts[at] = position.offset, offset
-            finished[at] = position._replace(offset=offset)
+            if start not in (-1, position.offset):
+                followed.share_moved.add(at)
+            finished[at] = SourcePosition(offset)
         return finished
+
+    async def _first_unfinished(self, group: str, at: TopicNamePartition, position: SourcePosition) -> int:
+        """Returns the start offset if the source tells no more. The group then gets some records again."""
+        topic = self._services.image().topics.get(at.topic)
+        if topic is None or position.leader_epoch < 0 or not self._reads_states:
+            return position.offset
+        try:
+            key = SharePartitionKey(group, topic.id, at.partition)
+            return first_unfinished(position.offset, await read_record_states(self._source, key, position.leader_epoch))
+        except (ApiError, ClientError) as problem:
+            log.debug("share group %s may get its last records of %s again: %s", group, at.topic, problem)
+            if isinstance(problem, ApiError) and problem.code is ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+                self._reads_states = False
+            return position.offset
 
     def _as_here(self, positions: SourcePositions) -> SourceOffsets:
         image = self._services.image()
@@ -384,21 +417,22 @@ class GroupFollower:
         topics = image.topics_by_id
         stored = self._services.coordinator.share_group(name).state.states.initialized
         linked = [key for key in stored if key[0] in topics and self._has(image, topics[key[0]].name)]
+        states = self._services.share_states
         positions = {}
-        for (topic_id, index), state in (await self._services.share_states.summaries(name, linked)).items():
+        for (topic_id, index), state in (await states.summaries(name, linked)).items():
             if isinstance(state, ApiError):
                 raise state
             at = TopicNamePartition(topics[topic_id].name, index)
-            if (
-                followed.at_source is None
-                and at in followed.latest
-                and state.start_offset <= followed.latest[at].offset
-            ):
-                followed.share_copies[at] = state.start_offset
-            origin = OffsetOrigin.LINK if followed.share_copies.get(at) == state.start_offset else OffsetOrigin.CLIENT
-            if state.start_offset >= 0:
+            start = state.start_offset
+            if state.finished_records > 0:
+                key = SharePartitionKey(name, topic_id, index)
+                start = first_unfinished(start, (await states.read(key, state.leader_epoch)).batches)
+            if followed.at_source is None and at in followed.latest and start <= followed.latest[at].offset:
+                followed.share_copies[at] = start
+            origin = OffsetOrigin.LINK if followed.share_copies.get(at) == start else OffsetOrigin.CLIENT
+            if start >= 0:
                 now_ms = self._services.clock.agreed_ms()
-                positions[at] = CommittedOffset(state.start_offset, -1, "", now_ms, topic_id=topic_id, origin=origin)
+                positions[at] = CommittedOffset(start, -1, "", now_ms, topic_id=topic_id, origin=origin)
         return positions
 
     def _group_here(self, followed: _FollowedGroup, own: SourceOffsets) -> GroupHere:

@@ -7,11 +7,12 @@ here. So a group may change sides in both directions, and offsets that were set 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
+from sprawl.share.record_states import RecordStateBatch
 
 _RENEWED_MS: Final = 86_400_000
 """Age at which an unchanged offset is written again. It would expire here otherwise, also if the group is active at the
@@ -107,6 +108,28 @@ def share_start(start: int, lag: int, end: int, earlier: int | None) -> int:
         return max(start, end)
     still_finished = earlier is not None and 0 < lag <= end - earlier
     return earlier if earlier is not None and still_finished else start
+
+
+def without_setbacks(
+    copied: SourceOffsets, here: SourceOffsets, moved: Container[TopicNamePartition]
+) -> dict[TopicNamePartition, CommittedOffset]:
+    """Keeps the progress of a share group here, unless its start offset has `moved` at the source.
+
+    The result of `share_start` also changes when the link learns more, or less, about the same start offset."""
+    return {
+        at: wanted
+        for at, wanted in copied.items()
+        if at in moved or at not in here or here[at].origin is OffsetOrigin.LINK or here[at].offset < wanted.offset
+    }
+
+
+def first_unfinished(start: int, batches: Iterable[RecordStateBatch]) -> int:
+    """Returns the offset of the first record that a share group has not finished."""
+    for batch in sorted(batches):
+        if batch.first > start or (batch.end > start and not batch.state.is_final):
+            break
+        start = max(start, batch.end)
+    return start
 
 
 def _end_at(ends: Ends, at: TopicNamePartition) -> int:

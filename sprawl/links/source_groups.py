@@ -10,10 +10,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
-from sprawl.links.source import SourceCluster
+from sprawl.links.source import OPTIONAL, SourceCluster
 from sprawl.routing.topic_client import check, error_code
-from sprawl_protocol.errors import ErrorCode
+from sprawl.share.partition_state import SharePartitionKey, batches_of
+from sprawl.share.record_states import RecordStateBatch
+from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsRequestPartition,
@@ -36,6 +39,10 @@ from sprawl_protocol.messages import (
     OffsetFetchResponse,
     OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
+    ReadShareGroupStateRequest,
+    ReadShareGroupStateResponse,
+    ReadStateData,
+    ReadStatePartition,
 )
 
 SHARE: Final = "share"
@@ -171,8 +178,28 @@ def _starts_in(group: DescribeShareGroupOffsetsResponseGroup) -> SourcePositions
                 return error_code(partition.error_code)
             if not partition.error_code and partition.start_offset >= 0:
                 at = TopicNamePartition(topic.topic_name, partition.partition_index)
-                positions[at] = SourcePosition(partition.start_offset, lag=partition.lag)
+                positions[at] = SourcePosition(partition.start_offset, partition.leader_epoch, lag=partition.lag)
     return positions
+
+
+async def read_record_states(
+    source: SourceCluster, key: SharePartitionKey, leader_epoch: int
+) -> tuple[RecordStateBatch, ...]:
+    """Returns the states of a share group's records. Needs CLUSTER_ACTION. Raises `ApiError`, `ClientError`.
+
+    Brokers ask this of each other. With the leader epoch that the source has told, it changes nothing there."""
+    if await source.version_of(ReadShareGroupStateRequest) < 0:
+        raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "the source does not tell the states of records")
+    finding = FindCoordinatorRequest(key_type=CoordinatorKind.SHARE, coordinator_keys=[str(key)])
+    (coordinator,) = (await source.ask(finding, FindCoordinatorResponse, lane=OPTIONAL)).coordinators
+    check(coordinator.error_code, "the source does not tell its share coordinator")
+    partition = ReadStatePartition(partition=key.partition, leader_epoch=leader_epoch)
+    topic = ReadStateData(topic_id=key.topic_id, partitions=[partition])
+    request = ReadShareGroupStateRequest(group_id=key.group_id, topics=[topic])
+    answer = await source.ask(request, ReadShareGroupStateResponse, coordinator.node_id, lane=OPTIONAL)
+    states = [state for result in answer.results for state in result.partitions]
+    check(states[0].error_code if states else ErrorCode.UNKNOWN_SERVER_ERROR, "the source does not tell the states")
+    return batches_of(states[0].state_batches)
 
 
 async def write_positions(

@@ -5,7 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
-from sprawl.links.group_offsets import GroupHere, offsets_seen, offsets_to_copy, offsets_to_send, share_start
+from sprawl.links.group_offsets import (
+    GroupHere,
+    first_unfinished,
+    offsets_seen,
+    offsets_to_copy,
+    offsets_to_send,
+    share_start,
+    without_setbacks,
+)
+from sprawl.share.record_states import RecordState, RecordStateBatch
 
 AT = TopicNamePartition("orders", 0)
 DAY_MS = 86_400_000
@@ -76,6 +85,20 @@ def test_a_consumer_without_a_membership_keeps_its_progress_here() -> None:
 
 def test_a_group_that_was_reset_at_the_source_during_a_restart_is_reset_here() -> None:
     assert copied(10, None, here(70)) == 10
+
+
+def test_finished_records_count_only_up_to_the_first_unfinished_one() -> None:
+    def batch(first: int, end: int, state: RecordState = RecordState.ACKNOWLEDGED) -> RecordStateBatch:
+        return RecordStateBatch(first, end, state, 1)
+
+    assert first_unfinished(10, [batch(5, 20), batch(20, 30, RecordState.ARCHIVED), batch(31, 40)]) == 30
+    assert first_unfinished(10, [batch(10, 11, RecordState.AVAILABLE), batch(11, 40)]) == 10
+
+
+def test_only_a_change_at_the_source_sets_a_share_group_back_that_has_read_here() -> None:
+    wanted = {AT: committed(20)}
+    assert not without_setbacks(wanted, {AT: committed(70)}, set())
+    assert without_setbacks(wanted, {AT: committed(70)}, {AT}) == wanted
 
 
 def test_offsets_of_transactions_do_not_go_back() -> None:
