@@ -58,6 +58,15 @@ _SHARES: Final = {**_TRANSACTIONS, "transactional": 0, "shared": 1, "partitions"
 _SCHEMAS: Final = {**_TRANSACTIONS, "transactional": 0, "schemas": True}
 _DELAYS: Final = {**_TRANSACTIONS, "transactional": 0, "delayed": 1}
 _COPIER: Final = "sprawl.delays.copy_producer:CopyProducer"
+_SLOW_COPIER: Final = Mutant(
+    "",
+    f"{_COPIER}.commit",
+    "await self._retrying(self._end)",
+    "from asyncio import shield\n"
+    "    async def late(): await sleep(3); await self._retrying(self._end)\n"
+    "    await shield(late())",
+)
+"""A copier's commit is long on its way, so that it often arrives after a new leader has begun."""
 _MANY_PROPOSALS: Final = {**_TRANSACTIONS, "transactional": 0, "fleeting": 1}
 """Topics come and go, so that the quorum's leader always has something to commit, also while it is cut off."""
 _OF_COORDINATORS: Final = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.RESET)
@@ -157,7 +166,7 @@ MUTANTS: Final = (
         "{source.id}-{partition}-{dependencies.quorum.node_id}",
         kinds=(FaultKind.PAUSE,),
         world=_DELAYS,
-        also=Mutant("", f"{_COPIER}._progress", "require_stable=True", "require_stable=False"),
+        also=Mutant("", f"{_COPIER}._progress", "require_stable=True", "require_stable=False", also=_SLOW_COPIER),
     ),
     # -- the high watermark
     Mutant(
