@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import urllib.request
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -17,6 +19,7 @@ from sprawl.api.declarations import Caller
 from sprawl.quorum.topic_policy import check_validation
 from sprawl.registry.service import OwnRegistry
 from sprawl.security.access import ANONYMOUS
+from sprawl.testing import Cluster
 from sprawl.wire.dispatch import RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.compression import Codec
@@ -202,6 +205,20 @@ async def test_known_ids_pass_while_the_registry_is_down(tmp_path: Path, monkeyp
         await shop.registry("DELETE", "/subjects/orders-value")
         await shop.refresh()
         assert "deleted" in await shop.refusal(framed(own))
+
+
+async def test_another_registry_can_have_the_subjects(tmp_path: Path, sprawl_cluster: Cluster) -> None:
+    url = sprawl_cluster.schema_registry_url
+    request = urllib.request.Request(
+        f"{url}/subjects/orders-value/versions",
+        json.dumps({"schema": AVRO}).encode(),
+        {"Content-Type": "application/json"},
+    )
+    own = json.loads(await asyncio.to_thread(lambda: urllib.request.urlopen(request).read()))["id"]
+    async with asked(tmp_path, sprawl_schema_registry_url=url) as api:
+        assert (await api.ask("POST", "/v1/topics", {"name": "orders", "configs": CONTENT}))[0] == 201
+        assert not await Shop(api).refusal(framed(own))
+        assert "has no schema" in await Shop(api).refusal(framed(own + 1))
 
 
 async def test_a_delay_topic_refuses_what_its_target_would(tmp_path: Path) -> None:
