@@ -15,8 +15,11 @@ def test_nothing_grows_but_the_records() -> None:
     assert "disk bytes: transfers-N" in growing(outcome.censuses), "the census sees growth"
 
 
-def test_a_steady_rise_is_growth_and_a_limit_or_a_sawtooth_is_none() -> None:
+def test_a_steady_rise_is_growth_and_a_limit_a_step_or_a_sawtooth_is_none() -> None:
     censuses = [
-        Census({"leak": 10 + 2 * visit, "cache": min(20 * visit, 100), "log": 50 * (visit % 5)}) for visit in range(16)
+        Census(
+            {"leak": 10 + 2 * visit, "cache": min(20 * visit, 100), "step": visit // 9 * 50, "log": 50 * (visit % 5)}
+        )
+        for visit in range(16)
     ]
     assert list(growing(censuses)) == ["leak"]

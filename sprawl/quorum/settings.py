@@ -95,7 +95,8 @@ class ClusterSettings:
         """Returns the settings that a topic's logs obey. Internal topics ignore some of theirs."""
         config = obeyed(topic, self.topic(image, topic))
         if self.static.sprawl_diskless_node and topic in INTERNAL_TOPICS:
-            return replace(config, sprawl_durability=Durability.STORE)
+            segment_bytes = min(config.segment_bytes, _COPIED_SEGMENT_BYTES)
+            return replace(config, sprawl_durability=Durability.STORE, segment_bytes=segment_bytes)
         if config.sprawl_link:
             return mirror_config(config, image.config(ConfigKind.TOPIC, topic))
         return config
@@ -132,16 +133,19 @@ class ClusterSettings:
         return rules_of
 
 
+_COPIED_SEGMENT_BYTES: Final = 16 * 1024 * 1024
+"""A node without a volume copies the segments of its internal topics to the bucket, with their trimmed records."""
 _FIXED: Final[Mapping[str, Any]] = {
     "cleanup.policy": ("delete",),  # so that trimmed segments leave the disk, and the cleaner stays away
     "retention.ms": -1,
     "retention.bytes": -1,
+    "segment.ms": FOREVER,  # a journal with few writes is never trimmed, and would get an open file each week
     "compression.type": "producer",
     "message.timestamp.type": "CreateTime",
     "message.timestamp.before.max.ms": FOREVER,
     "message.timestamp.after.max.ms": FOREVER,
 }
-"""The settings of a journal that would delete or refuse live state."""
+"""The settings of a journal that would delete or refuse live state, or let its files pile up."""
 _FIXED_ATTRIBUTES: Final = {attribute(name): value for name, value in _FIXED.items()}
 
 

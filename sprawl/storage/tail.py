@@ -32,14 +32,15 @@ _SMALL: Final = 8 * 1024
 class _Piece:
     """Batches that follow each other without gaps. Their bytes never change, because readers may still send them."""
 
-    __slots__ = ("_bases", "_ends", "_is_full", "base_offset", "data", "evicted", "next_offset", "pinned", "size")
+    __slots__ = ("_bases", "_ends", "_is_full", "base_offset", "data", "next_offset", "pinned", "size", "tail")
 
-    def __init__(self, base_offset: int, data: memoryview) -> None:
+    def __init__(self, tail: Tail, base_offset: int, data: memoryview) -> None:
         self.base_offset = self.next_offset = base_offset
         self.data = data
         self.size = 0
         self.pinned = _kept_by(data) + _OVERHEAD
-        self.evicted = False
+        self.tail: Tail | None = tail
+        """None once the piece is evicted, so that it keeps no deleted log in memory."""
         self._is_full = False
         self._bases = array("q")
         self._ends = array("q")
@@ -86,23 +87,23 @@ class MemoryBudget:
         self.limit = limit
         self.frames = frames or ReusedMemory()
         self.used = 0
-        self._oldest: deque[tuple[Tail, _Piece]] = deque()
+        self._oldest: deque[_Piece] = deque()
         self._prune_at = 0
         """Length of `_oldest` at which pieces leave it that compaction or a deletion has dropped."""
 
-    def add(self, tail: Tail, piece: _Piece) -> None:
+    def add(self, piece: _Piece) -> None:
         if len(self._oldest) > self._prune_at:
-            self._oldest = deque(entry for entry in self._oldest if not entry[1].evicted)
+            self._oldest = deque(kept for kept in self._oldest if kept.tail is not None)
             self._prune_at = 2 * len(self._oldest)
         self.used += piece.pinned
-        self._oldest.append((tail, piece))
+        self._oldest.append(piece)
 
     def shrink(self) -> None:
         """Evict the oldest written pieces until the budget holds."""
         oldest = self._oldest
         while self.used + self.frames.size > self.limit and oldest:
-            tail, piece = oldest[0]
-            if not piece.evicted:
+            piece = oldest[0]
+            if (tail := piece.tail) is not None:
                 if piece.next_offset > tail.written_offset:
                     tail.write_logged()
                 if piece.next_offset > tail.written_offset:
@@ -147,9 +148,9 @@ class Tail:
         return batch
 
     def _begin(self, base_offset: int, data: memoryview) -> _Piece:
-        piece = _Piece(base_offset, data)
+        piece = _Piece(self, base_offset, data)
         self._pieces.append(piece)
-        self._budget.add(self, piece)
+        self._budget.add(piece)
         return piece
 
     def find(self, offset: int, until: int, max_bytes: int, minimum_one: bool) -> LogRead | None:
@@ -202,7 +203,7 @@ class Tail:
         self.truncate(0)
 
     def _drop(self, piece: _Piece) -> None:
-        piece.evicted = True
+        piece.tail = None
         owner, piece.data = piece.data.obj, _NOTHING
         self._budget.used -= piece.pinned
         if isinstance(owner, bytearray):

@@ -11,6 +11,7 @@ from sprawl.quorum.settings import JOURNALS, obeyed, obeys
 HARMFUL = {
     "retention.ms": "1",
     "retention.bytes": "1",
+    "segment.ms": "1",
     "max.message.bytes": "10",
     "compression.type": "gzip",
     "message.timestamp.type": "LogAppendTime",

@@ -10,9 +10,11 @@ import gc
 import re
 from collections import Counter, deque
 from collections.abc import Iterator, Sequence
+from itertools import accumulate
 from types import CodeType, CoroutineType, FrameType, FunctionType, ModuleType
 from typing import Any, Final
 
+from sprawl.quorum.settings import JOURNALS
 from sprawl.runtime.interface import is_directory
 from tools.simulate.cluster import DIRECTORY, SimulatedMember
 from tools.simulate.objects import Bucket
@@ -26,6 +28,8 @@ _OF_THE_WORLD: Final = ("tools.", "__main__", "logging")
 _VARYING: Final = re.compile(r"[\w-]{22}(?=-delete|-stray)|[0-9a-f]{8}-[0-9a-f-]{27}|[0-9a-f]{8,}|[0-9]+")
 _LEAST_GROWTH: Final = 5
 _LEAST_BYTES: Final = 1000
+_LEAST_HIGHS: Final = 4
+"""Some counts take a step when a node becomes the controller, or a coordinator, for the first time."""
 _LEAST_SHARE: Final = 0.2
 """A count that rises steadily from nothing is a half higher at the beginning of the last quarter."""
 
@@ -35,6 +39,9 @@ def count_node(member: SimulatedMember) -> Census:
     census = _count_memory([member.node, *tasks])
     census["tasks"] = len(tasks)
     census["connections"] = len(member.machine.process.endpoints)
+    for partition in member.node.services.records.partitions:
+        if partition.topic in JOURNALS:  # their segments are large, and so keep trimmed records for long
+            census[f"records: {partition.topic}"] += partition.log.log_end_offset - partition.log.log_start_offset
     topics = {topic.id.bytes: topic.name for topic in member.node.services.image().topics.values()}
     for path in _paths(member, DIRECTORY):
         place = _VARYING.sub("N", path.removeprefix(f"{DIRECTORY}/").partition("/")[0])
@@ -102,13 +109,14 @@ def _is_of_a_node(thing: object) -> bool:
 
 
 def growing(censuses: Sequence[Census]) -> dict[str, list[int]]:
-    """Returns the counts that are higher all through the last quarter than ever in the first half."""
+    """Returns the counts that keep rising, and are higher all through the last quarter than in the first half."""
     half, last_quarter = len(censuses) // 2, len(censuses) * 3 // 4
     growth = {}
     for name in sorted(censuses[-1]):
         values = [census[name] for census in censuses]
         before, after = max(values[:half]), min(values[last_quarter:])
         least = _LEAST_BYTES if " bytes: " in name else _LEAST_GROWTH
-        if after - before >= max(least, before * _LEAST_SHARE):
+        highs = len(set(accumulate(values[half:], max, initial=before))) - 1
+        if after - before >= max(least, before * _LEAST_SHARE) and highs >= _LEAST_HIGHS:
             growth[name] = values
     return growth

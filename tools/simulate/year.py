@@ -23,10 +23,10 @@ from unittest.mock import patch
 import typer
 
 from sprawl.objects.store import ObjectStore
+from sprawl.quorum.settings import JOURNALS
 from sprawl.runtime import Runtime
 from sprawl.tables import lake_table, table_metadata
 from sprawl.tiers import condensing
-from sprawl.tiers import topic as tier_topic
 from tools.simulate import delays, streams_group
 from tools.simulate.census import Census, count_bucket, count_node, growing
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
@@ -84,10 +84,11 @@ _RECORDS: Final = (
 _CAPPED: Final = (
     *("memory: PartitionManager._deleted", "memory: PreparedProduced._known", "memory: Readers._places"),
     *("memory: HotSegmentCache._where", "memory: HotSegments._heats", "memory: Tail._pieces"),
-    *("memory: MemoryBudget._oldest", "* tier-cache", "memory: ChunkCache.*"),
+    *("memory: MemoryBudget._oldest", "* tier-cache", "disk bytes: write-ahead", "memory: ChunkCache.*"),
     *("memory: TierFetching._manifests", "memory: Manifest.chunks", "memory: Origin.configs"),
+    *(pattern for topic in JOURNALS for pattern in (f"disk bytes: {topic}-N", f"disk keys: * of {topic}")),
 )
-"""Caches whose code has a limit that the year may not reach."""
+"""Caches and segments with a limit that the year may not reach."""
 _SEGMENTS_PER_VISIT: Final = 5
 """A visit closes a dozen. Visits may be too far apart for their segments to be joined."""
 
@@ -119,9 +120,8 @@ def live_a_year(visits: int, seed: int = 1, visited: Callable[[int], None] = lam
 @contextmanager
 def _small_limits() -> Iterator[None]:
     with (
-        LowLimits(last_epoch=32_766, snapshot_bytes=2000).applied(),
-        patch.object(condensing, "LEAST_RECORDS", 20),
-        patch.dict(tier_topic.CONFIGS, {"internal.segment.bytes": "20000"}),
+        LowLimits(last_epoch=32_766, snapshot_bytes=1000).applied(),
+        patch.multiple(condensing, LEAST_RECORDS=20, _FOR_EACH=0),
         patch.multiple(table_metadata, _FEWEST_SNAPSHOTS=5),
         patch.object(lake_table, "_KEPT_VERSIONS", 3),
     ):
@@ -173,7 +173,7 @@ class _Year:
         runtime, names, invariants = self._runtime, self._names, self._invariants
         await self._begin()
         seen = Seen()
-        share_group = SimulatedShareGroup(runtime, names, _PAUSE, {"share.key.order.mode": "strict"})
+        share_group = SimulatedShareGroup(runtime, names, _PAUSE / 4, {"share.key.order.mode": "strict"})
         await share_group.begin()
         judged = [
             share_group,
