@@ -30,6 +30,7 @@ nav:
   - Use:
       - console.md
       - admin.md
+      - undo.md
       - tui.md
       - schema-registry.md
       - transactions.md

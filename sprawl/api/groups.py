@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from typing import Any, Final
+from uuid import UUID
 
 from sprawl.api.declarations import ONLY_PLAN, ApiCall, HttpRoutes, Parameter, route
 from sprawl.api.problems import Problem
 from sprawl.api.shapes import INT64, array, integer, nullable, obj, text
 from sprawl.groups.rebalance_history import KEPT, NAMED, RebalanceOutcome
-from sprawl.handlers.local_queries import LAG_SECONDS, REBALANCES
+from sprawl.handlers.local_queries import BEFORE_SEEK, LAG_SECONDS, REBALANCES
 from sprawl.operations.groups import SHARE, GroupMembers, delete_groups, existing_group, group_progress
 from sprawl.operations.listings import all_groups
 from sprawl.operations.offsets import EARLIEST, LATEST
 from sprawl.operations.seeking import Aim, plan_seek, seek
 from sprawl.runtime.turns import in_turns
+from sprawl.security.access import Operation, topic
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -126,6 +128,13 @@ SOUGHT = obj(
         "lag": integer("Records from the new offset to the end of the partition."),
     }
 )
+FORMER_OFFSET = obj(
+    {
+        "topic": text(),
+        "partition": integer(),
+        "offset": nullable("integer", "The offset before the seek; null: the group had committed none."),
+    }
+)
 
 
 class GroupRoutes(HttpRoutes):
@@ -231,6 +240,18 @@ class GroupRoutes(HttpRoutes):
         """The last rebalances of a group, newest last."""
         await self._cluster.of(call.caller).coordinator(call.path["group"])  # refuses before the first group
         return await self._cluster.coordinator(call.caller, call.path["group"], REBALANCES)
+
+    @route("GET", "/v1/groups/{group}/seek", array(FORMER_OFFSET), problems=(404,))
+    async def describe_last_seek(self, call: ApiCall) -> list[dict[str, Any]]:
+        """The offsets that a group had before a tool last set them. Setting them again undoes that."""
+        group, cluster = call.path["group"], self._cluster
+        await cluster.of(call.caller).coordinator(group)  # refuses before the first group
+        rows = []
+        async for topic_id, partition, offset in in_turns(await cluster.coordinator(call.caller, group, BEFORE_SEEK)):
+            known = cluster.services.image().topics_by_id.get(UUID(topic_id))
+            if known and cluster.authorizer.authorize(call.caller, Operation.DESCRIBE, topic(known.name), quiet=True):
+                rows.append({"topic": known.name, "partition": partition, "offset": None if offset < 0 else offset})
+        return sorted(rows, key=lambda row: (row["topic"], row["partition"]))
 
     @route("POST", "/v1/groups/{group}/seek", array(SOUGHT), body=SEEK, problems=(404, 409))
     async def seek_group(self, call: ApiCall) -> list[dict[str, Any]]:

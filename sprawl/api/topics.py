@@ -118,7 +118,7 @@ class TopicRoutes(HttpRoutes):
         target = target_of(self._cluster.services.image().config(ConfigKind.TOPIC, description["name"]))
         return {**description, "delivers_to": target} if target else description
 
-    @route("DELETE", "/v1/topics/{topic}", problems=(404,))
+    @route("DELETE", "/v1/topics/{topic}", problems=(404, 422))
     async def delete_topic(self, call: ApiCall) -> None:
         """Delete a topic and its records."""
         await delete_topics(self._cluster.of(call.caller), [call.path["topic"]])

@@ -226,6 +226,9 @@ class TopicConfig(_Derives):
         SET_BY_USERS,
         enum=Durability,
     )
+    sprawl_delete_protection: bool = setting(
+        BOOLEAN, False, "Refuses requests that delete the topic or its records. Retention and compaction go on."
+    )
     sprawl_link: str = setting(
         STRING,
         "",

@@ -26,8 +26,9 @@ from sprawl.groups.coordinator_shard import (
     OffsetTransaction,
     leader_error,
 )
-from sprawl.groups.offsets import GroupOffsets, TopicNamePartition
+from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
 from sprawl.groups.requests import JoinAnswer, JoinRequest, LeaveAnswer, Leaving, Left, SyncAnswer, SyncRequest
+from sprawl.groups.saved_offsets import SavedPlace
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.shard import AnyGroup
 from sprawl.groups.share.group import ShareGroup
@@ -224,6 +225,10 @@ class GroupCoordinator:
             if before is not None and (committed.offset < before or (any_way and committed.offset > before)):
                 moved.append(f"{at.topic}-{at.partition} from offset {before} to {committed.offset}")
         return moved
+
+    def before_seek(self, group_id: str) -> Mapping[SavedPlace, CommittedOffset]:
+        """Returns the offsets that the last move from outside replaced. Raises `ApiError`."""
+        return self._led.shard_of(group_id).before_seek(group_id)
 
     @property
     def commit_timeout_ms(self) -> int:

@@ -39,6 +39,7 @@ from sprawl.groups.requests import (
     Ticket,
     WriteId,
 )
+from sprawl.groups.saved_offsets import SavedOffsetRecord, SavedPlace, SaveReason
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.shard import EPOCH_RECORDS, AnyGroup, G, Shard
 from sprawl.groups.share.group import ShareGroup
@@ -75,6 +76,8 @@ class Committer:
     """The generation of a classic member, or the epoch of a member of the consumer protocol."""
     knows_epochs: bool = True
     """False for requests that are older than the consumer protocol."""
+    seeks: bool = False
+    """True if the commit moves the group from outside. The former offsets are saved then."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,6 +236,8 @@ class GroupCoordinatorShard:
 
         def build() -> list[KeyValue]:
             self._check_commit(group_id, committer, offsets, missing, transactional=False)
+            if committer.seeks:
+                records.extend(self._shard.before_seek(group_id, offsets))
             # A deletion also drops a pending offset. Without it, an open transaction would later undo this commit.
             pending = self.pending_offsets(group_id) & offsets.keys()
             records.extend(OffsetRecord(group_id, at.topic, at.partition, None) for at in pending)
@@ -310,6 +315,9 @@ class GroupCoordinatorShard:
         commit = self._shard.offsets(group_id).get(at.topic, at.partition)
         return None if commit is None else commit.offset
 
+    def before_seek(self, group_id: str) -> Mapping[SavedPlace, CommittedOffset]:
+        return self._shard.saved(group_id, SaveReason.SEEK)
+
     async def offsets(self, group_id: str, *, stable: bool, reader: OffsetReader | None = None) -> GroupOffsets:
         """With `stable`, waits for all commits that arrived earlier. Raises `ApiError`."""
         group = self._shard.groups.get(group_id)
@@ -356,10 +364,12 @@ class GroupCoordinatorShard:
         """Deletes offsets older than `offsets.retention.minutes`. Raises `ApiError`."""
 
         def find(group_id: str) -> list[GroupsRecord]:
-            expired = self._shard.expiry_of(group_id, self._now(), self._settings.offsets_retention_ms, _STEP_OFFSETS)
+            now = self._now()
+            retention_ms = self._settings.offsets_retention_ms
+            expired = self._shard.expiry_of(group_id, now, retention_ms, _STEP_OFFSETS)
             if expired:
                 log.info("group %s: %d records expired", group_id, len(expired))
-            return expired
+            return expired + self._shard.expiry_of_seek(group_id, now, retention_ms, _STEP_OFFSETS)
 
         await self._write_in_steps(find)
         # Also finds topics that were deleted while this partition was loading.
@@ -448,6 +458,8 @@ class GroupCoordinatorShard:
         for record in records:
             if isinstance(record, OffsetRecord):
                 self._shard.apply(record, now, producer_id)
+            elif isinstance(record, SavedOffsetRecord):
+                self._shard.apply_saved(record)
             elif isinstance(record, GroupRecord) and record.stored is None:
                 self._end_deleted(record.group_id, now)
             elif isinstance(record, EPOCH_RECORDS) and record.value is None:

@@ -15,11 +15,24 @@ from uuid import UUID
 from sprawl.groups.consumer.records import CONSUMER_FORMATS, ConsumerGroupRecord, TargetRecord
 from sprawl.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset, OffsetOrigin
 from sprawl.groups.requests import StoredGroup, StoredMember
+from sprawl.groups.saved_offsets import SavedOffsetRecord, SavedPlace, SaveReason
 from sprawl.groups.share.records import SHARE_FORMATS, ShareGroupRecord
 from sprawl.groups.state_records import RecordFormats
 from sprawl.groups.streams.records import STREAMS_FORMATS, StreamsGroupRecord, StreamsTargetRecord
 from sprawl.routing.keyed_log import KeyValue
-from sprawl_protocol.message import StoredRecord, Struct, array, binary, boolean, field, int32, int64, string, uuid
+from sprawl_protocol.message import (
+    StoredRecord,
+    Struct,
+    array,
+    binary,
+    boolean,
+    field,
+    int8,
+    int32,
+    int64,
+    string,
+    uuid,
+)
 from sprawl_protocol.primitives import Buffer
 
 TOPIC: Final = "__consumer_offsets"
@@ -40,6 +53,15 @@ class OffsetCommitValue(StoredRecord, versions="0-4", flexible="4+"):
     topic_id: UUID = field(uuid, "4+", default=UNKNOWN_TOPIC_ID, tagged="4+", tag=0, ignorable=True)
     copied: bool = field(boolean, "4+", default=False, tagged="4+", tag=100, ignorable=True)
     """Sprawl's own field, which other readers skip: a link has written the offset."""
+
+
+class SavedOffsetKey(StoredRecord, versions="1000", flexible="none"):
+    """Sprawl's own kind of record. Its value is an `OffsetCommitValue`."""
+
+    group: str = field(string, default="")
+    reason: int = field(int8, default=0)
+    topic_id: UUID = field(uuid, default=UNKNOWN_TOPIC_ID)
+    partition: int = field(int32, default=0)
 
 
 class GroupMetadataKey(StoredRecord, versions="2", flexible="none"):
@@ -84,12 +106,13 @@ class GroupRecord:
 
 StateRecord = ConsumerGroupRecord | ShareGroupRecord | StreamsGroupRecord
 """A part of the state of a group whose members heartbeat."""
-GroupsRecord = OffsetRecord | GroupRecord | StateRecord
+GroupsRecord = OffsetRecord | SavedOffsetRecord | GroupRecord | StateRecord
 
 _STATES: Final = RecordFormats[StateRecord](*CONSUMER_FORMATS, *SHARE_FORMATS, *STREAMS_FORMATS)
 
 _OFFSET_KEYS: Final = (0, 1)
 _GROUP_KEY: Final = 2
+SAVED_OFFSET_KEY: Final = 1000
 _OFFSET_KEY_WRITTEN: Final = 1
 _OFFSET_VALUE_WRITTEN: Final = 4
 """The first version with a topic id; Kafka reads it since 3.5 (KIP-915)."""
@@ -103,6 +126,12 @@ def encode(record: GroupsRecord) -> KeyValue:
         make_key = _remembered_offset_key if len(record.group_id) <= _LONGEST_REMEMBERED else _offset_key
         value = None if record.committed is None else _encode_offset(record.committed)
         return make_key(record.group_id, record.topic, record.partition), value
+    if isinstance(record, SavedOffsetRecord):
+        place = record.place
+        key = SavedOffsetKey(
+            group=record.group_id, reason=place.reason, topic_id=place.topic_id, partition=place.partition
+        )
+        return key.stored(SAVED_OFFSET_KEY), None if record.committed is None else _encode_offset(record.committed)
     if isinstance(record, TargetRecord | StreamsTargetRecord) and record.encoded is not None:
         return record.encoded
     if not isinstance(record, GroupRecord):
@@ -133,7 +162,16 @@ def decode(key: bytes, value: bytes | None) -> GroupsRecord | None:
     if kind == _GROUP_KEY:
         group_key = GroupMetadataKey.restore(key, kind)
         return GroupRecord(group_key.group, None if value is None else _decode_group(value))
+    if kind == SAVED_OFFSET_KEY:
+        return _decode_saved(SavedOffsetKey.restore(key, kind), value)
     return _STATES.decode(kind, key, value) if kind in _STATES else None
+
+
+def _decode_saved(key: SavedOffsetKey, value: bytes | None) -> SavedOffsetRecord | None:
+    if key.reason not in tuple(SaveReason):
+        return None
+    place = SavedPlace(SaveReason(key.reason), key.topic_id, key.partition)
+    return SavedOffsetRecord(key.group, place, None if value is None else _decode_offset(value))
 
 
 def _encode_offset(committed: CommittedOffset) -> bytes:

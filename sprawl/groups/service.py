@@ -15,10 +15,12 @@ from sprawl.coordinators.led_partitions import Sweep
 from sprawl.coordinators.topic import CoordinatorNode, CoordinatorTopic
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import GroupCoordinatorShard
+from sprawl.groups.records import SAVED_OFFSET_KEY
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share_shell import ShareCoordinators
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.runtime import Runtime
+from sprawl_protocol.message import StoredRecord
 
 
 class GroupService:
@@ -44,10 +46,18 @@ class GroupService:
         await self.coordinator.forget_topics({name: topic_id for topic_id, name in deleted.items()})
 
     def records(self) -> Iterator[tuple[int, int, list[tuple[bytes, bytes]]]]:
-        """Yields partition, leader epoch and live records of each `__consumer_offsets` partition led by this node."""
+        """Yields partition, leader epoch and live records of each `__consumer_offsets` partition led by this node.
+
+        Leaves out saved offsets, because a restored cluster has nothing to undo.
+        """
         for led, shard in self.topic.led.loaded():
             snapshot_records = (record for chunk in shard.snapshot() for record in chunk)
-            yield led.partition, led.epoch, [(key, value) for key, value in snapshot_records if value is not None]
+            live = [
+                (key, value)
+                for key, value in snapshot_records
+                if value is not None and StoredRecord.version_of(key) != SAVED_OFFSET_KEY
+            ]
+            yield led.partition, led.epoch, live
 
 
 def expiry_of_offsets(settings: GroupSettings) -> Sweep[GroupCoordinatorShard]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from dataclasses import replace
 from itertools import chain, islice
 from typing import Any, Final, TypeVar
 from uuid import UUID
@@ -22,11 +23,12 @@ from sprawl.groups.consumer.records import GroupEpochRecord
 from sprawl.groups.consumer.state import ConsumerGroupState
 from sprawl.groups.migration import ClassicSuccessor
 from sprawl.groups.modern_group import ModernGroup
-from sprawl.groups.offsets import GroupOffsets, TopicNamePartition, TransactionalOffsets
+from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition, TransactionalOffsets
 from sprawl.groups.rebalance import GroupState
 from sprawl.groups.rebalance_history import RebalanceHistory
 from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord, StateRecord, decode, encode
 from sprawl.groups.requests import Instant, StoredGroup
+from sprawl.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPlace, SaveReason
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.share.records import ShareEpochRecord, ShareGroupRecord
@@ -56,6 +58,7 @@ class Shard:
             StreamsGroup: settings.streams,
         }
         self._offsets: dict[str, GroupOffsets] = {}
+        self._saved: dict[str, dict[SavedPlace, CommittedOffset]] = {}
         self._transactional = TransactionalOffsets()
         self._tentative: set[str] = set()
         """Groups that were created for a JoinGroup and are not in the log yet."""
@@ -81,6 +84,8 @@ class Shard:
             self._replay_classic(record)
         elif isinstance(record, OffsetRecord):
             self._apply_offset(record, producer_id)
+        elif isinstance(record, SavedOffsetRecord):
+            self.apply_saved(record)
         elif record is not None:
             self._replay_modern(record)
         return record is not None
@@ -163,6 +168,9 @@ class Shard:
         """Returns the group's offsets, or an empty object if it has none. The caller must not change them."""
         return self._offsets.get(group_id) or GroupOffsets()
 
+    def saved(self, group_id: str, reason: SaveReason) -> dict[SavedPlace, CommittedOffset]:
+        return {place: offset for place, offset in self._saved.get(group_id, {}).items() if place.reason is reason}
+
     def pending_offsets(self, group_id: str) -> Set[TopicNamePartition]:
         """Returns the partitions whose offsets were committed in a transaction that is still open."""
         return self._transactional.partitions(group_id)
@@ -183,6 +191,15 @@ class Shard:
         self._apply_offset(record, producer_id)
         if record.committed is not None:
             self._keep_offsets(record.group_id, now)
+
+    def apply_saved(self, record: SavedOffsetRecord) -> None:
+        saved = self._saved.setdefault(record.group_id, {})
+        if record.committed is None:
+            saved.pop(record.place, None)
+        else:
+            saved[record.place] = record.committed
+        if not saved:
+            del self._saved[record.group_id]
 
     def _keep_offsets(self, group_id: str, now: Instant) -> None:
         """Creates a classic group for offsets that belong to no group."""
@@ -270,6 +287,27 @@ class Shard:
         self.groups[group_id] = group
         return group
 
+    # Records for a seek
+
+    def before_seek(self, group_id: str, offsets: Mapping[TopicNamePartition, CommittedOffset]) -> list[GroupsRecord]:
+        """Returns records that save the offsets which a seek replaces, in place of those of the seek before."""
+        saved: dict[SavedPlace, CommittedOffset | None] = dict.fromkeys(self.saved(group_id, SaveReason.SEEK))
+        for at, new in offsets.items():
+            present = self.offsets(group_id).get(at.topic, at.partition, new.topic_id)
+            former = present or CommittedOffset(NO_OFFSET, -1, "", new.committed_ms)
+            place = SavedPlace(SaveReason.SEEK, new.topic_id, at.partition)
+            saved[place] = replace(former, committed_ms=new.committed_ms, expires_ms=None)
+        return [SavedOffsetRecord(group_id, place, offset) for place, offset in saved.items()]
+
+    def expiry_of_seek(self, group_id: str, now: Instant, retention_ms: int, most: int) -> list[GroupsRecord]:
+        """Returns tombstones for at most `most` offsets that were saved for a seek long ago, or whose group is gone."""
+        expired = (
+            place
+            for place, offset in self.saved(group_id, SaveReason.SEEK).items()
+            if group_id not in self.groups or now.wall_ms >= offset.committed_ms + retention_ms
+        )
+        return [SavedOffsetRecord(group_id, place, None) for place in islice(expired, most)]
+
     # Records for deletion and expiry
 
     def deletion_of(self, group_id: str) -> list[GroupsRecord]:
@@ -280,7 +318,8 @@ class Shard:
         if not group.is_empty:
             members = len(group.members)
             raise ApiError(ErrorCode.NON_EMPTY_GROUP, f"group {group_id!r} has {members} members: stop them first")
-        return [*self._without_offsets(group_id), *_tombstones(group)]
+        unsaved = (SavedOffsetRecord(group_id, place, None) for place in self._saved.get(group_id, ()))
+        return [*unsaved, *self._without_offsets(group_id), *_tombstones(group)]
 
     def _without_offsets(self, group_id: str) -> list[GroupsRecord]:
         """Returns records that delete a group's offsets. A share group may get offsets while it is created."""
@@ -289,7 +328,8 @@ class Shard:
 
     def group_ids(self) -> Iterator[str]:
         """Returns the groups that may have offsets. They may change meanwhile."""
-        return (group_id for group_id, group in tuple(self.groups.items()) if not isinstance(group, ShareGroup))
+        committing = (group_id for group_id, group in self.groups.items() if not isinstance(group, ShareGroup))
+        return iter(dict.fromkeys(chain(committing, self._saved)))
 
     def expiry_of(self, group_id: str, now: Instant, retention_ms: int, most: int) -> list[GroupsRecord]:
         """Returns tombstones for at most `most` expired offsets, and for a group that is empty and keeps no offsets.
@@ -351,7 +391,7 @@ class Shard:
         return in_chunks(self._parts())
 
     def _parts(self) -> Iterator[Sequence[KeyValue]]:
-        for group_id in tuple({**self.groups, **self._offsets}):
+        for group_id in tuple({**self.groups, **self._offsets, **self._saved}):
             group = self.groups.get(group_id)
             if isinstance(group, ConsumerGroup):
                 yield from self._consumer_parts(group.state)
@@ -382,6 +422,10 @@ class Shard:
                 committed = self.offsets(group_id).get(topic, partition)
                 if committed is not None:
                     yield OffsetRecord(group_id, topic, partition, committed)
+        for place in tuple(self._saved.get(group_id, ())):
+            committed = self._saved.get(group_id, {}).get(place)
+            if committed is not None:
+                yield SavedOffsetRecord(group_id, place, committed)
 
 
 def _tombstones(group: AnyGroup) -> Iterable[GroupsRecord]:

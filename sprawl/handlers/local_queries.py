@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from sprawl.tiers.segment_locations import SegmentLocations
 
 REBALANCES: Final = "rebalances"
+BEFORE_SEEK: Final = "before-seek"
 SEGMENTS: Final = "segments"
 DELIVERIES: Final = "deliveries"
 WAITING: Final = "waiting"
@@ -83,6 +84,13 @@ class LocalQueries:
         name = str(given["group"])
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(name))
         return [_rebalance(rebalance) for rebalance in self._coordinator.classic_group(name).rebalance_history.past]
+
+    async def before_seek(self, requester: Requester, fields: Mapping[str, Any]) -> list[tuple[str, int, int]]:
+        """Returns topic id, partition and offset before the group's last seek; -1: none. Raises `ApiError`."""
+        name = str(fields["group"])
+        check_access(self._authorizer, requester, Operation.DESCRIBE, group(name))
+        saved = self._coordinator.before_seek(name)
+        return [(str(place.topic_id), place.partition, former.offset) for place, former in saved.items()]
 
     async def segments(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
         """Raises `ApiError`."""

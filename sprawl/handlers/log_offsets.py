@@ -119,6 +119,8 @@ class LogOffsetHandlers(ApiHandlers):
             check_client_may_write(name)
             if partition.config.compacts and not partition.config.deletes:
                 raise ApiError(ErrorCode.POLICY_VIOLATION, f"{partition}: cleanup.policy is compact, without delete")
+            if partition.config.sprawl_delete_protection:
+                raise ApiError(ErrorCode.POLICY_VIOLATION, f"{partition}: sprawl.delete.protection is true")
             start = partition.delete_records(before)
             async with asyncio.timeout(timeout_ms / 1000):
                 await partition.until_deleted(start)

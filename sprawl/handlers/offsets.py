@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final, cast
 from uuid import UUID
 
@@ -249,6 +249,8 @@ class OffsetHandlers(ApiHandlers):
         try:
             offsets = {commit.at: commit.committed for commit in fitting}
             moved = () if request.member_id else self._moved(context, request.group_id, offsets)
+            if moved:
+                committer = replace(committer, seeks=True)
             written = self._coordinator.begin_commit(request.group_id, committer, offsets, missing)
         except ApiError as refusal:
             _refuse(fitting, refusal)

@@ -38,6 +38,7 @@ from sprawl.quorum.records import (
     RemoveTopicRecord,
 )
 from sprawl.quorum.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
+from sprawl.quorum.topic_policy import check_unprotected
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
 
@@ -163,6 +164,7 @@ def refresh_topics(image: MetadataImage, checked: MetadataImage, topics: Sequenc
         links = {version.config(ConfigKind.TOPIC, topic).get(LINK) for version in (image, checked)}
         if checked.topics[topic].id not in image.topics_by_id or len(links) > 1:
             raise _changed_meanwhile(topic)
+        check_unprotected(image, topic)
     return [RemoveTopicRecord(topic_id=image.topics[topic].id) for topic in topics]
 
 

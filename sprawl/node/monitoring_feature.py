@@ -8,6 +8,7 @@ from sprawl.client_metrics.service import ClientTelemetry
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.local_queries import (
     ALERTS,
+    BEFORE_SEEK,
     DELIVERIES,
     LAG_HISTORY,
     LAG_SECONDS,
@@ -63,6 +64,7 @@ class MonitoringFeature(NodeFeature):
             ALERTS: history.alerts,
             LOAD: history.load,
             REBALANCES: local.rebalances,
+            BEFORE_SEEK: local.before_seek,
             SEGMENTS: local.segments,
             DELIVERIES: local.deliveries,
             WAITING: local.waiting,

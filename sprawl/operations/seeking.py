@@ -10,8 +10,9 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
+from urllib.parse import quote
 
-from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.groups import committed, refuse_if_busy, share_offsets
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, leaders_of, offsets_at
@@ -108,6 +109,30 @@ async def plan_seek(
                 "lag": ends[part] - target,
             }
         )
+    return rows
+
+
+async def undo_seek(cluster: HttpQueries, group: str, *, execute: bool) -> list[dict[str, Any]]:
+    """Plans the offsets that a group had before its last seek, and sets them. Raises `ClusterRefusedError`.
+
+    A partition in which the group had no offset has the target None, and loses its offset. `before_seek` differs from
+    the target if the records at that offset are deleted by now.
+    """
+    saved = await cluster.http("GET", f"/v1/groups/{quote(group, safe='')}/seek")
+    if not saved:
+        raise ClusterRefusedError(f"group {group} has no seek to undo: no tool has moved its offsets lately", NOT_FOUND)
+    former = {(row["topic"], row["partition"]): row["offset"] for row in saved}
+    rows = await plan_seek(cluster, group, (), Aim(each={part: offset or 0 for part, offset in former.items()}))
+    for row in rows:
+        row["before_seek"] = former[row["topic"], row["partition"]]
+        if row["before_seek"] is None:
+            row.update(target=None, lag=None)
+    if execute:
+        await refuse_if_busy(cluster, group)
+        if without_offset := [part for part, offset in former.items() if offset is None]:
+            results = await forget(cluster, group, without_offset)
+            must_all_succeed((f"{topic}-{index}", result) for (topic, index), result in results.items())
+        await seek(cluster, group, [row for row in rows if row["target"] is not None])
     return rows
 
 

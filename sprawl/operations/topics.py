@@ -10,6 +10,7 @@ from typing import Any
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     CreatableTopic,
     CreatableTopicConfig,
@@ -147,4 +148,7 @@ async def _delete_records(cluster: ClusterQueries, topic: str, rows: list[dict[s
             for result_topic in answer.topics
             for partition in result_topic.partitions
         ]
+    if any(result.error_code == ErrorCode.POLICY_VIOLATION for _, result in results):
+        reason = "the topic has sprawl.delete.protection=true, or a cleanup.policy without delete"
+        raise ClusterRefusedError.of(topic, ErrorCode.POLICY_VIOLATION, reason)  # the response has no message
     must_all_succeed(results)

@@ -34,7 +34,7 @@ from sprawl.quorum.image import CLUSTER_WIDE, INTERNAL_TOPICS, ConfigKind, Metad
 from sprawl.quorum.mirrors import check_mirror_settings, kept_settings
 from sprawl.quorum.records import ConfigRecord, MetadataRecord
 from sprawl.quorum.settings import obeys
-from sprawl.quorum.topic_policy import check_validation
+from sprawl.quorum.topic_policy import check_protection, check_validation
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _DEFINITIONS: Final[Mapping[ConfigKind, Mapping[str, Definition]]] = {
@@ -185,6 +185,7 @@ def _check_topic(image: MetadataImage, static: BrokerConfig, name: str, wanted: 
     check_delay_settings(image, name, present, wanted)
     check_topic_settings(image.brokers.values(), wanted.keys() - present.keys())
     check_validation(image.brokers.values(), name, present, wanted)
+    check_protection(image.brokers.values(), present, wanted)
     before = TopicConfig.accepted(present, static)
     config = TopicConfig.of(wanted, static)
     check_tier(config, static, internal=internal, before=before)

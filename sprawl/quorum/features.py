@@ -58,6 +58,9 @@ LINKS: Final = "sprawl.links"
 UNIQUE_PRODUCERS_SINCE: Final = 2
 """From this level of `sprawl.links` on, all producers of this cluster have ids that no other cluster gives out."""
 
+UNDELETE: Final = "sprawl.undelete"
+"""Brokers that obey `sprawl.delete.protection`, and keep the records of deleted topics, register with this feature."""
+
 ALWAYS_ON: Final[Mapping[str, int]] = {"kraft.version": KRAFT_VERSION, "eligible.leader.replicas.version": 1}
 """Features that every cluster has had from its start, with their only level. The metadata log does not name them."""
 
@@ -74,7 +77,7 @@ SUPPORTED: Final[Mapping[str, tuple[int, int]]] = {
     **{name: (0, len(since)) for name, since in _INITIAL_SINCE.items()},
 }
 """The least and greatest level of each feature that this software has."""
-REGISTERED: Final = {**SUPPORTED, VALIDATION: (0, 1), LINKS: (0, 2)}
+REGISTERED: Final = {**SUPPORTED, VALIDATION: (0, 1), UNDELETE: (0, 1), LINKS: (0, 2)}
 """The same, with features that turn themselves on. Clients cannot change their levels."""
 
 
@@ -166,6 +169,11 @@ def check_topic_settings(brokers: Iterable[BrokerImage], names: Iterable[str]) -
 def without_links(brokers: Iterable[BrokerImage]) -> list[int]:
     """Returns the ids of brokers with an older version, which know neither links nor the order of share groups."""
     return sorted(each.id for each in brokers if each.features.get(LINKS, (0, 0))[1] < UNIQUE_PRODUCERS_SINCE)
+
+
+def without_undelete(brokers: Iterable[BrokerImage]) -> list[int]:
+    """Returns the ids of brokers with an older version, which neither protect topics nor keep deleted ones."""
+    return sorted(broker.id for broker in brokers if UNDELETE not in broker.features)
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,7 +38,7 @@ from sprawl.quorum.image import (
 from sprawl.quorum.mirrors import check_mirror_settings
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord
 from sprawl.quorum.snapshots import partition_record
-from sprawl.quorum.topic_policy import check_validation
+from sprawl.quorum.topic_policy import check_protection, check_unprotected, check_validation
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _DISKLESS: Final = "diskless.enable"
@@ -164,6 +164,7 @@ def delete_topic(image: MetadataImage, topic_id: UUID) -> list[MetadataRecord]:
             ErrorCode.INVALID_TOPIC_EXCEPTION,
             f"'{topic.name}' cannot be deleted, because all records in the cloud tier would be lost.",
         )
+    check_unprotected(image, topic.name)
     return [RemoveTopicRecord(topic_id=topic_id)]
 
 
@@ -186,6 +187,7 @@ def _checked_configs(ground: Ground, request: WantedTopic) -> dict[str, str]:
     check_table(config, ground.broker, internal=internal, before=None)
     check_topic_settings(ground.image.brokers.values(), configs)
     check_validation(ground.image.brokers.values(), request.name, {}, configs)
+    check_protection(ground.image.brokers.values(), {}, configs)
     return configs
 
 

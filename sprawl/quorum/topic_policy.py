@@ -7,11 +7,12 @@ from typing import Final
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.validation import SWITCHES
-from sprawl.quorum.features import VALIDATION
-from sprawl.quorum.image import INTERNAL_TOPICS, BrokerImage
+from sprawl.quorum.features import VALIDATION, without_undelete
+from sprawl.quorum.image import INTERNAL_TOPICS, BrokerImage, ConfigKind, MetadataImage
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, PartitionRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
 
+PROTECTION: Final = "sprawl.delete.protection"
 _OWN_TOPICS: Final = INTERNAL_TOPICS | {"_schemas"}
 """Nodes create these topics and write to them, also while a cluster has only one node."""
 
@@ -58,3 +59,25 @@ def check_validation(
             f"{turned_on[0]}: broker {', '.join(map(str, older))} runs an older version, which would take any record. "
             "Upgrade it first.",
         )
+
+
+def check_protection(brokers: Iterable[BrokerImage], present: Mapping[str, str], wanted: Mapping[str, str]) -> None:
+    """Refuses to turn on delete protection where it would not hold. Raises `ApiError`."""
+    if _is_protected(wanted) and not _is_protected(present) and (older := without_undelete(brokers)):
+        raise ApiError(
+            ErrorCode.INVALID_CONFIG,
+            f"{PROTECTION}: broker {', '.join(map(str, older))} runs an older version, which would delete the topic "
+            "all the same. Upgrade it first.",
+        )
+
+
+def check_unprotected(image: MetadataImage, name: str) -> None:
+    """Raises `ApiError` if the topic must not be deleted."""
+    if _is_protected(image.config(ConfigKind.TOPIC, name)):
+        raise ApiError(
+            ErrorCode.POLICY_VIOLATION, f"Topic '{name}' is protected from deletion: set {PROTECTION}=false first."
+        )
+
+
+def _is_protected(settings: Mapping[str, str]) -> bool:
+    return settings.get(PROTECTION, "").strip().lower() == "true"

@@ -23,7 +23,7 @@ from sprawl.operations.errors import USAGE
 from sprawl.operations.groups import delete_groups, describe_group, list_members, list_share_groups
 from sprawl.operations.listings import list_groups
 from sprawl.operations.offsets import EARLIEST, LATEST
-from sprawl.operations.seeking import Aim, forget_topics, plan_seek, seek
+from sprawl.operations.seeking import Aim, forget_topics, plan_seek, seek, undo_seek
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -105,7 +105,7 @@ class Commands:
 
     def seek(
         self,
-        where: Target,
+        where: NodeTarget,
         group: Group,
         topics: Annotated[
             list[str] | None,
@@ -129,6 +129,9 @@ class Commands:
         by: Annotated[
             int | None, typer.Option("--by", help="Forward by this number of records, or back if negative.")
         ] = None,
+        undo: Annotated[
+            bool, typer.Option("--undo", help="To the offsets before the last seek. Not for share groups.")
+        ] = False,
         yes: Yes = False,
         output: OutputOption = None,
     ) -> None:
@@ -136,8 +139,12 @@ class Commands:
 
         Example: `sprawl-admin {noun} seek {example} --topic orders --to-datetime 2026-01-31T12:00:00 --yes`
         """
-        if sum((earliest, latest, offset is not None, moment is not None, by is not None)) != 1:
-            fail("Choose one of --to-earliest, --to-latest, --to-offset, --to-datetime and --by.", USAGE)
+        if sum((earliest, latest, offset is not None, moment is not None, by is not None, undo)) != 1:
+            fail("Choose one of --to-earliest, --to-latest, --to-offset, --to-datetime, --by and --undo.", USAGE)
+        if undo and self._share:
+            fail("--undo: a share group's former state is not saved. Use --to-datetime or --to-offset.", USAGE)
+        if undo and topics:
+            fail("--undo takes back the whole last seek: leave out --topic.", USAGE)
         timestamp = EARLIEST if earliest else LATEST if latest else None
         if moment is not None:
             try:
@@ -147,12 +154,14 @@ class Commands:
         aim, share = Aim(timestamp, offset, by), self._share
 
         async def work(session: Session) -> Rows:
+            if undo:
+                return await undo_seek(session, group, execute=yes)
             rows = await plan_seek(session, group, topics or (), aim, share=share)
             if yes:
                 await seek(session, group, rows, share=share)
             return rows
 
-        show_rows(run(where, work), output)
+        show_rows(run(where, work, once=undo and yes), output)  # a second undo would undo the first
         typer.echo(f"{group} has new offsets" if yes else "nothing was changed; --yes does it", err=True)
 
 
