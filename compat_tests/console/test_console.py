@@ -42,6 +42,7 @@ VIEWS = {
     "topics/orders.placed": "981442",
     "topics/orders.placed/partitions": "Leader",
     "topics/orders.placed/sql?query=FROM+orders": "all 981,442 records",
+    "sql?query=FROM+orders.placed": "all 981,442 records",
     "topics/orders.placed/clients": "shop-7",
     "topics/orders.placed/settings": "retention.ms",
     "brokers": "controller",
@@ -678,6 +679,36 @@ def test_a_query_is_written_with_names_of_the_topic_and_passed_on_as_a_link(page
     page.click("button", "Run")
     page.shows("LINE 2: FROM tea")
     page.problems()  # the browser's own line about status 400
+
+
+def test_the_page_for_sql_has_columns_warnings_and_a_stop(page: Browser, node: str, ask: Ask) -> None:
+    ask("POST", "/v1/topics", {"name": "tea-prices"})
+    values = [{"json": {"id": 1234567890123457, "price": 4}}, "no JSON"]
+    ask("POST", "/v1/topics/tea-prices/records", {"records": [{"key": "Björn", "value": value} for value in values]})
+    log_in(page, node, "admin", PASSWORD)
+    page.shows("User:admin on node 1")
+    page.problems()
+    page.click(".menu a", "SQL")
+    page.click(".query-topics button", "tea-prices")
+    page.fill("textarea", "SELECT ")
+    page.click(".query-topics li button", "id")
+    page.find("textarea").send_keys(" FROM tea-prices")
+    page.find(".editor .keyword", "FROM")
+    page.click("button", "Run")
+    assert page.find(".stale", "NULL in all columns").location["y"] < page.find("td", "1234567890123457").location["y"]
+    for _ in range(3):  # more than run at a time
+        page.fill("textarea", "SELECT count(*) FROM range(10000000000) a, range(10000000000) b")
+        page.click("button", "Run")
+        page.shows("The query runs")
+        page.click("button", "Stop")
+        page.shows("The query was stopped")
+    page.run("location.hash = '#/sql?query=SELECT+7+AS+pasted'")
+    page.find("th", "pasted")
+    page.go("#/topics/tea-prices")
+    page.fill("input[type=search]", "Björn")
+    page.click("button", "Only the key")
+    page.find("[aria-label='Newest message'] li", "no JSON")
+    assert page.problems() == []
 
 
 def test_console_reports_healthy_cluster_only_after_all_requests_finished(page: Browser) -> None:

@@ -21,7 +21,6 @@ from sprawl.sql.topic_report import QueriedTopic
 
 _ROWS: Final = 10_000
 _MOST_ROWS: Final = 100_000
-_RECORDS: Final = 1_000_000
 _MOST_RECORDS: Final = 100_000_000
 
 COLUMN = obj({"name": text(), "type": text("Type in DuckDB, such as `BIGINT`.")})
@@ -60,7 +59,8 @@ QUERY = obj(
     {
         "rows": integer("Largest number of rows. Default: 10000.", minimum=1, maximum=_MOST_ROWS),
         "records": integer(
-            "Largest number of records that are read from each topic itself, the newest first. Default: 1000000.",
+            "Largest number of records that are read from each topic itself, the newest first. Default: 1000000, "
+            "and no limit for `latest()`.",
             minimum=1,
             maximum=_MOST_RECORDS,
         ),
@@ -79,7 +79,7 @@ class SqlRoutes(HttpRoutes):
         from sprawl.sql.conversation import QueryError  # the service has imported it
 
         try:
-            records = call.body.get("records", _RECORDS)
+            records = call.body.get("records")
             topics = CallersTopics(services, call.caller)
             answer = await service.answer(call.body["query"], topics, call.body.get("rows", _ROWS), records)
         except QueryError as problem:

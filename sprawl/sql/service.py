@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from sprawl.runtime import Runtime
@@ -31,6 +31,8 @@ _QUERY_SECONDS: Final = 30.0
 _GRACE: Final = 5.0
 """Seconds after which a process that ignores its limit of time is ended."""
 _ANSWER_BYTES: Final = 16 * 1024 * 1024
+_RECORDS: Final = 1_000_000
+_ANY_NUMBER: Final = 1 << 62
 _SAMPLE_RECORDS: Final = 100_000
 """Newest records of a topic that tell the columns which the wanted ones lack."""
 
@@ -57,7 +59,7 @@ class SqlService:
         self._schemas = schemas
         self._processes = QueryProcesses(runtime)
 
-    async def answer(self, query: str, access: TopicAccess, most_rows: int, most_records: int) -> QueryAnswer:
+    async def answer(self, query: str, access: TopicAccess, most_rows: int, most_records: int | None) -> QueryAnswer:
         """Raises `QueryError`, and what `access` raises."""
         began = self._runtime.clock.monotonic()
         if asks_for_topics(query):
@@ -99,15 +101,17 @@ async def run_query(
     for topic, (first, *others) in uses.items():
         names = [use.name for use in uses[topic]]
         wanted = WantedRecords(names) if others else WantedRecords(names, first.since_ms, first.keys)
-        report = await TopicReading(sources, process, access, topic).read(settings[topic], wanted)
+        is_latest = all(use.is_latest for use in uses[topic])
+        limit = sources.most_records or (_ANY_NUMBER if is_latest else _RECORDS)  # an old record may be a key's newest
+        report = await TopicReading(sources, process, access, topic, limit).read(settings[topic], wanted)
         is_joined = len(uses) > 1 and not any(use.is_latest for use in uses[topic])
         report.has_old_versions = is_joined and settings[topic].compacts
         reports.append(report)
         if wanted.since_ms is not None or wanted.keys:
             is_bounded = True
             if samples:
-                few = replace(sources, most_records=min(sources.most_records, _SAMPLE_RECORDS))
-                await TopicReading(few, process, access, topic).read(settings[topic], WantedRecords())
+                sample = TopicReading(sources, process, access, topic, min(limit, _SAMPLE_RECORDS))
+                await sample.read(settings[topic], WantedRecords())
     try:
         run = RunQuery(_QUERY_SECONDS, most_rows, _ANSWER_BYTES)
         return await process.ask(run, QueryRows, _QUERY_SECONDS + _GRACE), reports

@@ -65,8 +65,8 @@ class QuerySources:
     clock: Clock
     schemas: CompiledSchemas
     tables: NodeTables | None
-    most_records: int
-    """Limit of those that are read directly from a topic."""
+    most_records: int | None
+    """The user's limit for the records that are read directly from a topic."""
     most_file_bytes: int
     """Limit of the files that are read from a bucket."""
 
@@ -82,7 +82,10 @@ class WantedRecords:
 
 
 class TopicReading:
-    def __init__(self, sources: QuerySources, process: Conversation, access: TopicAccess, topic: str) -> None:
+    def __init__(
+        self, sources: QuerySources, process: Conversation, access: TopicAccess, topic: str, most_records: int
+    ) -> None:
+        self._most_records = most_records
         self._sources = sources
         self._process = process
         self._clock = sources.clock
@@ -123,7 +126,7 @@ class TopicReading:
     async def _read_newest(self) -> None:
         records = self._records
         if records.left:
-            await records.sample(min(_SAMPLE, self._sources.most_records), self._take)
+            await records.sample(min(_SAMPLE, self._most_records), self._take)
         deadline = self._clock.monotonic() + _SECONDS
         count = self._next_count(_FIRST_RECORDS)
         while records.left and count:
@@ -221,8 +224,8 @@ class TopicReading:
         if not read:
             return wanted
         fitting = (self._most_bytes - self._bytes) * read // max(self._bytes, 1)
-        allowed = self._sources.most_records - read
-        is_full = fitting < _LEAST_RECORDS or allowed < self._sources.most_records * _LEAST_PART
+        allowed = self._most_records - read
+        is_full = fitting < _LEAST_RECORDS or allowed < self._most_records * _LEAST_PART
         return 0 if is_full else min(wanted, allowed, fitting)
 
     async def _take(self, fetched: Fetched, end: int) -> int:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.api.asked import RESTRICTED, Asked, asked
 
 
@@ -112,3 +114,12 @@ async def test_dead_letters_in_a_table_hide_what_their_origin_hides(tmp_path: Pa
             await tables.catch_up("letters")
         _, answer = await api.ask("POST", "/v1/sql", {"query": "SELECT card FROM letters"})
         assert (answer["rows"], answer["topics"][0]["table_rows"]) == ([["•••"]], None)
+
+
+async def test_latest_has_keys_beyond_the_usual_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sprawl.sql.service._RECORDS", 200)
+    async with asked(tmp_path) as api:
+        await api.world.create("customers")
+        await keyed(api, "customers", ("old", {"n": 1}), *[("busy", {"n": 2})] * 900)
+        _, answer = await api.ask("POST", "/v1/sql", {"query": "SELECT sum(n) FROM latest(customers)"})
+        assert answer["rows"] == [[3]]

@@ -34,7 +34,7 @@ ROWS: Final = {
     "columns": [{"name": "customer", "type": "VARCHAR"}, {"name": "total", "type": "DOUBLE"}],
     "rows": [["ada", 12.5], ["eve", 7]],
     "more_rows": False,
-    "topics": [{"name": "orders.placed", "left_out": 0, "missing_partitions": []}],
+    "topics": [{"name": "orders.placed", "left_out": 0, "missing_partitions": [], "warnings": []}],
     "notes": ["orders.placed: all 981,442 records."],
     "milliseconds": 210,
 }

@@ -25,8 +25,15 @@ def sql(
     query: Annotated[str, typer.Argument(show_default=False)],
     rows: Annotated[int, typer.Option("--rows", help="Largest number of rows.", metavar="NUMBER", min=1)] = 10_000,
     records: Annotated[
-        int, typer.Option("--records", help="Read so many of the newest records at most.", metavar="NUMBER", min=1)
-    ] = 1_000_000,
+        int | None,
+        typer.Option(
+            "--records",
+            help="Read so many of the newest records at most.",
+            metavar="NUMBER",
+            min=1,
+            show_default="1000000, and all for latest()",
+        ),
+    ] = None,
     output: OutputOption = None,
 ) -> None:
     """Ask topics with a query in SQL. Topics are its tables, and the fields of their values are the columns.
@@ -36,7 +43,8 @@ def sql(
 
     Example: `sprawl-admin sql "SELECT customer.name, sum(amount) FROM orders GROUP BY 1"`
     """
-    answer = ask(where, "POST", "/v1/sql", {"query": query, "rows": rows, "records": records}, _SECONDS)
+    limit = {} if records is None else {"records": records}
+    answer = ask(where, "POST", "/v1/sql", {"query": query, "rows": rows, **limit}, _SECONDS)
     notes = list(zip(answer["notes"], map(_has_warnings, answer["topics"]), strict=True))
     for note in (note for note, has_warnings in notes if has_warnings):
         typer.echo(f"Warning: {visible(note)}", err=True)

@@ -1,12 +1,22 @@
 // Lines over time, drawn by uPlot, which a script of its own has loaded before.
 
 import { html, useEffect, useRef, useState } from "./html.mjs";
-import { clock } from "./text.mjs";
+import { clock, time } from "./text.mjs";
 
 const HEIGHT = 190;
+const HOUR = 3600;
+const MONTH = 28 * 24 * HOUR;
 const DARK = window.matchMedia("(prefers-color-scheme: dark)");
 
 const colour = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
+
+/** Names a time on the axis. `step` is the distance of the marks in seconds. */
+function mark(at, step) {
+  const date = new Date(at * 1000);
+  if (step >= MONTH) return date.toLocaleDateString("en", { year: "numeric", month: "short" });
+  const isMidnight = step >= HOUR && date.getHours() === 0;
+  return isMidnight ? date.toLocaleDateString("en", { month: "short", day: "numeric" }) : clock(at * 1000, { seconds: step < 60 });
+}
 
 function options(width, series, format, last) {
   const axis = { stroke: colour("--muted"), grid: { stroke: colour("--line"), width: 1 }, ticks: { show: false } };
@@ -18,16 +28,17 @@ function options(width, series, format, last) {
     legend: { live: true },
     scales: { y: { range: (_, low, high) => [Math.min(low ?? 0, 0), Math.max(high ?? 0, 1) * 1.08] } },
     axes: [
-      { ...axis, grid: { show: false }, space: 70, values: (_, marks) => marks.map((at) => clock(at * 1000, { seconds: marks[1] - marks[0] < 60 })) },
+      { ...axis, grid: { show: false }, space: 70, values: (_, marks) => marks.map((at) => mark(at, marks[1] - marks[0])) },
       { ...axis, size: 68, space: 36, values: (_, marks) => marks.map((value) => format(value)) },
     ],
     series: [
-      { label: "Time", value: (_, at) => (at === null || at === undefined ? last : clock(at * 1000)) },
+      { label: "Time", value: (_, at) => (at === null || at === undefined ? last : time(at * 1000)) },
       ...series.map((each) => ({
         label: each.label,
         stroke: colour(each.colour),
         fill: each.fill ? `${colour(each.colour)}22` : undefined,
         dash: each.dash,
+        spanGaps: each.sparse,
         width: 2,
         points: { show: (chart, index) => chart.data[index].filter((each) => each !== null).length === 1 },
         value: (chart, value, index) => format(value ?? chart.data[index].findLast((known) => known !== null) ?? null),
@@ -37,8 +48,8 @@ function options(width, series, format, last) {
 }
 
 /**
- * `times` in milliseconds; `series`: {label, colour (a CSS variable), values, fill, dash}. `last` names the time of the
- * last values, which are shown unless the pointer is at others.
+ * `times` in milliseconds; `series`: {label, colour (a CSS variable), values, fill, dash, sparse}. A sparse line
+ * goes on across missing values. `last` names the time of the last values, which are shown unless the pointer is at others.
  */
 export function Chart({ label, times, series, format, last = "now" }) {
   const box = useRef(null);

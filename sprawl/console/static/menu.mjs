@@ -11,6 +11,7 @@ import { Help } from "./views/help.mjs";
 import { Link, Links } from "./views/links.mjs";
 import { Overview } from "./views/overview.mjs";
 import { Schemas, Subject } from "./views/schemas.mjs";
+import { SqlPage } from "./views/sql.mjs";
 import { Topic } from "./views/topic.mjs";
 import { Topics } from "./views/topics.mjs";
 
@@ -18,6 +19,7 @@ import { Topics } from "./views/topics.mjs";
 export const MENU = [
   { id: "overview", title: "Overview", href: "#/", key: "o", icon: "M3 9.500 10 3.500l7 6M5 8.500V16.500h10V8.500M8.500 16.500v-4h3v4" },
   { id: "topics", title: "Topics", href: "#/topics", key: "t", icon: "M3.500 5h13M3.500 10h13M3.500 15h8" },
+  { id: "sql", title: "SQL", href: "#/sql", key: "q", icon: "M3.500 4.500h13v11h-13zM3.500 8.500h13M8 8.500v7" },
   { id: "schemas", title: "Schemas", href: "#/schemas", key: "s", icon: "M7.500 3.500C5 3.500 6.500 9 4 10c2.500 1 1 6.500 3.500 6.500M12.500 3.500C15 3.500 13.500 9 16 10c-2.500 1-1 6.500-3.500 6.500" },
   { id: "groups", title: "Groups", href: "#/groups", key: "c", icon: "M7 9.500a2.750 2.750 0 1 0 0-5.500 2.750 2.750 0 0 0 0 5.500zM2 16c0-2.500 2-4 5-4s5 1.500 5 4M13.500 9.500a2.250 2.250 0 1 0 0-4.500M14.500 12c2.200.300 3.500 1.700 3.500 4" },
   { id: "connectors", title: "Connectors", href: "#/connectors", key: "n", icon: "M7 3.500v4M13 3.500v4M5 7.500h10v2.500a5 5 0 0 1-10 0zM10 15v2.500" },
@@ -30,6 +32,7 @@ export const MENU = [
 ];
 
 const VIEWS = {
+  sql: [SqlPage],
   groups: [Groups, Group],
   schemas: [Schemas, Subject],
   connectors: [Connectors, Connector],

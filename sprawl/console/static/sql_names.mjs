@@ -3,7 +3,7 @@
 const PLAIN = /^[a-z_][a-z0-9_]*$/i;
 const DOTTED = /^[a-z_][a-z0-9_]*(\.[a-z_][a-z0-9_]*){0,2}$/i;
 /** As of `duckdb_keywords()`, those that cannot name a column. */
-const RESERVED = new Set(
+export const RESERVED = new Set(
   ("all analyse analyze and anti any array as asc asof asymmetric at authorization binary both by case cast check " +
     "collate collation column concurrently constraint create cross default deferrable desc describe distinct do else " +
     "end except false fetch for foreign freeze from full glob group having ilike in initially inner intersect into is " +
@@ -12,7 +12,7 @@ const RESERVED = new Set(
     "semi show similar some summarize symmetric table tablesample then to trailing true union unique unpack unpivot " +
     "using variadic verbose when where window with").split(" "),
 );
-const WORDS = ["SELECT", "FROM", "WHERE", "GROUP BY", "ORDER BY", "LIMIT", "JOIN", "count(*)", "sum(", "avg(", "min(", "max(", "now() - INTERVAL 1 HOUR"];
+const WORDS = ["SELECT", "FROM", "WHERE", "GROUP BY", "ORDER BY", "LIMIT", "JOIN", "latest(", "count(*)", "sum(", "avg(", "min(", "max(", "now() - INTERVAL 1 HOUR"];
 const OFFERED = 8;
 
 const quoted = (name) => `"${name.replaceAll('"', '""')}"`;

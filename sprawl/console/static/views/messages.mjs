@@ -5,6 +5,7 @@ import { ask, at as path } from "../api.mjs";
 import { html, useEffect, useRef, useState } from "../html.mjs";
 import { below, fieldsOf, TextOrJson } from "../json.mjs";
 import { letterOf } from "../letters.mjs";
+import { useLive } from "../live.mjs";
 import { Badge, Copy, Empty, Panel, Problem, Search } from "../parts.mjs";
 import { count, plural, time, visible } from "../text.mjs";
 import { Download, Progress } from "./download.mjs";
@@ -19,6 +20,16 @@ const TYPING_MS = 250; // a search waits until the filter is typed
 
 /** Tells a filter by fields from a text to find. */
 const FILTER = /^[\s(!]*((not|NOT)[\s(]+)?(key|value|headers|partition|offset|timestamp)\s*(\.|\[|[=!<>]|contains\b)/;
+
+/** Returns the key of a filter that names only a key; undefined for any other filter. */
+function keyOf(filter = "") {
+  const [, inQuotes, inApostrophes] = filter.match(/^\s*key\s*==?\s*(?:("(?:[^"\\]|\\.)+")|'([^'\\]+)')\s*$/) ?? [];
+  try {
+    return inQuotes ? JSON.parse(inQuotes) : inApostrophes;
+  } catch {
+    return undefined; // the search names the mistake
+  }
+}
 
 /** Shows the first 3,000 bytes of base64 as hexadecimal numbers. */
 const hex = (base64) =>
@@ -130,6 +141,21 @@ function Row({ topic, record, text, opened, again, sendBack, pick }) {
     </button>
     ${open && html`<${Details} topic=${topic} record=${record} again=${again} sendBack=${sendBack} pick=${pick} />`}
   </li>`;
+}
+
+/** Shows the newest message of a key at once, from the key's own partition. The search for older ones takes longer. */
+function NewestOfKey({ topic, name, row }) {
+  const [typed, setTyped] = useState(null);
+  useEffect(() => {
+    const timer = setTimeout(() => setTyped(name), TYPING_MS);
+    return () => clearTimeout(timer);
+  }, [name]);
+  const [record] = useLive(typed === name && path`/v1/topics/${topic.name}/keys/${name}`, 0).data?.records ?? [];
+  return record
+    ? html`<${Panel} title="Newest message with this key" note=${record.value === null && "It deletes the key."}>
+        <ul class="records" aria-label="Newest message">${row(record, true)}</ul>
+      <//>`
+    : null;
 }
 
 /** Returns filters that find the message, as examples with the names of the topic's own fields. */
@@ -341,6 +367,10 @@ export function Messages({ topic, may }) {
     setPlaced(place);
     if (!live && newest) found.follow();
   };
+  const key = newest && !live && !query.partition ? keyOf(wanted.filter) : undefined;
+  const row = (record, opened) => html`<${Row} key=${`${record.partition}-${record.offset}`} topic=${topic} record=${record}
+    text=${wanted.contains ?? ""} opened=${opened} again=${() => setDialog({ from: record })}
+    sendBack=${() => setDialog({ letters: [record] })} pick=${pick} />`;
   return html`<div class="bar-of-tools">
       <${Search} label="Find text, or filter by fields" value=${find} onInput=${(text) => change({ find: text })} />
       <${Begin} query=${query} change=${change} total=${topic.partitions} begin=${begin} setBegin=${setBegin} />
@@ -360,6 +390,9 @@ export function Messages({ topic, may }) {
       : !find && example && html`<p class="hint">For example
           ${examplesOf(example).map((each) => html` <button class="code" onClick=${() => change({ find: each })}>${visible(each)}</button>`)}
         </p>`}
+    ${wanted.contains &&
+    html`<p class="hint"><button class="code" onClick=${() => change({ find: `key == ${JSON.stringify(find)}` })}>Only the key ${visible(find)}</button></p>`}
+    ${key !== undefined && html`<${NewestOfKey} topic=${topic} name=${key} row=${row} />`}
     ${topic.partitions > PARTITIONS && !query.partition &&
     html`<p class="muted">Messages of the first ${PARTITIONS} partitions. Enter a partition to see another one.</p>`}
     ${found.unavailable?.length > 0 &&
@@ -379,9 +412,7 @@ export function Messages({ topic, may }) {
         <span>Time</span><span>Partition · offset</span><span class="key">Key</span><span class="what">Value</span>
       </div>
       <ul class="records" aria-label="Messages">
-        ${found.rows.map((each) => html`<${Row} key=${`${each.partition}-${each.offset}`} topic=${topic} record=${each}
-          text=${wanted.contains ?? ""} opened=${chosen(each)} again=${() => setDialog({ from: each })}
-          sendBack=${() => setDialog({ letters: [each] })} pick=${pick} />`)}
+        ${found.rows.map((record) => row(record, chosen(record)))}
       </ul>
       ${!found.finished && !found.busy && found.rows.length < MOST && html`<button class="more" onClick=${found.more}>Show more</button>`}
     <//>`}

@@ -6,60 +6,103 @@ import { Empty, Panel } from "../parts.mjs";
 import { isNumber, isTime } from "../sql_names.mjs";
 import { Table } from "../table.mjs";
 import { count, plural, visible } from "../text.mjs";
-import { cellOf, save } from "./download.mjs";
+import { save } from "./download.mjs";
 
 const BARS = 50;
-const LINES = ["--accent", "--second", "--warn", "--bad"];
+const LINES = ["--accent", "--second", "--warn", "--bad", "--good", "--fifth", "--sixth", "--muted"];
 
 const textOf = (value) => (value === null ? "" : typeof value === "string" ? value : JSON.stringify(value));
 
-function Cell({ value }) {
+/** Returns all digits of a value. Only fractions of floats are rounded, because their sums end in noise. */
+export function shownText(value, type) {
+  const isFraction = /^(FLOAT|DOUBLE)$/.test(type) && typeof value === "number" && !Number.isInteger(value);
+  return textOf(isFraction && Math.abs(value) < 1e9 ? Number(value.toPrecision(15)) : value);
+}
+
+function Cell({ value, type }) {
   if (value === null) return html`<span class="muted">NULL</span>`;
-  const text = visible(textOf(typeof value === "number" ? Number(value.toPrecision(15)) : value)); // sums of floats end in noise
-  return html`<span title=${text}>${text}</span>`;
+  return html`<span title=${visible(textOf(value))}>${visible(shownText(value, type))}</span>`;
 }
 
 /** Browsers read times only in the form of ISO 8601. */
 const millis = (text) => Date.parse(String(text).replace(" ", "T").replace(/([+-]\d\d)$/, "$1:00").replace(/(T[\d:.]+)$/, "$1Z"));
 
-/** Returns what a chart shows: the first column that is no number, and the numbers. Null if there is no chart. */
+/** Returns the indexes of the columns that a chart shows; null if there is no chart. `time` is -1 for bars. */
 export function chartOf({ columns, rows }) {
-  const numbers = columns.map((each, at) => (isNumber(each.type) ? at : -1)).filter((at) => at >= 0);
-  const by = columns.findIndex((each) => !isNumber(each.type) && !/[([]/.test(each.type.replace(/^DECIMAL.*/, "")));
-  if (by < 0 || !numbers.length || rows.length < 2) return null;
-  return { by, numbers: numbers.slice(0, LINES.length), isTime: isTime(columns[by].type) };
+  const indexes = (test) => columns.flatMap(({ type }, at) => (test(type) ? [at] : []));
+  const numbers = indexes(isNumber);
+  const time = columns.findIndex(({ type }) => isTime(type) && !type.endsWith("]"));
+  const labels = indexes((type) => !isNumber(type) && !/[([]/.test(type.replace(/^ENUM.*\)$/s, ""))).filter((at) => at !== time);
+  const repeats = (parts) => new Set(rows.map((row) => JSON.stringify(parts.map((at) => row[at])))).size < rows.length;
+  if (!numbers.length || rows.length < 2) return null;
+  if (time < 0) return labels.length ? { time, labels, numbers } : null;
+  if (!repeats([time])) return { time, labels: [], numbers };
+  if (numbers.length > 1 && repeats([time, ...labels])) labels.push(numbers.shift()); // such as a partition or a status
+  return repeats([time, ...labels]) ? null : { time, labels, numbers };
+}
+
+const labelOf = (row, chart) => chart.labels.map((at) => (row[at] === null ? "NULL" : textOf(row[at]))).join(", ");
+
+/** Returns the times, and a line for each number or else for each category, the largest category first. */
+export function linesOverTime({ columns, rows }, chart) {
+  const timed = rows.filter((row) => Number.isFinite(millis(row[chart.time])));
+  const times = [...new Set(timed.map((row) => millis(row[chart.time])))].sort((one, other) => one - other);
+  const lines = new Map();
+  for (const row of timed) {
+    for (const at of chart.labels.length ? chart.numbers.slice(0, 1) : chart.numbers) {
+      const label = chart.labels.length ? labelOf(row, chart) : columns[at].name;
+      if (!lines.has(label)) lines.set(label, new Map());
+      if (row[at] !== null) lines.get(label).set(millis(row[chart.time]), Number(row[at]));
+    }
+  }
+  const size = ([, points]) => (chart.labels.length ? [...points.values()].reduce((sum, value) => sum + Math.abs(value), 0) : 0);
+  const shown = [...lines].sort((one, other) => size(other) - size(one)).slice(0, LINES.length);
+  const series = shown.map(([label, points], at) => ({
+    label: visible(label),
+    colour: LINES[at],
+    sparse: true,
+    values: times.map((time) => points.get(time) ?? null),
+  }));
+  return { times, series, total: lines.size };
 }
 
 function Lines({ answer, chart }) {
-  const rows = answer.rows.filter((row) => row[chart.by] !== null).sort((one, other) => millis(one[chart.by]) - millis(other[chart.by]));
-  const series = chart.numbers.map((at, index) => ({
-    label: answer.columns[at].name,
-    colour: LINES[index],
-    values: rows.map((row) => (row[at] === null ? null : Number(row[at]))),
-  }));
-  const last = rows.length ? String(rows.at(-1)[chart.by]) : "";
-  return html`<${Chart} label="Result" times=${rows.map((row) => millis(row[chart.by]))} series=${series} format=${(value) => count(value)} last=${last} />`;
+  const { times, series, total } = linesOverTime(answer, chart);
+  return html`${total > series.length && html`<p class="muted">${series.length} of ${count(total)} lines</p>`}
+    <${Chart} label="Result" times=${times} series=${series} format=${count} last="last" />`;
 }
 
 function Bars({ answer, chart }) {
   const at = chart.numbers[0];
   const rows = answer.rows.slice(0, BARS);
   const most = Math.max(...rows.map((row) => Math.abs(Number(row[at]))), Number.MIN_VALUE);
-  return html`<ul class="bars" aria-label=${`${answer.columns[at].name} by ${answer.columns[chart.by].name}`}>
+  const number = (value) => (typeof value === "string" ? value : count(value));
+  return html`<ul class="bars" aria-label=${`${answer.columns[at].name} by ${answer.columns[chart.labels[0]].name}`}>
     ${rows.map((row) => html`<li>
-      <span title=${visible(textOf(row[chart.by]))}>${row[chart.by] === null ? "NULL" : visible(textOf(row[chart.by]))}</span>
-      <${Bar} plain part=${Math.abs(Number(row[at])) / most} label=${count(Number(row[at]))} />
-      <b>${row[at] === null ? "–" : count(Number(row[at]))}</b>
+      <span title=${visible(labelOf(row, chart))}>${visible(labelOf(row, chart))}</span>
+      <${Bar} plain part=${Math.abs(Number(row[at])) / most} label=${number(row[at])} />
+      <b>${number(row[at])}</b>
     </li>`)}
     ${answer.rows.length > BARS && html`<li class="muted">The first ${BARS} rows</li>`}
   </ul>`;
 }
 
-/** Returns the lines of a CSV file, which begins with a mark that tells Excel the encoding. */
+/** Returns the lines of a CSV file, which begins with a mark that tells Excel the encoding. Only formulas get an apostrophe. */
 export function csvOf({ columns, rows }) {
-  const line = (cells) => `${cells.map(cellOf).join(",")}\r\n`;
-  return ["\ufeff", line(columns.map((each) => each.name)), ...rows.map((row) => line(row.map(textOf)))];
+  const cell = (text) => `"${(/^\s*(=|[+@-].*[(|!])/s.test(text) ? `'${text}` : text).replaceAll('"', '""')}"`;
+  const line = (cells) => `${cells.map(cell).join(",")}\r\n`;
+  return ["\ufeff", line(columns.map((column) => column.name)), ...rows.map((row) => line(row.map(textOf)))];
 }
+
+const hasWarnings = (topic) => topic.warnings.length > 0;
+
+/** Says which records the answer has. Everything that it lacks stands out. */
+const Notes = ({ answer }) =>
+  answer.topics.map((topic, at) =>
+    hasWarnings(topic)
+      ? html`<p class="stale" role="status">${visible(answer.notes[at])}</p>`
+      : html`<p class="muted note">${visible(answer.notes[at])}</p>`,
+  );
 
 /** Returns a JSON object for each row. */
 export const linesOf = ({ columns, rows }) =>
@@ -73,17 +116,20 @@ export function Result({ answer, asChart, setChart, all }) {
     title: answer.columns.findIndex((each) => each.name === name) === at ? name : `${name} (${at + 1})`,
     kind: isNumber(type) ? "number" : undefined,
     by: (row) => (isNumber(type) && row[at] !== null ? Number(row[at]) : row[at] === null ? "" : textOf(row[at])),
-    of: (row) => html`<${Cell} value=${row[at]} />`,
+    of: (row) => html`<${Cell} value=${row[at]} type=${type} />`,
   }));
   const download = async (linesFor, name, type) => {
     try {
-      save(linesFor(await all()), name, type);
-      setFailure("");
+      const whole = await all();
+      save(linesFor(whole), name, type);
+      const notes = whole === answer ? [] : whole.notes.filter((_, at) => hasWarnings(whole.topics[at]));
+      setFailure([...(whole.more_rows ? [`The file has only the first ${count(whole.rows.length)} rows.`] : []), ...notes].join(" "));
     } catch (problem) {
       setFailure(problem.message);
     }
   };
-  return html`<div class="bar-of-tools">
+  return html`<${Notes} answer=${answer} />
+    <div class="bar-of-tools">
       <span role="status">${answer.more_rows && "The first "}${plural(answer.rows.length, "row")} in ${count(answer.milliseconds)} ms</span>
       <div class="actions">
         ${chart && html`<button aria-pressed=${asChart} onClick=${() => setChart(!asChart)}>Chart</button>`}
@@ -96,8 +142,7 @@ export function Result({ answer, asChart, setChart, all }) {
       ? html`<${Empty} title="No rows">The query has run, and found nothing.<//>`
       : html`<${Panel}>
           ${chart && asChart
-            ? html`<div class="inside">${chart.isTime ? html`<${Lines} answer=${answer} chart=${chart} />` : html`<${Bars} answer=${answer} chart=${chart} />`}</div>`
+            ? html`<div class="inside">${chart.time >= 0 ? html`<${Lines} answer=${answer} chart=${chart} />` : html`<${Bars} answer=${answer} chart=${chart} />`}</div>`
             : html`<${Table} columns=${columns} rows=${answer.rows} label="Rows of the query" />`}
-        <//>`}
-    ${answer.topics.map((topic, at) => html`<p class=${topic.left_out || topic.missing_partitions.length ? "stale" : "muted"}>${visible(answer.notes[at])}</p>`)}`;
+        <//>`}`;
 }
