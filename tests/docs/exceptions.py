@@ -72,11 +72,6 @@ BEFORE = {
     ("docs/http-api.md", "curl -s http://127.0.0.1:9644/v1/groups"): [_BILLING],
     ("docs/import.md", ""): [*_a_stopped_kafka("orders"), "sprawl start --data-dir data"],
     ("docs/share-groups.md", ""): ["sprawl start --http 127.0.0.1:9644"],
-    ("docs/how-to/sql.md", ""): [
-        "sprawl start --http 127.0.0.1:9644",
-        "sprawl-admin topic create orders",
-        """sprawl-admin topic produce orders --value '{"amount": 12.5, "customer": {"name": "Ada"}}'""",
-    ],
     ("docs/how-to/work-queue.md", ""): ["sprawl start --http 127.0.0.1:9644"],
     ("docs/streams-groups.md", ""): ["sprawl start"],
     ("docs/monitoring.md", "sprawl-admin client-metrics"): ["sprawl start"],

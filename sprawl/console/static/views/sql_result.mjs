@@ -25,7 +25,7 @@ function Cell({ value, type }) {
 }
 
 /** Browsers read times only in the form of ISO 8601. */
-const millis = (text) => Date.parse(String(text).replace(" ", "T").replace(/([+-]\d\d)$/, "$1:00").replace(/(T[\d:.]+)$/, "$1Z"));
+const millis = (text) => Date.parse(String(text).replace(" ", "T").replace(/(T.*[+-]\d\d)$/, "$1:00").replace(/(T[\d:.]+)$/, "$1Z"));
 
 /** Returns the indexes of the columns that a chart shows; null if there is no chart. `time` is -1 for bars. */
 export function chartOf({ columns, rows }) {
