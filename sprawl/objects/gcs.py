@@ -103,7 +103,8 @@ class GoogleCloudStorage:
             checksum = _decoded(blob.crc32c) if is_whole else None
             return data, ObjectInfo(key, start + len(data), str(blob.generation), 0, checksum)
 
-        data, info = await self._ask(key, read) or (b"", await self.head(key))
+        answer = await self._ask(key, read)
+        data, info = (b"", await self.head(key)) if answer is None else answer
         if etag is not None and info.etag != etag:
             raise PreconditionFailed(f"{key} in {self.url} has changed", "Retry with its present version")
         return data, info
