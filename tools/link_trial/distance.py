@@ -9,7 +9,6 @@ shows the CPU time of each process, because a busy machine can be the cause. Nee
 from __future__ import annotations
 
 import argparse
-import os
 import shutil
 import statistics
 import subprocess
@@ -23,6 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import psutil
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
@@ -152,10 +152,13 @@ class DistanceTrial:
         processes = {name: family(*pids) for name, pids in self._pids.items()}
         before = {name: cpu_seconds(group) for name, group in processes.items()}
         began = time.monotonic()
+        psutil.cpu_percent()
         yield
+        machine = psutil.cpu_percent() / 100 * psutil.cpu_count()
         seconds = time.monotonic() - began
-        used = (f"{name} {(cpu_seconds(group) - before[name]) / seconds:.0%}" for name, group in processes.items())
-        print(f"  {phase}, in parts of a core: {', '.join(used)}; load of the machine {os.getloadavg()[0]:.1f}")
+        used = {name: (cpu_seconds(group) - before[name]) / seconds for name, group in processes.items()}
+        used |= {"other programs": max(machine - sum(used.values()), 0), "idle": psutil.cpu_count() - machine}
+        print(f"  {phase}, in parts of a core: {', '.join(f'{name} {part:.0%}' for name, part in used.items())}")
 
     def _change(self, action: str, topic: str, **fields: object) -> str:
         """Returns the reason why the home was not changed."""
