@@ -150,6 +150,8 @@ class MirrorFetcher:
         self._ids: dict[str, UUID] = {}
         self._starts: dict[TopicIdPartition, int] = {}
         """Beginnings of logs at the source that are not taken over yet."""
+        self._left: set[TopicIdPartition] = set()
+        """Partitions that were left since the last request, so that the source still has them in the session."""
 
     def follow(self, key: TopicIdPartition, mirror: MirrorPartition) -> None:
         self._followed.add(key, mirror)
@@ -158,6 +160,7 @@ class MirrorFetcher:
 
     def leave(self, key: TopicIdPartition) -> None:
         self._followed.remove(key)
+        self._left.add(key)
 
     async def run(self) -> None:
         """Fetches until it is cancelled."""
@@ -167,6 +170,9 @@ class MirrorFetcher:
             if not requests.places:
                 await self._followed.back_off()
                 continue
+            if not requests.places.keys().isdisjoint(self._left):
+                requests.forget()  # in the old session, the source would not tell the end of an idle partition again
+            self._left.clear()
             request = self._with_names(requests.request(-1))
             try:
                 answer = await self._source.ask(request, FetchResponse, self._broker, lane=_LANE, timeout=_TIMEOUT)

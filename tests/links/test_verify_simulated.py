@@ -173,6 +173,19 @@ def test_what_only_one_side_has_after_a_promotion_is_named() -> None:
     tell(story)
 
 
+def test_the_lag_of_an_idle_topic_is_known_after_its_return() -> None:
+    async def story(pair: Pair) -> None:
+        await followed(pair, writes="forward")
+        await order_until_done(pair.copy, "promote", **NOW)
+        await asyncio.sleep(2)
+        await order_until_done(pair.copy, "return", topics=[TOPIC], plan=False)
+        await asyncio.sleep(2)
+        progress = await pair.copy.up[0].machine.run(services_of(pair).mirrors.service.progress("source"))
+        assert [partition["source_end"] for partition in progress["partitions"]] == [100]
+
+    tell(story)
+
+
 def test_a_forgotten_producer_is_found_also_if_this_cluster_has_more_records() -> None:
     async def story(pair: Pair) -> None:
         await followed(pair)

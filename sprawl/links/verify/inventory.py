@@ -151,7 +151,7 @@ class SourceInventory:
         topics = (await self._source.metadata(sorted(unlisted))).topics if unlisted else []
         return [
             hidden_topic(topic.name or "")
-            for topic in topics
+            for topic in sorted(topics, key=lambda topic: topic.name or "")
             if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
         ]
 

@@ -236,12 +236,11 @@ class TopicComparison:
             text = f"{lacking} have not reached the source, so clients cannot go back now"
             yield _finding(FindingKind.WAY_BACK_BEHIND, topic, text, "`link describe` shows the reason")
         older = count({index: bounds.start - bounds.source_start for index, bounds in partitions.items()})
-        is_whole = self._settings.start_ms is None or TopicConfig.accepted(own, self._ground.broker).compacts
-        if older and follows_retention(own) and is_whole:
-            text = f"the oldest {older} are only at the source"
+        if older and follows_retention(own) and TopicConfig.accepted(own, self._ground.broker).compacts:
+            text = f"is compacted, but the oldest {older} are only at the source"
             yield _finding(FindingKind.RECORDS_MISSING, topic, text, "`link refresh` copies the topic anew")
         elif older:
-            text = f"the oldest {older} are only at the source, because of the link's start or the retention here"
+            text = f"the oldest {older} are only at the source, because of the link's start or a deletion here"
             yield _finding(FindingKind.NOTE, topic, text, "")
 
 
