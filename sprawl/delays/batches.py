@@ -54,7 +54,9 @@ def copies_of(records: Sequence[DelayedRecord], now_ms: int, oldest_ms: int, pro
     return _batch_of(copies, max(record.codec for record in records), producer_id, epoch)
 
 
-def postponed_batch(records: Sequence[DelayedRecord], now_ms: int, producer_id: int, epoch: int) -> bytearray:
+def postponed_batch(
+    records: Sequence[DelayedRecord], now_ms: int, producer_id: int, epoch: int, sequence: int = 0
+) -> bytearray:
     """Returns records that the target has refused, to be appended again. Each pause is twice as long as the last."""
     postponed = []
     for record in records:
@@ -62,7 +64,7 @@ def postponed_batch(records: Sequence[DelayedRecord], now_ms: int, producer_id: 
         pause_ms = min(max(now_ms - refused_ms, _SHORTEST_RETRY_MS), _LONGEST_RETRY_MS)
         rest = _with_header_count(_as_sent(record), +2) + postponement(refused_ms, now_ms + pause_ms)
         postponed.append((now_ms, rest))
-    return _batch_of(postponed, max(record.codec for record in records), producer_id, epoch)
+    return _batch_of(postponed, max(record.codec for record in records), producer_id, epoch, sequence)
 
 
 def _as_sent(record: DelayedRecord) -> bytes:
@@ -78,7 +80,9 @@ def _with_header_count(rest: bytes, change: int) -> bytes:
     return rest[:at] + varint(count + change) + rest[first_header:]
 
 
-def _batch_of(records: Sequence[tuple[int, bytes]], codec: int, producer_id: int, epoch: int) -> bytearray:
+def _batch_of(
+    records: Sequence[tuple[int, bytes]], codec: int, producer_id: int, epoch: int, sequence: int = 0
+) -> bytearray:
     """`records`: the timestamp of each record, and its key, value and headers."""
     base = records[0][0]
     content = bytearray()
@@ -98,7 +102,7 @@ def _batch_of(records: Sequence[tuple[int, bytes]], codec: int, producer_id: int
         max_timestamp=max(timestamp for timestamp, _ in records),
         producer_id=producer_id,
         producer_epoch=epoch,
-        base_sequence=0,
+        base_sequence=sequence,
         record_count=len(records),
     )
 

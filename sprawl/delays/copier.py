@@ -217,7 +217,7 @@ class DelayCopier:
         copies = plan.next(now_ms, _most_bytes(config, partition.config))
         if copies is not None:
             async with self._transaction(partition, plan, copies):
-                await self._copy(partition, copies.records, now_ms, target, config)
+                await self._copy(partition, plan, copies.records, now_ms, target, config)
         return copies is not None
 
     async def _deliver_early(self, partition: Partition, plan: CopyPlan, now_ms: int) -> bool:
@@ -231,7 +231,7 @@ class DelayCopier:
         records = await self._runtime.in_thread(partial(delayed_in, read, offset, after_ms))
         if copies := plan.clear(records, read.next_offset, _most_bytes(config, partition.config)):
             async with self._transaction(partition, plan, copies):
-                await self._copy(partition, copies.records, now_ms, target, config)
+                await self._copy(partition, plan, copies.records, now_ms, target, config)
         return True
 
     async def _move(self, partition: Partition, plan: CopyPlan) -> bool:
@@ -262,6 +262,7 @@ class DelayCopier:
     async def _copy(
         self,
         partition: Partition,
+        plan: CopyPlan,
         records: Sequence[DelayedRecord],
         now_ms: int,
         target: TopicImage,
@@ -269,10 +270,10 @@ class DelayCopier:
     ) -> None:
         """Writes records to the target, and postpones the refused ones. Raises `ApiError`, `ClientError`.
 
-        A compacted delay topic cannot postpone a record, because the record could replace a newer one of its key.
+        Postponing comes first, because it may abort the transaction, whose copies some consumers would get twice.
         """
         oldest_ms = now_ms - _longest_lateness_ms(config)
-        refused: list[DelayedRecord] = []
+        postponed = 0
         while records:
             try:
                 await self._producer.write(target, partial(copies_of, records, now_ms, oldest_ms))
@@ -280,12 +281,51 @@ class DelayCopier:
             except RecordsRefused as refusal:
                 blamed = set(refusal.wrong or range(len(records)))
                 self._refusal = f"{target.name} refuses offset {records[min(blamed)].offset}: {refusal.message}"
-                if partition.config.compacts:
-                    raise ApiError(refusal.code, f"{self._refusal}; or cancel this record") from None
-                refused += [records[index] for index in sorted(blamed)]
-                records = [record for index, record in enumerate(records) if index not in blamed]
-        if refused:
-            await self._producer.write(self._source(), partial(postponed_batch, refused, now_ms))
+            refused = [records[index] for index in sorted(blamed)]
+            records = [record for index, record in enumerate(records) if index not in blamed]
+            postponed += await self._postpone(partition, plan, refused, now_ms, postponed)
+
+    async def _postpone(
+        self, partition: Partition, plan: CopyPlan, records: Sequence[DelayedRecord], now_ms: int, sequence: int
+    ) -> int:
+        """Appends refused records again, and returns their number. Raises `ApiError`, `ClientError`.
+
+        In a compacted topic, a record must not land behind a newer one of its key, because it would replace that one.
+        So replaced records are left out, and the transaction fails if a newer record arrives just before the append.
+        """
+        is_compacted = partition.config.compacts
+        committed = partition.last_stable_offset
+        if is_compacted:
+            newer = await self._with_keys_of(records, partition, plan.read_until, committed)
+            records = [record for record in records if record.key not in newer and not plan.is_replaced(record)]
+        if not records:
+            return 0
+        offset = await self._producer.write(
+            self._source(), partial(postponed_batch, records, now_ms, sequence=sequence)
+        )
+        if is_compacted:
+            if not committed <= offset <= partition.high_watermark:
+                raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} has another leader now")
+            if await self._with_keys_of(records, partition, committed, offset):
+                message = f"{self._refusal}; a newer record of a refused key is being written"
+                raise ApiError(ErrorCode.CONCURRENT_TRANSACTIONS, message)
+        return len(records)
+
+    async def _with_keys_of(
+        self, records: Sequence[DelayedRecord], partition: Partition, first: int, until: int
+    ) -> set[bytes | None]:
+        """Returns the keys of `records` that occur between two offsets, open transactions included.
+
+        Raises `ApiError`.
+        """
+        wanted = {record.key for record in records}
+        keys: set[bytes | None] = set()
+        while first < until:
+            offset, read = await _piece(partition, first, until)
+            later = await self._runtime.in_thread(partial(delayed_in, read, offset, 0))
+            keys |= wanted.intersection(record.key for record in later)
+            first = read.next_offset
+        return keys
 
     async def _read(self, partition: Partition, plan: CopyPlan) -> None:
         """Reads the records that are committed now. Raises `ApiError`."""

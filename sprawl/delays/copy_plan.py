@@ -76,6 +76,8 @@ class CopyPlan:
         self._compacted = compacted
         self._overdue: list[DelayedRecord] = []
         """Records whose place had passed when they arrived, in log order."""
+        self._newest_overdue: dict[bytes, int] = {}
+        """In a compacted topic, the offset of each overdue record that no record with its key has followed."""
 
     @property
     def may_read(self) -> bool:
@@ -99,12 +101,15 @@ class CopyPlan:
                 self.waiting.add(new)  # so that the store knows the latest record of each key
                 new.clear()
                 self.waiting.cancel(key)
+                self._newest_overdue.pop(key, None)
                 if not record.has_value:
                     continue
             if record.place > progress.place:
                 new.append(record)
             elif record.offset >= progress.read:
                 self._overdue.append(record)
+                if self._compacted and (key := record.key) is not None:
+                    self._newest_overdue[key] = record.offset
         self.waiting.add(new)
         self.read_until = next_offset
 
@@ -133,8 +138,21 @@ class CopyPlan:
     def copied(self, copies: Copies) -> None:
         """The transaction is committed."""
         self.waiting.remove(copies.due)
+        for record in self._overdue[: copies.overdue] if self._newest_overdue else ():
+            if (key := record.key) is not None and self._newest_overdue.get(key) == record.offset:
+                del self._newest_overdue[key]
         del self._overdue[: copies.overdue]
         self.progress = copies.progress
+
+    def is_replaced(self, record: DelayedRecord) -> bool:
+        """Returns True if a record of the next transaction has a newer one of its key before `read_until`.
+
+        Only an overdue record can have one, because others leave the index when they are replaced.
+        """
+        key = record.key
+        if not self._compacted or key is None:
+            return False
+        return record not in self.waiting and self._newest_overdue.get(key) != record.offset
 
     def next_due_ms(self) -> int | None:
         """Returns the time at which the next record is due; None if none waits."""

@@ -40,6 +40,7 @@ from sprawl_protocol.messages import (
 from sprawl_protocol.produced import RecordsRefused
 
 R = TypeVar("R", bound=Response)
+T = TypeVar("T")
 
 _SECONDS: Final = 10.0
 _TRANSACTION_MS: Final = 60_000
@@ -67,7 +68,7 @@ _ABOUT_RECORDS: Final = frozenset(
 
 
 BuildBatch = Callable[[int, int], bytearray]
-"""Takes producer id and epoch. Returns one transactional batch, which begins with sequence 0."""
+"""Takes producer id and epoch. Returns one transactional batch. Sequences begin with 0 in each transaction."""
 
 
 class CoordinatorLocator(Protocol):
@@ -138,8 +139,8 @@ class CopyProducer:
         """Opens a transaction with the progress. Raises `ApiError`, `ClientError`."""
         await self._retrying(partial(self._commit_progress, progress))
 
-    async def write(self, topic: TopicImage, build: BuildBatch) -> None:
-        """Adds the transaction's only batch for a topic. Raises `ApiError`, `ClientError`.
+    async def write(self, topic: TopicImage, build: BuildBatch) -> int:
+        """Adds a batch to the transaction, and returns its offset. Raises `ApiError`, `ClientError`.
 
         After `RecordsRefused`, the transaction goes on, and may write another batch instead.
         """
@@ -149,13 +150,13 @@ class CopyProducer:
                 f"{topic.name} has no partition {self._partition}: add partitions to it",
             )
         batch = await self._in_thread(partial(build, self._producer_id, self._epoch))
-        await self._retrying(partial(self._produce, topic, batch))
+        return await self._retrying(partial(self._produce, topic, batch))
 
     async def commit(self) -> None:
         """Raises `ApiError`, `ClientError`."""
         await self._retrying(self._end)
 
-    async def _retrying(self, request: Callable[[], Awaitable[None]]) -> None:
+    async def _retrying(self, request: Callable[[], Awaitable[T]]) -> T:
         """Repeats a request while its error may pass. Brokers recognize a request that they have carried out."""
         deadline = self._clock.monotonic() + _RETRY_SECONDS
         pause = _BUSY_SECONDS
@@ -180,8 +181,8 @@ class CopyProducer:
         check(answer.error_code, "end of the transaction")
         self._producer_id, self._epoch = answer.producer_id, answer.producer_epoch
 
-    async def _produce(self, topic: TopicImage, batch: bytearray) -> None:
-        """Writes to the present leader. Raises `ApiError`, `ClientError`."""
+    async def _produce(self, topic: TopicImage, batch: bytearray) -> int:
+        """Writes to the present leader, and returns the offset. Raises `ApiError`, `ClientError`."""
         present = self._cluster.image.topics_by_id.get(topic.id)
         if present is None:
             raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"topic {topic.name!r} was deleted: create it again")
@@ -193,6 +194,7 @@ class CopyProducer:
             blamed = tuple(error.batch_index for error in answer.record_errors)
             raise RecordsRefused(ErrorCode(answer.error_code), reason, blamed)
         check(answer.error_code, reason)
+        return answer.base_offset
 
     async def _commit_progress(self, progress: CopyProgress) -> None:
         """Raises `ApiError`, `ClientError`."""

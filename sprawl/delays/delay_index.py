@@ -100,7 +100,7 @@ class DelayIndex:
         for record in records:
             self._blocks[record.offset // _BLOCK] += 1
             self.hours[hour_of(record.place.due_ms)] += 1
-            self.postponed += self._is_postponed(record)
+            self.postponed += record.first_refusal_ms is not None
             place = _PLACE.pack(*record.place, record.offset)
             changes.append((self._id + b"d" + place, bytes((record.codec,)) + record.rest))
             if self._compacted and record.key is not None:
@@ -110,7 +110,7 @@ class DelayIndex:
     def remove(self, records: Iterable[DelayedRecord]) -> None:
         changes: list[Change] = []
         for record in records:
-            self.postponed -= self._is_postponed(record)
+            self.postponed -= record.first_refusal_ms is not None
             changes += self._without(_PLACE.pack(*record.place, record.offset))
             if self._compacted and record.key is not None:
                 changes.append((self._name_of(record.key), None))
@@ -121,6 +121,8 @@ class DelayIndex:
         name = self._name_of(key)
         place = self._store.get(name)
         if place is not None:
+            if self.postponed and (stored := self._store.get(self._id + b"d" + place)) is not None:
+                self.postponed -= first_refusal_ms(stored[1:]) is not None
             self._store.write([*self._without(place), (name, None)])
 
     def due(self, after: DuePlace, until_ms: int) -> Iterator[DelayedRecord]:
@@ -141,9 +143,6 @@ class DelayIndex:
     def first_offset(self) -> int | None:
         """Returns an offset before all waiting records, and close to the first; None if none waits."""
         return min(self._blocks) * _BLOCK if self._blocks else None
-
-    def _is_postponed(self, record: DelayedRecord) -> bool:
-        return not self._compacted and record.first_refusal_ms is not None
 
     def _name_of(self, key: bytes) -> bytes:
         return self._id + b"k" + blake2b(key, digest_size=_DIGEST_BYTES).digest()

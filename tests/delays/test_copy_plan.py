@@ -69,3 +69,10 @@ def test_a_newer_record_replaces_the_waiting_one_of_its_key() -> None:
     assert plan.next(89, 1000) is None
     copies = plan.next(90, 1000)
     assert copies is not None and [each.offset for each in copies.records] == [2]
+
+
+def test_an_overdue_record_is_known_as_replaced_by_a_newer_one_of_its_key() -> None:
+    plan = CopyPlan(CopyProgress(place=DuePlace(100, 0)), empty_records(compacted=True), compacted=True)
+    records = [record(0, 5, key=1), record(1, 5, key=2), record(2, 5, key=3), record(3, 200, key=1)]
+    plan.learn([*records, record(4, 5, key=2, has_value=False)], 5)
+    assert [plan.is_replaced(delayed) for delayed in records] == [True, True, False, False]

@@ -24,6 +24,7 @@ from sprawl_protocol.messages import (
     ProduceResponse,
     TopicProduceData,
 )
+from sprawl_protocol.produced import RecordsRefused
 from sprawl_protocol.records import Record, build_batch
 from tests.api.asked import RESTRICTED, Asked, asked
 
@@ -190,17 +191,18 @@ async def test_a_long_overdue_record_gets_the_time_of_its_delivery(tmp_path: Pat
 
 
 @pytest.mark.parametrize(
-    ("record", "name", "strict", "lenient", "reason"),
+    ("policy", "record", "name", "strict", "lenient", "reason"),
     [
-        ((None, b"kept"), "cleanup.policy", "compact", "delete", "has no key"),
-        ((b"k", b"kept" * 500), "max.message.bytes", "1000", "9000", "max.message.bytes is 1000"),
+        ("delete", (None, b"kept"), "cleanup.policy", "compact", "delete", "has no key"),
+        ("delete", (b"k", b"kept" * 500), "max.message.bytes", "1000", "9000", "max.message.bytes is 1000"),
+        ("compact", (b"k", b"kept" * 500), "max.message.bytes", "1000", "9000", "max.message.bytes is 1000"),
     ],
-    ids=["no key", "too large"],
+    ids=["no key", "too large", "compacted"],
 )
 async def test_a_record_that_the_target_has_come_to_refuse_holds_back_no_other(
-    tmp_path: Path, record: tuple[bytes | None, bytes], name: str, strict: str, lenient: str, reason: str
+    tmp_path: Path, policy: str, record: tuple[bytes | None, bytes], name: str, strict: str, lenient: str, reason: str
 ) -> None:
-    async with delaying(tmp_path) as api:
+    async with delaying(tmp_path, policy) as api:
         await send(api, (b"a", b"before", FAR), (*record, FAR), (b"b", b"behind", FAR))
         await waiting(api, 3)
         await alter_target(api, {name: strict})
@@ -215,6 +217,62 @@ async def test_a_record_that_the_target_has_come_to_refuse_holds_back_no_other(
         copies = await uncommitted(api)
         assert [copy.value for copy in copies] == [b"before", b"behind", record[1]]
         assert copies[2].headers == [("deliverAt", b"%d" % FAR)]
+
+
+@pytest.mark.parametrize("newer", [b"newer", None], ids=["replaced", "cancelled"])
+@pytest.mark.parametrize("moment", ["at the refusal", "before the append", "after the append"])
+async def test_a_refused_record_never_replaces_a_newer_one_of_its_key(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, moment: str, newer: bytes | None
+) -> None:
+    write = CopyProducer.write
+    unsent = [(b"k", newer, FAR + 1)]
+
+    async def send_at(now: str) -> None:
+        if now == moment and unsent:
+            await send(api, unsent.pop())
+
+    async def write_beside_a_producer(producer: CopyProducer, topic: Any, build: Any) -> int:
+        await send_at("before the append" if topic.name == "later" else "")
+        try:
+            offset = await write(producer, topic, build)
+        except RecordsRefused:
+            await send_at("at the refusal")
+            raise
+        await send_at("after the append" if topic.name == "later" else "")
+        return offset
+
+    monkeypatch.setattr(CopyProducer, "write", write_beside_a_producer)
+    async with delaying(tmp_path, "compact") as api:
+        await send(api, (b"k", b"old" * 500, FAR), (b"b", b"behind", FAR))
+        await waiting(api, 2)
+        await alter_target(api, {"max.message.bytes": "1000"})
+        await api.ask("POST", DUE)
+        await until(api, "/v1/topics/orders/partitions", lambda partitions: partitions[0]["next_offset"])
+        await waiting(api, 1 if newer else 0)
+        await alter_target(api, {"max.message.bytes": "9000"})
+        await api.ask("POST", DUE)
+        expected = [b"behind", newer] if newer else [b"behind"]
+        await delivered(api, len(expected))
+        assert [copy.value for copy in await uncommitted(api)] == expected
+
+
+async def test_records_that_are_refused_for_two_reasons_are_all_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write = CopyProducer.write
+    refusals = [RecordsRefused(ErrorCode.INVALID_RECORD, reason, (0,)) for reason in ("first", "second")]
+
+    async def refusing(producer: CopyProducer, topic: Any, build: Any) -> int:
+        if topic.name == "orders" and refusals:
+            raise refusals.pop()
+        return await write(producer, topic, build)
+
+    monkeypatch.setattr(CopyProducer, "write", refusing)
+    async with delaying(tmp_path, "compact") as api:
+        await send(api, (b"a", b"a", 0), (b"b", b"b", 0), (b"c", b"c", 0))
+        await until(api, DUE, lambda due: "refuses 2 of its records" in str(due["problems"]))
+        await api.ask("POST", DUE)
+        assert await delivered(api, 3) == ["c", "a", "b"]
 
 
 @pytest.mark.parametrize(
