@@ -37,7 +37,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "share group {{ $labels.consumergroup }} gets no further records of {{ $labels.topic }}-{{ $labels.partition }}, because too many wait for their keys: run sprawl-admin share deliveries {{ $labels.consumergroup }} --waiting"
+          summary: "share group {{ $labels.consumergroup }} has {{ $value }} records of {{ $labels.topic }}-{{ $labels.partition }} that wait for their keys: run sprawl-admin share deliveries {{ $labels.consumergroup }} --waiting"
       - alert: SprawlDeliveryLate
         expr: sprawl_delayed_late_seconds >= 10
         for: 1m

@@ -93,7 +93,7 @@ class Readings:
     link_findings: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """Lasting differences from the source for which an operator must act, by link; known on the controller."""
     stuck_share_groups: Mapping[str, str] = field(default_factory=dict)
-    """Share groups that get no further records of a partition led by this node, with the record that they wait for."""
+    """Share groups in which one key holds up many records of a partition led here, with its first record."""
     late_deliveries: Mapping[str, str] = field(default_factory=dict)
     """Delay topics whose records this node does not deliver in time, with the cause."""
     journal_waits: float = 0.0

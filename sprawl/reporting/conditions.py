@@ -310,10 +310,10 @@ def link_left_behind(readings: Readings) -> Iterator[ActiveCondition]:
 
 
 def share_group_stuck(readings: Readings) -> Iterator[ActiveCondition]:
-    """Holds if so many records wait for their keys that a share group gets no others of the partition."""
+    """Holds if one key holds up many records of a share group."""
     for subject, place in readings.stuck_share_groups.items():
         text = (
-            f"{subject} gets no records of further keys, because too many wait for {place}: "
+            f"{subject}: many records wait for {place}, and other keys may have to wait too: "
             "`sprawl-admin share deliveries GROUP --waiting` shows this key and its consumer"
         )
         yield ActiveCondition(subject, 1, text)

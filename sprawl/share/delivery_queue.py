@@ -20,8 +20,10 @@ from zlib import crc32
 from sprawl.share.key_order import KeyOrder
 from sprawl.share.record_states import KeyOrderMode, QueueSettings, ReleasePause
 
-MOST_WAITING: Final = 10_000
-"""Records of a share partition that wait for their keys. Beyond that, the broker reads no further ones."""
+MOST_RUNS: Final = 100_000
+"""Runs of neighbours in the backlogs of all keys (1.6 MB). Beyond that, the broker reads no further records."""
+_MANY_WAITING: Final = 9_000
+"""Waiting records from which on a busy key is reported, as in `deploy/prometheus/rules.yaml`."""
 _BUSY_PART: Final = 10
 """A key is busy if it has more than this part of the waiting records. A backlog of many keys holds up no consumer."""
 _SPREAD: Final = 0.2
@@ -56,20 +58,19 @@ class DeliveryQueue:
 
     @property
     def room(self) -> int:
-        """Returns the number of further records that may wait for their keys."""
-        return MOST_WAITING - self.order.waiting
+        """Returns the number of further records that surely may wait for their keys."""
+        return MOST_RUNS - self.order.backlog_runs
 
     @property
     def is_full(self) -> bool:
         """Returns whether so many records wait for their keys that the broker reads no further ones."""
         return self.room <= 0
 
-    def busy_chain(self) -> Sequence[int]:
-        """Returns the unfinished records of a key that takes much of a queue that is full or nearly so."""
-        if self.room > MOST_WAITING // _BUSY_PART:
-            return ()
-        chain = self.order.longest()
-        return chain if len(chain) > MOST_WAITING // _BUSY_PART else ()
+    def busy_record(self) -> int | None:
+        """Returns the first record of a key for which many records wait."""
+        order = self.order
+        first = order.busiest() if order.waiting >= _MANY_WAITING else None
+        return first if first is not None and order.waiting_for(first) * _BUSY_PART > order.waiting else None
 
     @property
     def pauses(self) -> Mapping[int, float]:
@@ -113,6 +114,7 @@ class DeliveryQueue:
             if is_first:
                 self._release(offset, deliveries, now_ms)
         elif key is not None and not is_first:
+            self.order.chain_all(key)
             self._early[offset] = key
             self._withdraw({self.order.first_of(key)})
 

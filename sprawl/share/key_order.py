@@ -1,14 +1,29 @@
 """Knows the unfinished records of each key in their order, for share groups with `share.key.order.mode`.
 
 Records are known by their offsets, and keys by a 32-bit hash. Different keys with the same hash wait for each other,
-which is harmless. A record that waits takes about 150 bytes.
+which is harmless.
+
+The first unfinished records of a key are its *chain*, and take about 150 bytes each. Once many records wait, further
+ones go to the *backlog* of their key, which takes 16 bytes for each run of neighbours. The backlog refills the chain.
 """
 
 from __future__ import annotations
 
+from array import array
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
+from heapq import heappop, heappush
+from typing import Final
 from zlib import crc32
+
+from sprawl_protocol.primitives import INT64_MAX
+
+CROWDED: Final = 10_000
+"""Waiting records in chains, beyond which further ones go to backlogs. Refills may double this number."""
+_SHORTEST_CHAIN: Final = 2
+"""Least length of a chain with a backlog, so that the chain alone shows that records wait."""
+_REFILLED_CHAIN: Final = 500
+"""Length up to which a chain is refilled: Java's `max.poll.records`, for `share.key.order.mode=batch`."""
 
 
 def hashes_of(keys: Iterable[bytes | None]) -> list[int | None]:
@@ -16,35 +31,111 @@ def hashes_of(keys: Iterable[bytes | None]) -> list[int | None]:
     return [None if key is None else crc32(key) for key in keys]
 
 
+class KeyBacklog:
+    """Offsets in ascending order."""
+
+    __slots__ = ("_bounds", "records")
+
+    def __init__(self) -> None:
+        self._bounds = array("q")
+        """The first offset and the end of each run."""
+        self.records = 0
+
+    def runs(self) -> Iterator[tuple[int, int]]:
+        return zip(self._bounds[::2], self._bounds[1::2], strict=True)
+
+    @property
+    def run_count(self) -> int:
+        return len(self._bounds) // 2
+
+    def append(self, offset: int) -> bool:
+        """Returns True if the offset begins a new run."""
+        bounds = self._bounds
+        self.records += 1
+        if bounds and bounds[-1] == offset:
+            bounds[-1] += 1
+            return False
+        bounds.extend((offset, offset + 1))
+        return True
+
+    def take(self, count: int, until: int) -> list[tuple[int, int]]:
+        """Removes the first offsets below `until`, at most `count` of them. Returns their runs."""
+        bounds = self._bounds
+        runs: list[tuple[int, int]] = []
+        at = 0
+        while count and at < len(bounds) and bounds[at] < until:
+            first = bounds[at]
+            end = bounds[at] = min(bounds[at + 1], first + count, until)
+            runs.append((first, end))
+            count -= end - first
+            self.records -= end - first
+            if end == bounds[at + 1]:
+                at += 2
+        del bounds[:at]
+        return runs
+
+
 class KeyOrder:
-    __slots__ = ("_chains", "_keys", "waiting")
+    """`in`, iteration and questions about an offset know only records that are not in a backlog."""
+
+    __slots__ = ("_backlogged", "_backlogs", "_chains", "_keys", "_refilled", "backlog_runs", "waiting")
 
     def __init__(self) -> None:
         self._keys: dict[int, int | None] = {}
-        """The key of each unfinished record, in the order of their offsets."""
+        """The key of each record. They are in the order of their offsets, except for those in `_refilled`."""
+        self._refilled: list[int] = []
+        """A heap of the records that came from backlogs. Some of them have ended."""
         self._chains: dict[int, list[int]] = {}
-        """The unfinished records of each key, in their order."""
+        self._backlogs: dict[int, KeyBacklog] = {}
+        """No backlog is empty."""
+        self._backlogged = 0
+        """Number of records in all backlogs."""
+        self.backlog_runs = 0
         self.waiting = 0
         """Number of records that have an unfinished one of their key before them."""
 
     def __len__(self) -> int:
-        """Returns the number of unfinished records."""
-        return len(self._keys)
+        """Returns the number of all unfinished records."""
+        return len(self._keys) + self._backlogged
 
     def __contains__(self, offset: int) -> bool:
         return offset in self._keys
 
     def __iter__(self) -> Iterator[int]:
-        """Yields all unfinished records in their order."""
+        """Yields the records in no order."""
         return iter(self._keys)
 
+    @property
+    def is_crowded(self) -> bool:
+        return self.waiting >= CROWDED
+
+    def oldest(self, default: int) -> int:
+        """Returns the first unfinished record, or `default` if there is none."""
+        refilled = self._refilled
+        while refilled and refilled[0] not in self._keys:
+            heappop(refilled)
+        first = next(iter(self._keys), default)
+        return min(first, refilled[0]) if refilled else first
+
     def waiting_records(self) -> list[int]:
-        """Returns the waiting records, in no order."""
+        """Returns the waiting records of all chains, in no order."""
         return [offset for chain in self._chains.values() for offset in chain[1:]]
 
-    def longest(self) -> Sequence[int]:
-        """Returns the unfinished records of the key that has most of them."""
-        return max(self._chains.values(), key=len, default=())
+    def runs_in_backlogs(self) -> list[tuple[int, int]]:
+        """Returns the first offset and the end of each run, in no order."""
+        return [run for backlog in self._backlogs.values() for run in backlog.runs()]
+
+    def busiest(self) -> int | None:
+        """Returns the first record of the key for which most records wait."""
+        return max((chain[0] for chain in self._chains.values()), key=self.waiting_for, default=None)
+
+    def waiting_for(self, first: int) -> int:
+        """Returns the number of records that wait for the first one of a key."""
+        key = self._keys.get(first)
+        if key is None:
+            return 0
+        backlog = self._backlogs.get(key)
+        return len(self._chains[key]) - 1 + (0 if backlog is None else backlog.records)
 
     def key_of(self, offset: int) -> int | None:
         return self._keys.get(offset)
@@ -55,7 +146,7 @@ class KeyOrder:
         return chain[0] if chain else None
 
     def chain_of(self, offset: int) -> Sequence[int]:
-        """Returns the unfinished records of the same key; nothing for a record without a key."""
+        """Returns the chain of the same key; nothing for a record without a key."""
         key = self._keys.get(offset)
         return () if key is None else self._chains[key]
 
@@ -71,19 +162,39 @@ class KeyOrder:
 
     def add(self, first: int, keys: Sequence[int | None]) -> list[int]:
         """Adds neighbouring records behind all others. Returns those that are the first of their keys."""
-        known, chains = self._keys, self._chains
+        known, chains, backlogs = self._keys, self._chains, self._backlogs
         free: list[int] = []
+        room = CROWDED - (self.waiting - self._backlogged)
         for offset, key in enumerate(keys, first):
-            known[offset] = key
             if key is None:
                 free.append(offset)
             elif (chain := chains.get(key)) is None:
                 chains[key] = [offset]
                 free.append(offset)
+            elif key in backlogs or (room <= 0 and len(chain) >= _SHORTEST_CHAIN):
+                if key not in backlogs:
+                    backlogs[key] = KeyBacklog()
+                self.backlog_runs += backlogs[key].append(offset)
+                self._backlogged += 1
+                continue
             else:
                 chain.append(offset)
+                room -= 1
+            known[offset] = key
         self.waiting += len(keys) - len(free)
         return free
+
+    def chain_all(self, key: int) -> None:
+        """Moves the whole backlog of a key to its chain."""
+        if key in self._backlogs:
+            self._refill(key, self._backlogs[key].records)
+
+    def drop_backlogs(self, until: int, key: int | None = None) -> list[tuple[int, int]]:
+        """Removes the records below `until` from the backlog of a key, or from all backlogs. Returns their runs."""
+        keys = list(self._backlogs) if key is None else self._backlogs.keys() & {key}
+        runs = [run for key in keys for run in self._take(key, self._backlogs[key].records, until)]
+        self.waiting -= sum(end - first for first, end in runs)
+        return runs
 
     def remove(self, offsets: Iterable[int]) -> list[int]:
         """Removes records that have ended. Returns those that are the first of their keys now."""
@@ -94,6 +205,9 @@ class KeyOrder:
             if key is None:
                 continue
             chain = chains[key]
+            if key in self._backlogs:
+                room = 2 * CROWDED - (self.waiting - self._backlogged)
+                self._refill(key, max(min(_REFILLED_CHAIN + 1 - len(chain), room), _SHORTEST_CHAIN + 1 - len(chain), 0))
             if len(chain) == 1:
                 del chains[key]
                 continue
@@ -103,4 +217,26 @@ class KeyOrder:
                 freed.append(chain[0])
             else:
                 chain.remove(offset)
-        return [each for each in freed if each in known]
+        if len(self._refilled) > 2 * len(known):
+            self._refilled = sorted(offset for offset in self._refilled if offset in known)
+        return [offset for offset in freed if offset in known]
+
+    def _refill(self, key: int, count: int) -> None:
+        chain = self._chains[key]
+        for first, end in self._take(key, count, INT64_MAX):
+            for offset in range(first, end):
+                self._keys[offset] = key
+                chain.append(offset)
+                heappush(self._refilled, offset)
+
+    def _take(self, key: int, count: int, until: int) -> list[tuple[int, int]]:
+        """Removes the first records of a backlog, and returns their runs."""
+        backlog = self._backlogs[key]
+        self._backlogged -= backlog.records
+        self.backlog_runs -= backlog.run_count
+        runs = backlog.take(count, until)
+        self._backlogged += backlog.records
+        self.backlog_runs += backlog.run_count
+        if not backlog.records:
+            del self._backlogs[key]
+        return runs

@@ -17,9 +17,9 @@ from sprawl.partitions.waiting import RecordsWaiter
 from sprawl.runtime import Clock
 from sprawl.share.dead_letter_queue import SendLetters
 from sprawl.share.open_delivery import AcquiredRange, FetchedRecords
-from sprawl.share.partition_state import UNKNOWN_OFFSET, SharePartitionKey, StateUpdate
+from sprawl.share.partition_state import UNKNOWN_OFFSET, SharePartitionKey, StateUpdate, change_batches
 from sprawl.share.queued_share_partition import OutOfOrderError, QueuedSharePartition
-from sprawl.share.record_states import Acknowledgement, DeadLetters, DeliverySettings, StateWrite
+from sprawl.share.record_states import Acknowledgement, DeadLetters, DeliverySettings, RecordStateBatch, StateWrite
 from sprawl.share.settings import OffsetReset, ResetPoint, ShareSettings
 from sprawl.share.share_partition import DeliverySummary, SharePartition
 from sprawl.share.state_client import ShareStateClient
@@ -62,6 +62,8 @@ class LedSharePartition:
         self._drop = drop
         self._records: SharePartition | QueuedSharePartition | None = None
         self._state_epoch = 0
+        self._stored: tuple[RecordStateBatch, ...] = ()
+        """The ranges that the share coordinator has. Only groups with a queue add their writes, to limit the size."""
         self._refusal: ApiError | None = None
         """Set once the share partition is not served any more."""
         self._fetches: dict[RecordsWaiter, None] = {}
@@ -89,6 +91,7 @@ class LedSharePartition:
             # Stored at once: otherwise the next leader would choose again, and skip what came since.
             await self._states.write(self.key, state.state_epoch, StateUpdate(self.leader_epoch, start))
         self._state_epoch = state.state_epoch
+        self._stored = state.batches
         records = self._records = SharePartition(self._delivery_settings, start, state.batches)
         self._send_letters(records.unsent_dead_letters())
 
@@ -183,11 +186,11 @@ class LedSharePartition:
 
     @property
     def stuck(self) -> StuckKey | None:
-        """Returns the key that keeps the group from further records of the partition."""
+        """Returns the key that holds up many records of the partition."""
         records = self._records
-        if self.reader is None or records is None or not records.has_queue:
+        if not isinstance(records, QueuedSharePartition) or (offset := records.blocking_record()) is None:
             return None
-        return self.reader.stuck()
+        return StuckKey(offset, records.queue.order.waiting_for(offset))
 
     def summary(self) -> DeliverySummary | None:
         """Returns None while the state is being loaded."""
@@ -237,6 +240,7 @@ class LedSharePartition:
 
         if not isinstance(records, QueuedSharePartition) or records.queue.settings != settings:
             records = self._records = QueuedSharePartition(records, settings, self._delivery_settings, self._now_ms)
+            records.stored_ranges = len(self._stored)
         log_start = self.partition.log.log_start_offset
         if log_start > records.deleted_before:
             records.log_start_moved(log_start)
@@ -379,6 +383,9 @@ class LedSharePartition:
         except ApiError as refusal:
             log.warning("share partition %s: state not stored: %s", self.key, refusal.message)
             return refusal
+        if isinstance(self._records, QueuedSharePartition):
+            self._stored = change_batches(self._stored, update.batches, update.start_offset)
+            self._records.stored_ranges = len(self._stored)
         del self._unstored[: len(unstored)]
         for write in unstored:
             self._send_letters(self.records.written(write))

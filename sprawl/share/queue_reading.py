@@ -1,8 +1,10 @@
 """Reads the log for share groups whose records wait for each other, and acquires those that may go.
 
 The queue learns the keys of new records until enough of them may go. These are scattered over many batches, and most
-batches go to members in several parts. So the reader keeps the newest batches with the places of their records. An
+batches go to members in several parts. So the reader keeps the last used batches with the places of their records. An
 answer has whole batches, or if it needs less than half of a batch, another one with only the delivered records.
+
+Behind a busy key, the next record that may go can be far away. A task reads on in that case, and no fetch waits for it.
 """
 
 from __future__ import annotations
@@ -11,8 +13,8 @@ import asyncio
 import logging
 from array import array
 from asyncio.tasks import sleep
-from bisect import bisect_left, bisect_right
-from collections.abc import Awaitable, Callable, Sequence
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -24,7 +26,6 @@ from sprawl.share.open_delivery import describe_fetched
 from sprawl.share.queued_share_partition import KeyedRun, QueuedSharePartition, runs_of
 from sprawl.share.reading import Delivered, DeliveryLimits
 from sprawl.share.record_states import KeyOrderMode
-from sprawl.share.waiting_records import StuckKey
 from sprawl.storage.large_batches import InThread, look_inside
 from sprawl.storage.reading import LogRead
 from sprawl_protocol.batches import HEADER_SIZE, BatchHeader, with_records
@@ -36,11 +37,14 @@ from sprawl_protocol.records import headers
 log: Final = logging.getLogger(__name__)
 
 _PIECE_BYTES: Final = 64 * 1024
+_AGAIN_BYTES: Final = 8 * 1024
 _KEPT_BYTES: Final = 2 * 1024 * 1024
 """Size of the batches that are kept for a share partition."""
 _COMPACTED_SECONDS: Final = 0.5
 _MOST_LAID_OUT: Final = 50_000
 """Records whose places are kept, also without their batches."""
+_MOST_READS: Final = 16
+"""Reads of forgotten batches for one answer."""
 _NOTHING: Final = memoryview(b"")
 
 
@@ -77,12 +81,65 @@ class OpenBatch:
             return self.whole
         return with_records(self.whole, self.header, parts, len(offsets))
 
-    def has(self, offset: int) -> bool:
-        place = offset - self.header.base_offset
+    def first_from(self, offset: int) -> int:
+        """Returns the first record from an offset on, or the end of the batch."""
+        base = self.header.base_offset
         if self.offsets is None:
-            return 0 <= place < self.header.record_count
-        index = bisect_left(self.offsets, place)
-        return index < len(self.offsets) and self.offsets[index] == place
+            return max(offset, base)
+        index = bisect_left(self.offsets, offset - base)
+        return base + self.offsets[index] if index < len(self.offsets) else self.header.next_offset
+
+
+class KeptBatches:
+    """The batches that were used last. Those beyond `_KEPT_BYTES` have only the places of their records."""
+
+    def __init__(self) -> None:
+        self._in_order: list[OpenBatch] = []
+        self._by_use: dict[OpenBatch, None] = {}
+        self._with_content: dict[OpenBatch, None] = {}
+        """Also in the order of their last use."""
+        self._bytes = 0
+        self._records = 0
+
+    def find(self, offset: int) -> OpenBatch | None:
+        place = bisect_right(self._in_order, offset, key=_base_offset)
+        if not place or offset >= (batch := self._in_order[place - 1]).header.next_offset:
+            return None
+        for batches in (self._by_use, self._with_content):
+            if batch in batches:
+                batches[batch] = batches.pop(batch)
+        return batch
+
+    def add(self, batches: Iterable[OpenBatch]) -> None:
+        """Adds or replaces batches. The last one is kept whole, however large it is."""
+        for batch in batches:
+            if (earlier := self.find(batch.header.base_offset)) is not None:
+                self._forget(earlier)
+            batch.runs = ()
+            insort(self._in_order, batch, key=_base_offset)
+            self._by_use[batch] = self._with_content[batch] = None
+            self._bytes += batch.size
+            self._records += batch.header.record_count
+        while self._records > _MOST_LAID_OUT and len(self._by_use) > 1:
+            self._forget(next(iter(self._by_use)))
+        while self._bytes > _KEPT_BYTES and len(self._with_content) > 1:
+            self._drop_content(next(iter(self._with_content)))
+
+    def forget_before(self, offset: int) -> None:
+        while self._in_order and self._in_order[0].header.next_offset <= offset:
+            self._forget(self._in_order[0])
+
+    def _forget(self, batch: OpenBatch) -> None:
+        del self._in_order[bisect_left(self._in_order, _base_offset(batch), key=_base_offset)]
+        del self._by_use[batch]
+        self._records -= batch.header.record_count
+        if batch in self._with_content:
+            self._drop_content(batch)
+
+    def _drop_content(self, batch: OpenBatch) -> None:
+        del self._with_content[batch]
+        self._bytes -= batch.size
+        batch.whole = batch.content = _NOTHING
 
 
 class QueueReader:
@@ -98,43 +155,66 @@ class QueueReader:
         self._in_thread = in_thread
         self._learning: Final = asyncio.Lock()
         """Held while the queue learns the keys of records."""
-        self._kept: list[OpenBatch] = []
-        """The newest batches with unfinished records, in order. The oldest ones have no contents."""
-        self._kept_bytes = self._kept_records = 0
+        self._kept = KeptBatches()
+        self._reading_on: asyncio.Task[None] | None = None
+        """Looks for records behind those of busy keys."""
         self._watching: asyncio.Task[None] | None = None
         """Looks for paused records that compaction has removed."""
 
     async def deliver(self, member_id: str, limits: DeliveryLimits) -> Delivered:
         """Returns nothing if no record may go, or if another node may lead the partition. Exceeds `max_bytes` for a
         single batch. Raises `ApiError`."""
-        delivered = Delivered()
         share = self._share
         self._watch_pauses()
-        while (records := await self._learned(limits.max_records)) is not None:
-            offsets = records.next_records(limits.max_records)
-            at = 0
-            while at < len(offsets) and delivered.size < limits.max_bytes:
-                batch = self._batch_with(records, offsets[at])
-                if batch is None:
+        records = await self._learned(limits.max_records)
+        most_reads = _MOST_READS
+        while records is not None and (offsets := records.next_records(limits.max_records)):
+            delivered, reads = await self._gather(records, offsets, limits.max_bytes, most_reads)
+            offsets = offsets[: delivered.records]
+            if offsets and share.records is records and (not reads or records.next_records(len(offsets)) == offsets):
+                if not share.partition.replica.may_share_records():
                     break
-                end = bisect_left(offsets, batch.header.next_offset, at)
-                delivered.buffers.append(batch.with_only(offsets[at:end]))
-                delivered.size += len(delivered.buffers[-1])
-                at = end
-            if offsets and not at:
-                await self._read_again(records, offsets[0])
-                continue
-            if at and share.partition.replica.may_share_records():
-                delivered.acquired = records.acquire(member_id, offsets[:at])
-                delivered.records = at
+                delivered.acquired = records.acquire(member_id, offsets)
                 share.arm()
                 return delivered
-            break
+            most_reads = 1  # records are lost, or other requests came first: do not give them as much time again
+            await sleep(0)
+            records = await self._learned(limits.max_records)
         return Delivered()
 
+    async def _gather(
+        self, records: QueuedSharePartition, offsets: Sequence[int], max_bytes: int, most_reads: int
+    ) -> tuple[Delivered, int]:
+        """Returns batches with the first of these records, and the number of reads that this took. Raises `ApiError`.
+
+        Ends at a record that compaction has removed, and loses that record.
+        """
+        delivered = Delivered()
+        reads = 0
+        while delivered.records < len(offsets) and delivered.size < max_bytes:
+            at = delivered.records
+            batch = self._batch_with(records, offsets[at])
+            if batch is None and reads < most_reads:
+                reads += 1
+                batch = await self._read_again(records, offsets[at])
+            if batch is None:
+                break
+            wanted = offsets[at : bisect_left(offsets, batch.header.next_offset, at)]
+            if batch.offsets is not None and (
+                lost := [offset for offset in wanted if batch.first_from(offset) > offset]
+            ):
+                for offset in lost:
+                    records.lose_until(offset, batch.first_from(offset))
+                break
+            delivered.buffers.append(batch.with_only(wanted))
+            delivered.size += len(delivered.buffers[-1])
+            delivered.records += len(wanted)
+        return delivered, reads
+
     def stop(self) -> None:
-        if self._watching is not None:
-            self._watching.cancel()
+        for task in (self._watching, self._reading_on):
+            if task is not None:
+                task.cancel()
 
     def _watch_pauses(self) -> None:
         records, share = self._share.queued(), self._share
@@ -165,14 +245,6 @@ class QueueReader:
                     await self._read_again(records, offset)
             self._share.wake_fetches()
 
-    def stuck(self) -> StuckKey | None:
-        """Returns the key that keeps the group from further records of the partition, whether it advances or not."""
-        records = self._share.queued()
-        if records is None or not (records.queue.is_full or records.read_until < self._readable_until(records)):
-            return None
-        chain = records.queue.busy_chain()
-        return StuckKey(chain[0], len(chain) - 1) if chain else None
-
     # Keys
 
     async def _learned(self, count: int) -> QueuedSharePartition | None:
@@ -182,29 +254,61 @@ class QueueReader:
         """
         share = self._share
         records = share.queued()
-        if records is None or not records.needs(count) or (self._learning.locked() and records.queue.ready):
+        if records is None or not records.needs(count):
+            return records
+        if self._learning.locked() and (records.queue.ready or records.queue.order.is_crowded):
             return records
         async with self._learning:
-            while (records := share.queued()) is not None and records.needs(count):
-                offset = max(records.read_until, records.start_offset)
-                if offset >= self._readable_until(records):
-                    break
-                read = await self._read(records, offset, _PIECE_BYTES)
-                batches = _batches(read)
-                described = describe_fetched(offset, read.next_offset, [header for _, header in batches], read.aborted)
-                opened = [
-                    await self._opened(batch, header, records.queue.settings.order)
-                    for batch, header in batches
-                    if header.record_count and not header.is_control and _lies_in(header, described.spans)
-                ]
-                if share.records is records:
-                    records.learn((run for batch in opened for run in batch.runs), read.next_offset)
-                    self._keep(opened, records.start_offset)
-                    share.arm()
-                    if not opened:
-                        share.store_start()
+            while (records := share.queued()) is not None and await self._learn_piece(records, count):
+                if records.queue.order.is_crowded:
+                    self._begin_to_read_on(count)
+                    return share.queued()
                 await sleep(0)  # other requests must not wait for many pieces
         return records
+
+    async def _learn_piece(self, records: QueuedSharePartition, count: int) -> bool:
+        """Returns False if `count` records may go already, or if no more can be read. Raises `ApiError`."""
+        share = self._share
+        if not records.needs(count):
+            return False
+        offset = max(records.read_until, records.start_offset)
+        if offset >= self._readable_until(records):
+            return False
+        read = await self._read(records, offset, _PIECE_BYTES)
+        batches = _batches(read)
+        described = describe_fetched(offset, read.next_offset, [header for _, header in batches], read.aborted)
+        opened = [
+            await self._opened(batch, header, records.queue.settings.order)
+            for batch, header in batches
+            if header.record_count and not header.is_control and _lies_in(header, described.spans)
+        ]
+        if share.records is records:
+            records.learn((run for batch in opened for run in batch.runs), read.next_offset)
+            self._kept.forget_before(records.start_offset)
+            self._kept.add(opened)
+            share.arm()
+            if not opened:
+                share.store_start()
+        return True
+
+    def _begin_to_read_on(self, count: int) -> None:
+        if self._reading_on is None or self._reading_on.done():
+            name = f"share partition {self._share.key}: behind busy keys"
+            self._reading_on = asyncio.create_task(self._read_on(count), name=name)
+
+    async def _read_on(self, count: int) -> None:
+        share = self._share
+        async with self._learning:
+            try:
+                while (records := share.queued()) is not None and await self._learn_piece(records, count):
+                    if not records.queue.order.is_crowded:
+                        share.wake_fetches()  # they read on by themselves
+                        break
+                    if records.queue.ready:
+                        share.wake_fetches()
+                    await sleep(0)
+            except ApiError as refusal:
+                log.info("%s: records behind a busy key not read, the next fetch retries: %s", share.partition, refusal)
 
     def _readable_until(self, records: QueuedSharePartition) -> int:
         return self._share.partition.readable_until(READ_COMMITTED if records.queue.settings.read_committed else 0)
@@ -230,36 +334,11 @@ class QueueReader:
             message = f"{self._share.partition}: the batch at offset {header.base_offset} is damaged: {problem}"
             raise ApiError(ErrorCode.CORRUPT_MESSAGE, message) from None
 
-    def _keep(self, batches: Sequence[OpenBatch], start_offset: int) -> None:
-        """Keeps batches behind the others, and forgets finished ones. The oldest ones may lose their contents."""
-        for batch in batches:
-            batch.runs = ()
-            self._kept_bytes += batch.size
-        self._kept += batches
-        self._kept_records += sum(batch.header.record_count for batch in batches)
-        forgotten = 0
-        for batch in self._kept[:-1]:
-            if batch.header.next_offset > start_offset and self._kept_records <= _MOST_LAID_OUT:
-                break
-            self._kept_records -= batch.header.record_count
-            self._drop_content(batch)
-            forgotten += 1
-        del self._kept[:forgotten]
-        for batch in self._kept[:-1]:
-            if self._kept_bytes <= _KEPT_BYTES:
-                break
-            self._drop_content(batch)
-
-    def _drop_content(self, batch: OpenBatch) -> None:
-        self._kept_bytes -= batch.size
-        batch.whole = batch.content = _NOTHING
-
     def _batch_with(self, records: QueuedSharePartition, offset: int) -> OpenBatch | None:
         """Returns a batch with its records if they are in memory."""
-        place = bisect_right(self._kept, offset, key=_base_offset) - 1
-        kept = self._kept[place] if place >= 0 else None
-        if kept is None or offset >= kept.header.next_offset or kept.whole:
-            return kept if kept is not None and kept.whole and offset < kept.header.next_offset else None
+        kept = self._kept.find(offset)
+        if kept is None or kept.whole:
+            return kept
         read = self._share.partition.read_now(offset, 1, self._readable_until(records), True)
         batches = _batches(read) if read is not None else []
         if not batches or batches[0][1].crc != kept.header.crc or kept.header.codec_number:
@@ -267,25 +346,25 @@ class QueueReader:
         whole, header = batches[0]
         return OpenBatch(header, whole, whole[HEADER_SIZE:], kept.begins, kept.offsets)
 
-    async def _read_again(self, records: QueuedSharePartition, offset: int) -> None:
-        """Reads a batch whose records are not in memory any more. Raises `ApiError`."""
-        read = await self._read(records, offset, 1)
-        batches = _batches(read)
-        batch = await self._opened(*batches[0], KeyOrderMode.OFF) if batches and batches[0][1].record_count else None
+    async def _read_again(self, records: QueuedSharePartition, offset: int) -> OpenBatch | None:
+        """Reads a batch that is not in memory any more, and small ones behind it. Raises `ApiError`.
+
+        Returns None, and loses the record, if compaction has removed it.
+        """
+        read = await self._read(records, offset, _AGAIN_BYTES)
+        batches = [
+            await self._opened(batch, header, KeyOrderMode.OFF)
+            for batch, header in _batches(read)
+            if header.record_count and not header.is_control
+        ]
         if self._share.records is not records:
-            return
-        if batch is None or not batch.has(offset):
-            records.lose([offset])
-            return
-        place = bisect_right(self._kept, offset, key=_base_offset)
-        if place and offset < self._kept[place - 1].header.next_offset:
-            place -= 1
-            self._kept_records -= self._kept[place].header.record_count
-            self._drop_content(self._kept[place])
-            del self._kept[place]
-        self._kept.insert(place, batch)
-        self._kept_records += batch.header.record_count
-        self._kept_bytes += batch.size
+            return None
+        self._kept.add(reversed(batches))
+        first = batches[0].first_from(offset) if batches else max(read.next_offset, offset + 1)
+        if first == offset:
+            return batches[0]
+        records.lose_until(offset, first)
+        return None
 
 
 def _base_offset(batch: OpenBatch) -> int:

@@ -1,7 +1,7 @@
 """A share partition whose records wait for each other, or pause after a delivery that failed.
 
-`DeliveryQueue` decides which records may go. They are scattered over the log, so each record has its own entry here,
-and only unfinished ones have any. The stored state does not tell them from others, so that a leader of an older version
+`DeliveryQueue` decides which records may go. They are scattered over the log, so only unfinished records have
+entries here. The stored state does not tell them from others, so that a leader of an older version
 can go on from it.
 
 With `share.key.order.mode=batch`, a member may have several records of a key, which end in their order. If one of them
@@ -10,12 +10,13 @@ is released, the member loses the later ones of its key, too. They come again af
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import chain, groupby, takewhile
+from itertools import chain, groupby
 from math import inf
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 from sprawl.share.delivery_queue import DeliveryQueue
@@ -48,6 +49,11 @@ from sprawl.share.transitions import (
 )
 from sprawl_protocol.errors import ApiError, ErrorCode
 
+MOST_STORED_RANGES: Final = 30_000
+"""Ranges in the stored state, from which on only the oldest records are delivered. Finished records between waiting
+ones need a range each, of 20 bytes, and the whole state must fit into one batch of 1 MiB."""
+_LEAST_LEARNED: Final = 1_000
+"""Records that a nearly full queue learns at once, because slicing the keys for each record would take long."""
 _ONLY_ACCEPTED: Final = frozenset({AcknowledgeType.ACCEPT})
 _NOTHING: Final = FetchedRecords(0, (), ())
 _AVAILABLE: Final = RecordState.AVAILABLE
@@ -107,6 +113,8 @@ class QueuedSharePartition:
         self._unread: Final = other.states
         """The states of records from `read_until` on. Most are not known, and were never delivered."""
         self._deleted_before = 0
+        self.stored_ranges = 0
+        """The number of ranges that the share coordinator has. The owner of this object keeps it up to date."""
         self.start_offset = self._unread.start
         self.read_until = self.start_offset
         """The keys of all unfinished records below this offset are known."""
@@ -148,10 +156,16 @@ class QueuedSharePartition:
     def states(self) -> OffsetRanges[RecordStatus]:
         """The states of all offsets from the start offset up to the end offset."""
         states: OffsetRanges[RecordStatus] = OffsetRanges(self.start_offset)
-        for offset in sorted((*self.queue.order, *self._archiving)):
-            if offset > states.end:
-                states.put(states.end, offset, GONE)
-            states.put(offset, offset + 1, self.status_of(offset))
+        order = self.queue.order
+        runs = [(first, end, NEW) for first, end in order.runs_in_backlogs()]
+        runs += [(offset, offset + 1, self.status_of(offset)) for offset in (*order, *self._archiving)]
+        for first, end, status in sorted(runs, key=itemgetter(0)):
+            if first > states.end:
+                states.put(states.end, first, GONE)
+            states.put(first, end, status)
+        for offset, status in self._delivered.items():
+            if offset not in order:  # it is in a backlog
+                states.put(offset, offset + 1, status)
         if states.end < self.read_until:
             states.put(states.end, self.read_until, GONE)
         for first, end, status in self._unread.between(states.end, self._unread.end):
@@ -159,7 +173,7 @@ class QueuedSharePartition:
         return states
 
     def status_of(self, offset: int) -> RecordStatus:
-        """Returns the state of a record below `read_until`."""
+        """Returns the state of a record below `read_until` that is not in the backlog of its key."""
         hold = self._held.get(offset)
         if hold is not None:
             return RecordStatus(RecordState.ACQUIRED, hold.deliveries, hold.last, hold.locked_until_ms, hold.write)
@@ -178,6 +192,18 @@ class QueuedSharePartition:
             if hold is not None and hold.write is write:  # otherwise they are finished already
                 count += sum(end - first for first, end, *_ in ending)
         return count
+
+    def blocking_record(self) -> int | None:
+        """Returns the record that holds up many others, whether its key advances or not."""
+        if any(offset >= self._window_end() for offset in self.queue.ready):
+            return self.start_offset
+        return self.queue.busy_record()
+
+    def _window_end(self) -> int:
+        """Returns the offset from which on no record may go, because the stored state would grow too large."""
+        if self.stored_ranges < MOST_STORED_RANGES:
+            return self.read_until
+        return self.start_offset + self._settings().max_locks
 
     def locked_records(self) -> int:
         return len(self._held)
@@ -229,7 +255,7 @@ class QueuedSharePartition:
             if first < self.read_until:
                 keys, first = keys[self.read_until - first :], self.read_until
             self._learn_gone(first)
-            room = max(self.queue.room, self._held_until - first)
+            room = max(self.queue.room, self._held_until - first, _LEAST_LEARNED)
             if len(keys) > room:
                 self._read.appendleft(KeyedRun(first + room, keys[room:]))
                 keys = keys[:room]
@@ -248,6 +274,8 @@ class QueuedSharePartition:
         for begin, end, status in self._unread.between(first, first + len(keys)):
             if status.state is RecordState.ARCHIVING:
                 self._archiving.update(dict.fromkeys(range(begin, end), status.deliveries))
+            elif status is NEW:
+                self.queue.add(begin, keys[begin - first : end - first])
             elif not status.state.is_final:
                 for offset in range(begin, end):
                     if status.deliveries and offset not in self._held:
@@ -269,6 +297,21 @@ class QueuedSharePartition:
             self.queue.lost(lost)
             self._move_start()
 
+    def lose_until(self, offset: int, until: int) -> None:
+        """The log has no records from `offset` up to `until`. Loses the first record, and the others of its key."""
+        order = self.queue.order
+        key = order.key_of(offset)
+        if key is not None:
+            self._drop_backlogs(until, key)
+        self.lose([later for later in order.chain_of(offset) or (offset,) if offset <= later < until])
+
+    def _drop_backlogs(self, until: int, key: int | None = None) -> None:
+        runs = sorted(self.queue.order.drop_backlogs(until, key))
+        for offset in list(self._delivered) if runs else ():
+            place = bisect_right(runs, offset, key=itemgetter(0))
+            if place and offset < runs[place - 1][1]:
+                del self._delivered[offset]
+
     def log_start_moved(self, offset: int) -> None:
         """Retention has deleted the records below `offset`. Keys still wait for members that work on them."""
         if offset <= self._deleted_before:
@@ -276,11 +319,12 @@ class QueuedSharePartition:
         self._deleted_before = offset
         self._learn_gone(offset)
         self.read_until = max(self.read_until, offset)
-        self.lose(list(takewhile(lambda known: known < offset, self.queue.order)))
+        self._drop_backlogs(offset)
+        self.lose(sorted(known for known in self.queue.order if known < offset))
         self._move_start()
 
     def _move_start(self) -> None:
-        start = min(next(iter(self.queue.order), self.read_until), min(self._archiving, default=self.read_until))
+        start = min(self.queue.order.oldest(self.read_until), min(self._archiving, default=self.read_until))
         if start == self.read_until < self._unread.end:
             for run in self._unread.between(start, self._unread.end):
                 if not run.value.state.is_final:
@@ -298,6 +342,7 @@ class QueuedSharePartition:
         if most <= 0 or self.read_until < self._held_until:
             return []
         offsets = self.queue.next(most, failed=self._delivered)
+        del offsets[bisect_left(offsets, self._window_end()) :]
         if not self._delivered or self._delivered.keys().isdisjoint(offsets):
             return offsets
         return self._together(offsets, settings)

@@ -40,7 +40,7 @@ class WaitingRecord:
 
 @dataclass(frozen=True, slots=True)
 class StuckKey:
-    """The key for which most records wait, in a share partition that reads no further ones.
+    """The key that holds up many records of a share partition.
 
     Alerts and logs name it by an offset, because not all of their readers may read the topic."""
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from sprawl.partitions.partition import Partition
+from sprawl.share.queue_reading import KeptBatches
 from sprawl.share.record_states import DeliverySettings
 from sprawl.share.share_sessions import CLOSING
 from sprawl_protocol.compression import Codec
@@ -258,13 +260,13 @@ async def test_a_last_release_beside_a_refused_acknowledgement_ends_its_record(t
 
 async def test_a_busy_key_is_reported_while_it_advances(tmp_path: Path) -> None:
     async with ordered(tmp_path) as node:
-        await produce(node.led, *["hot"] * 10_010, "cold")
+        await produce(node.led, *["hot"] * 10_010)
         member = Member(node)
         for offset in range(3):
             assert await member.fetch() == [(offset, offset, 1)]
             assert [key.offset for key in node.partitions.stuck().values()] == [offset]
             assert await member.acknowledge((offset, offset, ACCEPT)) is ErrorCode.NONE
-            assert node.partitions.stuck(), "one record fewer waits until the next fetch"
+            assert node.partitions.stuck()
 
 
 async def test_a_backlog_of_many_keys_is_not_reported(tmp_path: Path) -> None:
@@ -309,7 +311,9 @@ async def test_waiting_records_say_why_they_wait(tmp_path: Path) -> None:
 async def test_a_key_that_holds_up_a_whole_partition_is_told_by_its_offset(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sprawl.share.delivery_queue.MOST_WAITING", 2)
+    monkeypatch.setattr("sprawl.share.key_order.CROWDED", 0)
+    monkeypatch.setattr("sprawl.share.delivery_queue.MOST_RUNS", 1)
+    monkeypatch.setattr("sprawl.share.delivery_queue._MANY_WAITING", 3)
     monkeypatch.setattr("sprawl.share.queue_reading._PIECE_BYTES", 1)
     async with ordered(tmp_path) as node:
         for keys in ("ab", "bbb", "c"):
@@ -338,7 +342,7 @@ async def test_an_answer_has_all_records_that_it_gives_to_the_member(
         assert offsets(await first.fetch(max_records=2)) == [0, 1]
         [share] = node.partitions.of_group("g")
         assert share.reader is not None
-        share.reader._kept.clear()
+        share.reader._kept = KeptBatches()
         read, asked, may_read = node.led.read, asyncio.Event(), asyncio.Event()
 
         async def read_slowly(*arguments: Any) -> Any:
@@ -417,18 +421,82 @@ async def test_a_group_that_is_set_back_gets_all_records_again_in_order(tmp_path
         assert await again.fetch((0, 0, ACCEPT), (2, 2, ACCEPT), max_wait_ms=LONG_MS) == [(1, 1, 1), (3, 3, 1)]
 
 
-async def test_one_slow_record_lets_ten_thousand_others_wait_and_no_more(tmp_path: Path) -> None:
-    async with ordered(tmp_path) as node:
-        await produce(node.led, *["a"] * 10_003, "b")
-        first, second = Member(node), Member(node, "m2", 2)
-        assert await first.fetch() == [(0, 0, 1)]
-        assert await second.fetch() == []
+@pytest.mark.parametrize("order", ["strict", "batch"])
+async def test_other_keys_pass_a_busy_key_also_with_a_new_leader(tmp_path: Path, order: str) -> None:
+    async with asyncio.timeout(60), ordered(tmp_path, **{"share.key.order.mode": order}) as node:
+        for _ in range(30):
+            await produce(node.led, *["hot"] * 2_000)
+        await produce(node.led, "cold", "hot", "cold")
+        slow, other = Member(node), Member(node, "m2", 2)
+        assert await slow.fetch(max_records=1) == [(0, 0, 1)]
+        assert await other.fetch(max_records=1, max_wait_ms=LONG_MS) == [(60_000, 60_000, 1)]
+        assert await other.acknowledge((60_000, 60_000, ACCEPT)) is ErrorCode.NONE
         [(*_, summary)] = node.partitions.summaries()
-        assert summary.waiting == 10_000
-        assert await second.fetch() == [], "b comes after the limit"
-        assert offsets(await first.fetch((0, 0, ACCEPT), max_wait_ms=LONG_MS)) == [1]
-        assert offsets(await first.fetch((1, 1, ACCEPT), max_wait_ms=LONG_MS)) == [2]
-        assert offsets(await first.fetch((2, 2, ACCEPT), max_wait_ms=LONG_MS)) == [3, 10_003]
+        assert summary.waiting == 60_000
+
+        node.partitions.stop()
+        slow, other = Member(node, "m3", 3), Member(node, "m4", 4)
+        assert offsets(await slow.fetch(max_records=1)) == [0]
+        assert await other.fetch(max_wait_ms=LONG_MS) == [(60_002, 60_002, 1)]
+
+
+@pytest.mark.parametrize("codec", [Codec.NONE, Codec.ZSTD])
+async def test_one_member_gets_other_keys_beside_a_busy_one_whose_batches_are_forgotten(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, codec: Codec
+) -> None:
+    monkeypatch.setattr("sprawl.share.key_order.CROWDED", 4)
+    monkeypatch.setattr("sprawl.share.queue_reading._MOST_LAID_OUT", 1)
+    monkeypatch.setattr("sprawl.share.queue_reading._AGAIN_BYTES", 1)
+    async with ordered(tmp_path) as node:
+        for keys in ("aaaaaaaa", "aaba", "aaaa"):
+            await produce(node.led, *keys, compression=codec)
+        member = Member(node)
+        assert offsets(await member.fetch()) == [0, 10]
+        for earlier, offset in pairwise((*range(10), *range(11, 16))):
+            assert await member.fetch((earlier, earlier, ACCEPT), max_wait_ms=LONG_MS) == [(offset, offset, 1)]
+
+
+async def test_the_stored_state_stays_small_and_the_oldest_records_go_on(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sprawl.share.queued_share_partition.MOST_STORED_RANGES", 5)
+    async with ordered(tmp_path, settings=DeliverySettings(max_locks=4)) as node:
+        await produce(node.led, *"ab" * 20)
+        slow, other = Member(node), Member(node, "m2", 2)
+        assert await slow.fetch(max_records=1) == [(0, 0, 1)]
+
+        async def finish_all() -> list[int]:
+            finished: list[int] = []
+            while acquired := offsets(await other.fetch()):
+                assert await other.acknowledge(*((offset, offset, ACCEPT) for offset in acquired)) is ErrorCode.NONE
+                finished += acquired
+            return finished
+
+        assert await finish_all() == [1, 3, 5, 7, 9]
+        assert [key.offset for key in node.partitions.stuck().values()] == [0]
+        node.partitions.stop()
+        other = Member(node, "m3", 3)
+        assert offsets(await other.fetch()) == [0], "a new leader knows the size of the state"
+        assert await other.acknowledge((0, 0, ACCEPT)) is ErrorCode.NONE
+        assert sorted(await finish_all()) == [2, 4, 6, 8, *range(10, 40)]
+        assert node.partitions.stuck() == {}
+
+
+async def test_compaction_removes_the_backlog_of_a_busy_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sprawl.share.key_order.CROWDED", 2)
+    async with ordered(tmp_path) as node:
+        compacted = {"cleanup_policy": "compact", "internal_segment_bytes": "4000", "min_cleanable_dirty_ratio": "0"}
+        node.led.log.apply_config(config(**compacted))
+        await produce(node.led, *"aaaaabbaaa", size=300)
+        await produce(node.led, "c", size=3000)
+        member = Member(node)
+        assert offsets(await member.fetch()) == [0, 5, 10]
+        assert await compact(node.led.log)
+        [share] = node.partitions.of_group("g")
+        share.reader._kept = KeptBatches()
+        assert offsets(await member.fetch((0, 0, ACCEPT), (5, 5, ACCEPT), max_wait_ms=LONG_MS)) == [6, 9]
+        [(*_, summary)] = node.partitions.summaries()
+        assert summary.waiting == 0
 
 
 async def test_a_transaction_marker_behind_the_last_record_is_no_lag(tmp_path: Path) -> None:

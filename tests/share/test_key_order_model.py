@@ -28,7 +28,7 @@ from sprawl.share.record_states import (
     ReleasePause,
     StateWrite,
 )
-from sprawl.share.share_partition import SharePartition
+from sprawl.share.share_partition import SharePartition, count_finished
 from sprawl_protocol.errors import ApiError
 
 LIMITS = DeliverySettings(lock_ms=10, delivery_limit=4, max_locks=16)
@@ -151,7 +151,12 @@ class KeyedWorld:
         self.learn(most)
         offsets = partition.next_records(most)
         gone = [each for each in offsets if self.items[each].missing]
-        partition.lose(gone)
+        for offset in gone:
+            until = next((later for later in range(offset, END) if not self.items[later].missing), END)
+            key = partition.queue.order.key_of(offset)
+            partition.lose_until(offset, until)
+            for later in range(offset, min(until, partition.read_until)) if key is not None else ():
+                self.items[later].ended |= self.keys[later] == key and not self.items[later].member
         for each in gone:
             self.items[each].ended = True
         offsets = partition.next_records(most)
@@ -350,6 +355,8 @@ class KeyedWorld:
 
     def check(self) -> None:
         assert self.partition.locked_records() == sum(bool(item.member) for item in self.items)
+        finished = count_finished(self.partition.states)
+        assert self.partition.read_until < END or self.partition.finished_records() == finished
         passed = self.items[: self.partition.start_offset]
         assert all(item.ended or item.missing for item in passed), "the next write would store a record as finished"
 

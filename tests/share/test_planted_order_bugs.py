@@ -42,8 +42,8 @@ BUGS = [
         Mutant(
             "key not freed by retention",
             f"{PARTITION}.log_start_moved",
-            "self.lose(list(takewhile(lambda known: known < offset, self.queue.order)))",
-            "self.queue.order.remove(list(takewhile(lambda known: known < offset, self.queue.order)))",
+            "self.lose(sorted(known for known in self.queue.order if known < offset))",
+            "self.queue.order.remove(sorted(known for known in self.queue.order if known < offset))",
         ),
     ),
     (
@@ -87,7 +87,7 @@ BUGS = [
         Mutant(
             "waiting records stored as finished",
             f"{PARTITION}._move_start",
-            "next(iter(self.queue.order), self.read_until)",
+            "self.queue.order.oldest(self.read_until)",
             "min(self._held, default=self.read_until)",
         ),
     ),
@@ -156,8 +156,10 @@ def test_without_a_bug_nothing_is_found(order: KeyOrderMode) -> None:
     assert not any(found_in(seed, order) for seed in range(10))
 
 
-def test_worlds_with_few_keys_and_rare_events() -> None:
-    """These seeds have shown faults of `batch` that the others miss."""
+@pytest.mark.parametrize("crowded", [0, 3, 10_000])
+def test_worlds_with_few_keys_and_rare_events(monkeypatch: pytest.MonkeyPatch, crowded: int) -> None:
+    """These seeds have shown faults of `batch` that the others miss. Beyond `crowded`, records wait in backlogs."""
+    monkeypatch.setattr("sprawl.share.key_order.CROWDED", crowded)
     for seed in (*range(100), 125, 302, 508, 1164, 1320, 1373, 1467, 2902, 4628, 5182):
         rng = random.Random(seed)
         count = rng.choice((1, 2, 5, 12))
