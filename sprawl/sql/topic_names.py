@@ -9,7 +9,7 @@ from typing import Final
 from sprawl.sql.sql_text import quoted_text
 
 _MISSING: Final = re.compile(r'(Table with name (.+) does not exist!)\nDid you mean ".*"\?')
-_SHOW: Final = re.compile(r"\s*SHOW\s+(ALL\s+)?(TABLES|TOPICS)\s*;?\s*", re.IGNORECASE)
+_SHOW: Final = re.compile(r"(\s|--.*+)*+SHOW\s+(ALL\s+)?(TABLES|TOPICS)(\s|;|--.*+)*+", re.IGNORECASE)
 
 
 def asks_for_topics(query: str) -> bool:

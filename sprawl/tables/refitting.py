@@ -17,7 +17,7 @@ from pyarrow import compute, parquet
 from sprawl.schemas.exact_json import exact_number
 from sprawl.tables.arrays import from_rows, projected
 from sprawl.tables.fitting import NOTHING, Fitter, as_text, content_of, fitter, has_content, paths_of, value_of_row
-from sprawl.tables.schema import arrow_schema, has_no_content, source_name, value_type
+from sprawl.tables.schema import arrow_schema, has_no_content, source_name, split_fields, value_type
 from sprawl.tables.schema_values import SchemaView, places_of
 from sprawl.tables.simple_kinds import EXACT_DECIMAL, EXACT_FLOAT
 from sprawl.tables.table_columns import KAFKA, REST, SCHEMA, TableSchema
@@ -98,6 +98,10 @@ class Refitter:
             for writer, (former, places, view) in self._views.items()
             if former.resolution.effect != view.resolution.effect or places.items() - places_of(schema, view).items()
         ]
+        self._joined = [
+            pair for pair in split_fields(value_type(before)) if "." not in pair[0] and pair[1] not in self._kind.names
+        ]
+        """Columns that take the values of a second column of their field."""
         self.rest: Counter[str] = Counter()
         """Changes of the number of values in `rest`, by field."""
 
@@ -154,6 +158,9 @@ class Refitter:
                 written = former.resolution.backward(_joined(value_of_row(row, former.shape, places), rest))
                 fitted[at] = self._schemas.fit(view.resolution.forward(written), view, self._schema)
             else:
+                for name, other in self._joined:
+                    if row.get(name) is None:
+                        row[name] = row.pop(other, None)
                 document = {source: _as_json(cell) for name, cell in row.items() if (source := source_name(name))}
                 documents[at] = _joined(with_numbers(document, self._former_units), rest)
         fitted.update(zip(documents, map(self._fit, self._times.with_times(list(documents.values()))), strict=True))

@@ -120,6 +120,18 @@ def in_order_of(schema: TableSchema, before: TableSchema) -> TableSchema:
     return TableSchema(tuple(columns), schema.last_id)
 
 
+def with_joined_numbers(schema: TableSchema, shape: pa.StructType) -> TableSchema:
+    """Gives a field of a schema one column again whose numbers an earlier release has split, as in `amount_double`."""
+    columns = value_type(schema)
+    for name, other in split_fields(columns):
+        if name not in shape.names or other in shape.names or "." in name:
+            continue
+        kinds = [columns.field(column).type for column in (name, other)]
+        if not any(map(pa.types.is_nested, kinds)) and _common_number(*map(type_name, kinds)):
+            schema = extended(without_columns(schema, [other]), pa.struct([(name, kinds[1])]), siblings=True)
+    return schema
+
+
 def split_fields(columns: pa.DataType, path: str = "") -> Iterator[tuple[str, str]]:
     """Yields pairs of columns that have values of one field, because its schemas have types without a common one."""
     if pa.types.is_list(columns):

@@ -22,7 +22,7 @@ from sprawl.tables.json_schema_values import JsonSchemaValues
 from sprawl.tables.protobuf_values import ProtobufValues
 from sprawl.tables.record_columns import RecordColumns
 from sprawl.tables.resolution import Resolution, Resolver
-from sprawl.tables.schema import column_name, in_order_of, placed, without_columns
+from sprawl.tables.schema import column_name, in_order_of, placed, with_joined_numbers, without_columns
 from sprawl.tables.table_columns import TableSchema, readers_of, with_readers
 
 _MARKS: Final = (b"\0", b"\1")
@@ -118,6 +118,8 @@ class SchemaValues:
     def extend(self, schema: TableSchema, view: SchemaView) -> TableSchema:
         """Returns the table's schema with columns for the view."""
         if self._extended.get(view) is not schema:
+            if not readers_of(schema.columns):
+                schema = with_joined_numbers(schema, view.shape)
             schema = with_readers(schema, {**readers_of(schema.columns), view.writer: view.reader})
             for shape in (view.reader_shape, view.shape):
                 schema, _ = placed(schema, _with_column_names(shape), siblings=True)

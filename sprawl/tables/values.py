@@ -90,7 +90,9 @@ class ValueColumns:
         if not columns:
             return schema
         remaining = without_columns(schema, {column.name for column in columns})
-        return in_order_of(extended(remaining, pa.struct(columns), siblings=False, types=self._types), schema)
+        settled = extended(remaining, pa.struct(columns), siblings=False, types=self._types)
+        has_room = len(settled.columns) == len(remaining.columns) + len(columns)
+        return in_order_of(settled, schema) if has_room else schema
 
     def convert(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
         found = self._together(records, schema)

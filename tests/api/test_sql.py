@@ -22,7 +22,7 @@ async def test_topics_are_tables_of_a_query(tmp_path: Path) -> None:
         status, found = await api.ask("POST", "/v1/sql", {"query": "SELECT sum(amount) AS total FROM orders-v1"})
         assert (status, found["columns"], found["rows"]) == (200, [{"name": "total", "type": "DOUBLE"}], [[12.5]])
         assert found["notes"] == ["orders-v1: all 2 records."]
-        status, found = await api.ask("POST", "/v1/sql", {"query": "show tables;"})
+        status, found = await api.ask("POST", "/v1/sql", {"query": "-- all of them\nshow tables;"})
         assert (status, found["rows"]) == (200, [["orders-v1"]])
         status, found = await api.ask("POST", "/v1/sql", {"query": 'FROM "orders-v1"', "rows": 1})
         assert (len(found["rows"]), found["more_rows"]) == (1, True)

@@ -6,6 +6,7 @@ import json
 import random
 from pathlib import Path
 from typing import Any
+from zipfile import ZipFile
 
 import pytest
 
@@ -159,3 +160,22 @@ async def test_a_field_that_an_incompatible_version_has_split_is_named(tmp_path:
     assert report.warnings() == [
         "a field has had several types, and its values are in two columns: amount and amount_string"
     ]
+
+
+async def test_a_field_that_the_last_release_has_split_is_named_and_then_joined(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The table has 10 in `amount`, and 0.5 in `amount_double`."""
+    ZipFile(Path(__file__).parents[1] / "tables/table_of_f82b4e6.zip").extractall(tmp_path)
+    monkeypatch.setattr("sprawl.sql.topic_reading._FILE", "none://")  # the table was written at another path
+    topic = TimedTopic([])
+    topic.partitions[0].append([b"{}"] * 2)  # the table has them
+    schemas = {"2": KnownSchema("2", "AVRO", amount("double"))}
+    query = "SELECT sum(amount) FROM orders"
+    _, report = await answer(query, topic, Author(), tmp_path, schemas)
+    assert report.rows.split == [["amount", "amount_double"]]
+    topic.partitions[0].append([framed("AVRO", amount("double"), {"amount": 2}, 2)])
+    for _ in ("before the commit", "after it"):
+        rows, report = await answer(query, topic, Author(), tmp_path, schemas)
+        assert (rows, report.warnings()) == ([[12.5]], [])
+        await written([None], tmp_path, topic=topic, schemas=schemas)
