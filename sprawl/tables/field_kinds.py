@@ -20,7 +20,7 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import compute
 
-from sprawl.tables.fitting import is_utf8
+from sprawl.tables.fitting import has_content, is_utf8
 from sprawl.tables.schema import MOST_COLUMNS, column_name, has_no_content, source_name, value_type
 from sprawl.tables.simple_kinds import EXACT_DECIMAL, EXACT_FLOAT, WHOLE_DECIMAL, Kind, Simple, simple
 from sprawl.tables.table_columns import TableSchema
@@ -162,7 +162,8 @@ class FieldKinds:
         elif not value and kind is not JsonKind.BOOLEAN:
             return
         elif kind is JsonKind.OBJECT and levels:
-            counts.count(kind)
+            if has_content(value):
+                counts.count(kind)
             for name, part in value.items():
                 self._add(self._field(counts, name), part, levels - 1)
         elif kind is JsonKind.LIST and len({_KINDS.get(type(item)) for item in value if item is not None}) <= 1:

@@ -164,7 +164,7 @@ def _fitter(kind: pa.DataType) -> Fitter:
             plain = _unquoted(value) if unquotes else value
             cell = read(plain)
         except (ValueError, OverflowError, InvalidOperation):
-            return None, value
+            return None, _handed_back(value)
         return cell, value if rounds and _is_rounded(cell, plain) else NOTHING
 
     return fit
@@ -205,7 +205,7 @@ def _list(element: Fitter) -> Fitter:
     def fit(value: Any) -> tuple[Any, Any]:
         items = _unquoted(value)
         if not isinstance(items, list):
-            return None, NOTHING if value is None else value
+            return None, NOTHING if value is None else _handed_back(value)
         pairs = list(map(element, items))
         return _whole([each for each, _ in pairs], [left for _, left in pairs], value)
 
@@ -307,6 +307,12 @@ def _moment(value: Any, *, in_utc: bool) -> datetime:
     time = value if isinstance(value, datetime) else datetime.fromisoformat(_FRACTION.sub(r"\1", _text(value)))
     time = time.replace(tzinfo=UTC) if time.tzinfo is None else time.astimezone(UTC)
     return time if in_utc else time.replace(tzinfo=None)
+
+
+def _handed_back(value: Any) -> Any:
+    """An empty object or list is no content, also if an earlier column of text has had it."""
+    plain = _unquoted(value)
+    return value if has_content(plain) else plain
 
 
 def _unquoted(value: Any) -> Any:

@@ -50,11 +50,22 @@ async def agreed(
         ),
         ([9, 100], ["250"], "max(a)", 250, None),
         ([[]], [[9, 100]], "max(list_max(a))", 100, None),
+        ([{}, {"n": None}, {"n": None}], [7], "max(a)", 7, None),
         ([2**53 + 1], [0.5], "max(a)", str(2**53 + 1), None),
         ([{"n": 1}, {"n": 2}], ["unknown"], "sum(a.n)", 3, "are in `rest`: a (1)"),
         ([[{"n": 9}], [{"n": 10}]], [[{"n": ""}]], "max(a[1].n)", 10, "are in `rest`: a (1)"),
     ],
-    ids=["empty texts", "few texts", "many texts", "quoted", "empty lists", "long", "objects", "in lists"],
+    ids=[
+        "empty texts",
+        "few texts",
+        "many texts",
+        "quoted",
+        "empty lists",
+        "empty objects",
+        "long",
+        "objects",
+        "in lists",
+    ],
 )
 async def test_the_type_does_not_depend_on_the_order(
     some: list[Any], others: list[Any], expression: str, expected: Any, warning: str | None, tmp_path: Path
