@@ -33,6 +33,7 @@ def test_the_search_begins_where_producers_put_a_key(cluster: Cluster, partition
     for number in range(40):
         producer.produce(partitioner, b"", key=f"ö{number}", on_delivery=lambda _, record: written.append(record))
     producer.flush()
+    producer.close()
     assert [record.partition() in usual_partitions(record.key(), 7) for record in written] == [True] * 40
 
 
@@ -51,6 +52,7 @@ def test_only_committed_records_count_and_a_tombstone_deletes_the_key(cluster: C
         producer.produce("customers", value * 100, key="c77")
         producer.flush()
         end()
+    producer.close()
     assert ask(cluster, "get", "customers", "c77").stdout == "new" * 100 + "\n"
     ask(cluster, "produce", "customers", "--key", "c77", "--tombstone")
     deleted = ask(cluster, "get", "customers", "c77")

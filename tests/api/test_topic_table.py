@@ -53,7 +53,7 @@ async def test_a_topic_without_a_table_has_no_query(tmp_path: Path) -> None:
 
 
 async def test_values_that_have_no_place_in_their_column_are_counted_by_field(tmp_path: Path) -> None:
-    topic, _ = await written([b'{"price": 1, "who": {"age": 5}}'], tmp_path)
+    topic, _ = await written([b'{"price": 1, "who": {"age": 5}}'] * 3, tmp_path)
     await written([b'{"price": "n/a", "who": {"age": "?"}}', b'{"price": "none"}'], tmp_path, topic=topic)
     assert (await answer(tmp_path, "auto"))["rest"] == [
         {"field": "price", "values": 2},
