@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from sprawl.operations.record_lines import LineError, RecordLine, Warn, record_of_json
+from sprawl.operations.record_lines import LineError, RecordLine, Warn, record_of_json, text_of_line
 from sprawl.schemas.exact_json import exact_number
 
 _DECODER: Final = json.JSONDecoder(parse_float=exact_number)
@@ -42,10 +42,7 @@ class JsonRecords:
 
     def read(self, line: bytes) -> Iterator[RecordLine]:
         """Raises `LineError`."""
-        try:
-            text = line.decode()
-        except UnicodeDecodeError as problem:
-            raise LineError(f"is not UTF-8: {problem}") from None
+        text = text_of_line(line)
         if self._begun:
             self._depth += _open_brackets(text)
             self._length += len(text)

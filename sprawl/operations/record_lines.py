@@ -146,6 +146,17 @@ async def records_in(
         raise LineError(f"line {problem.line or number}: {problem}{before}") from None
 
 
+def text_of_line(line: bytes) -> str:
+    """Raises `LineError`."""
+    try:
+        return line.decode()
+    except UnicodeDecodeError as problem:
+        raise LineError(
+            f"is not UTF-8 (byte 0x{line[problem.start]:02X}): save the file as UTF-8, or convert it, for example "
+            "with iconv -f WINDOWS-1252 -t UTF-8"
+        ) from None
+
+
 def read_value(line: bytes) -> RecordLine:
     return RecordLine(None, line)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import Any, Final
@@ -13,9 +13,10 @@ from sprawl.operations.record_lines import Content, LineError, RecordLine
 from sprawl.runtime import Runtime
 from sprawl.schemas.compiled import CompiledSchemas, Decoded, SchemaCodec, SchemaDecoder, SchemaEncoder
 from sprawl.schemas.errors import NotFramed, RegistryError, SchemaError
-from sprawl.schemas.exact_json import bytes_to_json
+from sprawl.schemas.exact_json import bytes_to_json, exact_number
 from sprawl.schemas.framing import RecordPart, SchemaId, SchemaName
 from sprawl.schemas.registry import RegistryAddress, Schema, SchemaRegistry
+from sprawl.schemas.schema_fields import SchemaField, messages_of
 from sprawl.schemas.settings import RegistrySettings
 from sprawl_protocol.records import Record
 
@@ -49,6 +50,26 @@ class RecordSchemas:
             return registered, await self._schemas.references(registered)
         return None
 
+    async def fields(self, topic: str, name: SchemaName | None) -> Sequence[SchemaField]:
+        """Returns the fields of a value by the named schema. Without a name, the topic's newest JSON Schema counts.
+
+        Returns none if the schema cannot be had. Encoding by a named schema then fails with the reason.
+        """
+        subject = f"{topic}-{RecordPart.VALUE}"
+        wanted = subject if name is None else name.schema
+        with suppress(SchemaError):
+            if isinstance(wanted, str):
+                schema = await self._registry.by_subject(wanted)
+            else:
+                schema = await self._registry.by_id(wanted, subject)
+            if name is None and schema.kind != "JSON":
+                return ()
+            message = "" if name is None else name.message
+            for full_name, fields in messages_of(schema, await self._schemas.references(schema)).items():
+                if not message or f".{full_name}".endswith(f".{message}"):
+                    return fields
+        return ()
+
     async def contents(self, topic: str, record: Record) -> dict[RecordPart, Content]:
         """Returns the decoded key and value. A part that cannot be decoded is returned unchanged, with the reason.
 
@@ -73,8 +94,7 @@ class RecordSchemas:
             data = line.key if part is RecordPart.KEY else line.value
             if name is None or (data is None and not (content is not None and content.schema)):
                 continue
-            values = [content.json] if content is not None else list(_values(data or b""))
-            encoded = await self._encode(topic, part, values, name)
+            encoded = await self._encode(topic, part, _readings(content, data or b""), name)
             own = {header_name for header_name, _ in encoded.headers}
             headers = (*(header for header in line.headers if header[0] not in own), *encoded.headers)
             line = replace(line, headers=headers, **{str(part): encoded.data})
@@ -128,9 +148,16 @@ async def encoded(
             yield done
 
 
-def _values(data: bytes) -> Iterator[Any]:
-    """Yields the text as JSON if it is JSON, then as a string."""
+def _readings(content: Content | None, data: bytes) -> list[Any]:
+    """Returns the values that a key or value may stand for, the likeliest first.
+
+    Text may be JSON: a row of a table is, and so is a plain JSON record in a line of `topic consume`.
+    """
+    if content is not None and (content.schema or not isinstance(content.json, str)):
+        return [content.json]
     text = data.decode(errors="replace")
-    with suppress(ValueError, RecursionError):
-        yield json.loads(text)
-    yield text
+    try:
+        parsed = json.loads(text, parse_float=exact_number)
+    except (ValueError, RecursionError):
+        return [text]
+    return [parsed, text] if content is None or isinstance(parsed, (dict, list)) else [text, parsed]

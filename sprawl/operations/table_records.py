@@ -4,7 +4,7 @@ The columns `key`, `value`, `value.FIELD`, `headers.NAME`, `partition` and `time
 not made of these has the fields of one object in each row. Whatever is left out is named in a warning.
 
 Downloads have an additional column `record` with the exact record, because a cell does not show whether `15` is a
-number or text. It counts wherever the other cells were not changed.
+number or text. It counts wherever the other cells were not changed. For other tables, a schema can tell the types.
 """
 
 from __future__ import annotations
@@ -16,9 +16,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from sprawl.operations.record_lines import LineError, RecordLine, Warn, record_of_json
+from sprawl.operations.record_lines import LineError, RecordLine, Warn, record_of_json, text_of_line
 from sprawl.operations.table_rows import TableRow, TableRows
 from sprawl.schemas.exact_json import COMPACT, exact_number, write_json
+from sprawl.schemas.schema_fields import FieldKind, SchemaField
 
 _EXACT: Final = "record"
 _OTHERS: Final = "others"
@@ -43,8 +44,10 @@ _SPREADSHEET: Final = 32_767
 class TableRecords:
     """A `RecordSource`."""
 
-    def __init__(self, warn: Warn) -> None:
+    def __init__(self, warn: Warn, fields: Iterable[SchemaField] = ()) -> None:
+        """`fields` are those of the value's schema."""
         self._warn = warn
+        self._fields = {field.name: field for field in fields}
         self._rows = TableRows(warn)
         self._title_row: list[str] = []
         self._titles: list[str] = []
@@ -55,11 +58,7 @@ class TableRecords:
 
     def read(self, line: bytes) -> Iterator[RecordLine]:
         """Raises `LineError`."""
-        try:
-            text = line.decode()
-        except UnicodeDecodeError as problem:
-            raise LineError(f"is not UTF-8: {problem}") from None
-        return self._records(self._rows.read(text))
+        return self._records(self._rows.read(text_of_line(line)))
 
     def end(self) -> Iterator[RecordLine]:
         """Raises `LineError`."""
@@ -85,7 +84,7 @@ class TableRecords:
         names = [cell.strip() for cell in cells]
         parts = list(map(_title, names))
         self._title_row = cells
-        self._has_fields = not _names_parts(parts)
+        self._has_fields = self._fields.keys() >= set(names) or not _names_parts(parts)
         self._titles = [name and f"{_FIELD}{name}" for name in names] if self._has_fields else parts
         if twice := [title for title, count in Counter(self._titles).items() if title and count > 1]:
             raise LineError(f"two columns have the title {names[self._titles.index(twice[0])]!r}")
@@ -111,7 +110,7 @@ class TableRecords:
         if row.get(_VALUE) and any(cell for title, cell in row.items() if title.startswith(_FIELD)):
             raise LineError(f"has both a {_VALUE} and fields {_FIELD}NAME: leave one of them empty")
         exact = row.pop(_EXACT, "")
-        return record_of_json(_changed(_object(exact, _EXACT), row) if exact else _of_row(row))
+        return record_of_json(_changed(_object(exact, _EXACT), row) if exact else _of_row(row, self._fields))
 
     def _name_column(self, number: int, cell: str) -> str:
         """Gives a title to a column that has a cell, but no title. Raises `LineError`."""
@@ -161,12 +160,17 @@ def _object(text: str, title: str) -> dict[str, Any]:
     raise LineError(f"the cell {title!r} is no JSON object{cut}: delete this column to use the others alone")
 
 
-def _of_row(row: Mapping[str, str]) -> dict[str, Any]:
+def _of_row(row: Mapping[str, str], schema: Mapping[str, SchemaField]) -> dict[str, Any]:
     """Returns a record as JSON, from cells alone."""
-    fields = {title.removeprefix(_FIELD): _inferred(cell) for title, cell in row.items() if title.startswith(_FIELD)}
+    cells = {title.removeprefix(_FIELD): cell for title, cell in row.items() if title.startswith(_FIELD)}
+    fields = {
+        name: _typed(cell, schema[name]) if name in schema else _inferred(cell)
+        for name, cell in cells.items()
+        if cell or name not in schema or schema[name].start is not None  # others may be missing
+    }
     return {
         "key": _text(row["key"]) if row.get("key") else None,
-        "value": write_json(fields, COMPACT) if fields and not row.get(_VALUE) else _text(row.get(_VALUE, "")),
+        "value": write_json(fields, COMPACT) if cells and not row.get(_VALUE) else _text(row.get(_VALUE, "")),
         "headers": [
             {"name": _header_name(title), "value": _text(cell)}
             for title, cell in row.items()
@@ -201,7 +205,7 @@ def _changed(exact: dict[str, Any], row: Mapping[str, str]) -> dict[str, Any]:
     elif any(title.startswith(_FIELD) for title in changed):
         made["value"] = _with_fields(made["value"], changed)
     if any(title.startswith(_HEADER) for title in changed):
-        made["headers"] = _of_row(row)["headers"]
+        made["headers"] = _of_row(row, {})["headers"]
     return made
 
 
@@ -258,6 +262,16 @@ def _cell(json_value: Any) -> str:
 
 def _text(cell: str) -> str:
     return _MARKED.sub("", cell, count=1) if cell.startswith("'") else cell
+
+
+def _typed(cell: str, field: SchemaField) -> Any:
+    """Returns the JSON value of a cell as its field needs it: `8004` is text in a column of postal codes."""
+    text = _text(cell)
+    if not text and field.optional:
+        return None
+    if field.kind is FieldKind.TEXT or text in field.choices:
+        return text
+    return _inferred(cell.lower() if field.kind is FieldKind.BOOLEAN else cell)
 
 
 def _inferred(cell: str) -> Any:

@@ -63,11 +63,15 @@ def text_for(primitive: str, schema: Mapping[str, Any]) -> JsonText:
         if name in forms:
             show, read = forms[name]
             digits = _DIGITS[unit]
-            return JsonText(
-                partial(show, digits),
-                lambda given: read(digits, given) if isinstance(given, str) else plain.read(given),
-            )
+            return JsonText(partial(show, digits), partial(_read_text_or_count, partial(read, digits), plain))
     return plain
+
+
+def _read_text_or_count(read_text: Callable[[str], int], plain: JsonText, time: Any) -> Any:
+    """Takes a count of the type's unit also as text, as a table has it."""
+    if not isinstance(time, str):
+        return plain.read(time)
+    return plain.read(int(time)) if time.isdecimal() else read_text(time)
 
 
 def _plain(primitive: str, size: int | None) -> JsonText:

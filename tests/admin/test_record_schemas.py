@@ -8,12 +8,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from typer.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.admin.client_settings import BadSettings, has_secrets
 from sprawl.admin.schema_settings import chosen
-from sprawl.operations.errors import USAGE
+from sprawl.operations.errors import PARTIAL, USAGE
 from sprawl.testing import Cluster
 from tests.schemas.loopback_registry import loopback_registry
 
@@ -43,7 +44,7 @@ def registry() -> Iterator[str]:
         yield address
 
 
-def ask(cluster: Cluster, *words: str, given: str | None = None, **environment: str) -> Result:
+def ask(cluster: Cluster, *words: str, given: str | bytes | None = None, **environment: str) -> Result:
     where = ["--bootstrap-server", cluster.bootstrap_servers, "--timeout", "60"]
     return CliRunner().invoke(cli.app, ["topic", *words, *where], input=given, env=environment)
 
@@ -137,3 +138,97 @@ def test_a_file_with_the_registrys_password_is_a_secret() -> None:
     assert has_secrets({"basic.auth.user.info": "alice:s3cret"})
     assert has_secrets({"schema.registry.url": "http://alice:s3cret@host"})
     assert not has_secrets({"schema.registry.url": "http://host:8081/a@b"})
+
+
+def register(cluster: Cluster, subject: str, kind: str, schema: Any) -> None:
+    text = schema if isinstance(schema, str) else json.dumps(schema)
+    with SchemaRegistryClient({"url": cluster.schema_registry_url}) as client:
+        client.register_schema(subject, Schema(text, kind))
+
+
+def avro_record(**types: Any) -> dict[str, Any]:
+    return {"type": "record", "name": "Row", "fields": [{"name": name, "type": kind} for name, kind in types.items()]}
+
+
+@pytest.fixture(scope="module")
+def with_registry() -> Iterator[Cluster]:
+    with Cluster(1, in_memory=True) as running:
+        yield running
+
+
+def written_and_read(cluster: Cluster, topic: str, text: str, *options: str) -> list[Any]:
+    written = ask(cluster, "produce", topic, *options, given=text)
+    assert (written.exit_code, written.stderr) == (0, "")
+    return [json.loads(line) for line in ask(cluster, "consume", topic).stdout.splitlines()]
+
+
+JSON_ROW = {"properties": {"zip": {"type": "string"}, "paid": {"type": "boolean"}, "n": {"type": "integer"}}}
+PROTOBUF_ROW = 'syntax = "proto3"; message Row { string zip = 1; bool paid = 2; optional int32 n = 3; }'
+
+
+@pytest.mark.parametrize(
+    ("topic", "kind", "schema", "options"),
+    [
+        ("avro", "AVRO", avro_record(zip="string", paid="boolean", n=["null", "int"]), ["--value-schema", "topic"]),
+        ("proto", "PROTOBUF", PROTOBUF_ROW, ["--value-schema", "topic#Row"]),
+        ("json", "JSON", JSON_ROW, ["--value-schema", "topic"]),
+        ("plain", "JSON", JSON_ROW, []),
+    ],
+)
+def test_cells_get_the_types_of_the_schema(with_registry, topic, kind, schema, options) -> None:
+    with_registry.create_topic(topic, partitions=1, config={"sprawl.schema.content.validation": "true"})
+    register(with_registry, f"{topic}-value", kind, schema)
+    table = "zip,paid,n\n01234,TRUE,1\n8004,True,\n"
+    first, second = written_and_read(with_registry, topic, table, "--format", "csv", *options)
+    assert first == {"zip": "01234", "paid": True, "n": 1}
+    assert {"n": None} | second == {"zip": "8004", "paid": True, "n": None}
+
+
+def test_columns_time_and_value_are_fields_if_the_schema_has_them(with_registry) -> None:
+    with_registry.create_topic("readings", partitions=1)
+    schema = avro_record(time={"type": "long", "logicalType": "timestamp-millis"}, value="double")
+    register(with_registry, "readings-value", "AVRO", schema)
+    table = "time,value\n2024-01-05 12:00:00,3.5\n1704456000000,3.5\n"
+    rows = written_and_read(with_registry, "readings", table, "--format", "csv", "--value-schema", "topic")
+    assert rows == [{"time": "2024-01-05T12:00:00.000Z", "value": 3.5}] * 2
+
+
+@pytest.mark.parametrize(
+    ("shape", "text"),
+    [
+        ("value", '{"sum": 12345678901234567.89}'),
+        ("json", json.dumps({"value": '{"sum": 12345678901234567.89}'})),
+        ("csv", "sum\n12345678901234567.89"),
+    ],
+)
+def test_a_decimal_keeps_all_its_digits_in_each_format(with_registry, shape, text) -> None:
+    topic = f"sums-{shape}"
+    with_registry.create_topic(topic, partitions=1)
+    schema = avro_record(sum={"type": "bytes", "logicalType": "decimal", "precision": 20, "scale": 2})
+    register(with_registry, f"{topic}-value", "AVRO", schema)
+    rows = written_and_read(with_registry, topic, text, "--format", shape, "--value-schema", "topic")
+    assert rows == [{"sum": "12345678901234567.89"}]
+
+
+@pytest.mark.parametrize(
+    ("topic", "config", "warns"),
+    [("week", {}, True), ("ever", {"retention.ms": -1}, False), ("keys", {"cleanup.policy": "compact"}, False)],
+)
+def test_produce_warns_of_records_that_retention_deletes_at_once(cluster, topic, config, warns) -> None:
+    cluster.create_topic(topic, partitions=1, config=config)
+    done = ask(cluster, "produce", topic, "--format", "csv", given="time,key,value\n2020-01-05 12:00:00,a,3\n")
+    assert done.exit_code == 0
+    assert ("older than retention.ms" in done.stderr) is warns
+
+
+def test_a_refusal_tells_how_much_of_the_input_was_written(cluster) -> None:
+    cluster.create_topic("partly", partitions=1, config={"cleanup.policy": "compact"})
+    done = ask(cluster, "produce", "partly", "--format", "csv", given="key,value\n" + "a,1\n" * 10_000 + ",keyless\n")
+    written = len(ask(cluster, "consume", "partly").stdout.splitlines())
+    assert done.exit_code == PARTIAL
+    assert f"The input was written up to record {written}" in done.stderr
+
+
+def test_a_table_in_a_code_page_is_refused_with_the_remedy(cluster) -> None:
+    done = ask(cluster, "produce", "any", "--format", "csv", given="id;name\n1;Müller\n".encode("cp1252"))
+    assert "line 2: is not UTF-8 (byte 0xFC): save the file as UTF-8" in done.stderr

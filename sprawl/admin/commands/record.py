@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -19,7 +19,8 @@ from sprawl.admin.session import run
 from sprawl.admin.standard_input import input_lines
 from sprawl.admin.times import typed_ms
 from sprawl.config.text_files import EncodingError
-from sprawl.operations.errors import USAGE
+from sprawl.operations.configs import topic_settings
+from sprawl.operations.errors import PARTIAL, USAGE, ClusterRefusedError
 from sprawl.operations.json_records import JsonRecords
 from sprawl.operations.record_lines import (
     Content,
@@ -47,6 +48,7 @@ from sprawl_protocol.compression import Codec
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
+    from sprawl.schemas.schema_fields import SchemaField
     from sprawl.schemas.settings import RegistrySettings
     from sprawl_protocol.records import Record
 
@@ -62,6 +64,7 @@ Separator = Annotated[
 ]
 _PROBLEMS: Final = 5
 """Reasons that `topic consume` tells beside the records. JSON lines have all."""
+_RETENTION: Final = ("retention.ms", "cleanup.policy", "message.timestamp.type")
 
 
 def topic_produce(
@@ -140,10 +143,15 @@ def topic_produce(
     tally = _ProducedRecords(topic, sys.maxsize if count is None else count)
 
     async def work(session: Session) -> None:
-        batches = _input(single, _source(shape, separator), defaults, tally)
-        if registry_settings is not None or shape in (InputFormat.JSON, InputFormat.CSV) or value_schema or key_schema:
-            chosen = {part: schema_of(name, topic, part) for part, name in schema_names.items() if name}
-            batches = encoded(topic, batches, await schemas_for(registry_settings, session, timeout), chosen)
+        chosen = {part: schema_of(name, topic, part) for part, name in schema_names.items() if name}
+        may_have_schemas = registry_settings is not None or shape in (InputFormat.JSON, InputFormat.CSV) or bool(chosen)
+        schemas = await schemas_for(registry_settings, session, timeout) if may_have_schemas else None
+        fields: Sequence[SchemaField] = ()
+        if schemas is not None and shape is InputFormat.CSV:
+            fields = await schemas.fields(topic, chosen.get(RecordPart.VALUE))
+        batches = _input(single, _source(shape, separator, fields), defaults, tally)
+        if may_have_schemas:
+            batches = _with_retention_warning(session, topic, encoded(topic, batches, schemas, chosen))
         await _write_all(Writer(session, topic, Codec[compression.upper()]), batches, tally)
 
     try:
@@ -195,6 +203,10 @@ class _ProducedRecords:
         row["records"] = row.get("records", 0) + len(written.places)
         self.left -= len(written.places)
 
+    @property
+    def count(self) -> int:
+        return sum(row["records"] for row in self._rows.values())
+
     def rows(self) -> list[dict[str, Any]]:
         return [self._rows[partition] for partition in sorted(self._rows)]
 
@@ -211,10 +223,37 @@ async def _input(
             yield list(map(defaults.complete, records))
 
 
+async def _with_retention_warning(
+    session: Session, topic: str, batches: AsyncGenerator[list[RecordLine], None]
+) -> AsyncGenerator[list[RecordLine], None]:
+    """Warns once if the input has times that are older than the topic's retention."""
+    settings: Mapping[str, str] | None = None
+    has_warned = False
+    async with aclosing(batches):
+        async for batch in batches:
+            times = [line.timestamp for line in batch if line.timestamp is not None and line.timestamp >= 0]
+            if times and not has_warned:
+                if settings is None:
+                    settings = (await topic_settings(session, [topic], _RETENTION)).get(topic, {})
+                if _is_expired(session.now_ms() - min(times), settings):
+                    has_warned = True
+                    _warn(
+                        f"records are older than retention.ms of {topic}, so the broker may delete them within "
+                        f"minutes. To keep them: sprawl-admin config alter topic {topic} --set retention.ms=-1"
+                    )
+            yield batch
+
+
+def _is_expired(age_ms: int, settings: Mapping[str, str]) -> bool:
+    keeps_times = settings.get("message.timestamp.type") == "CreateTime"
+    deletes = "delete" in settings.get("cleanup.policy", "")
+    return keeps_times and deletes and 0 <= int(settings.get("retention.ms") or -1) < age_ms
+
+
 async def _write_all(writer: Writer, batches: AsyncGenerator[list[RecordLine], None], tally: _ProducedRecords) -> None:
     async with aclosing(batches):
         async for batch in batches:
-            for written in await _written(writer, batch[: tally.left]):
+            for written in await _written(writer, batch[: tally.left], tally.count):
                 tally.add(written)
             if not tally.left:
                 return
@@ -286,23 +325,29 @@ def topic_consume(
         raise typer.Exit(0 if follow else 1) from None
 
 
-async def _written(writer: Writer, lines: list[RecordLine]) -> list[Written]:
-    """Says what to do about partitions that only the original topic has."""
+async def _written(writer: Writer, lines: list[RecordLine], written_before: int) -> list[Written]:
+    """Adds to a refusal what the user needs to go on: the part of the input that must not be sent again."""
     try:
         return await writer.write(lines)
-    except NoPartitionError as problem:
-        raise NoPartitionError(f"{problem}. --any-partition leaves out the partitions in the input") from None
+    except ClusterRefusedError as problem:
+        message = str(problem)
+        if isinstance(problem, NoPartitionError):
+            message += ". --any-partition leaves out the partitions in the input"
+        if written_before:
+            message += f". The input was written up to record {written_before}"
+        exit_code = PARTIAL if written_before else problem.exit_code
+        raise ClusterRefusedError(message, exit_code, code=problem.code, reason=problem.reason) from None
 
 
 def _warn(text: str) -> None:
     typer.echo(f"warning: {text}", err=True)
 
 
-def _source(shape: InputFormat, separator: str) -> RecordSource:
+def _source(shape: InputFormat, separator: str, fields: Sequence[SchemaField]) -> RecordSource:
     if shape is InputFormat.JSON:
         return JsonRecords(_warn)
     if shape is InputFormat.CSV:
-        return TableRecords(_warn)
+        return TableRecords(_warn, fields)
     return RecordPerLine(
         read_value if shape is InputFormat.VALUE else lambda line: read_keyed(line, bytes_of(separator))
     )
