@@ -768,6 +768,8 @@ def test_the_buttons_of_a_link_lead_through_a_move(page: Browser, node: str, ask
             page.click(".panel button.primary", verb)
             page.click("dialog button.primary:enabled", verb)
         page.shows("Delete the link once", "Promoted, and written back")
+        page.click("button", "Verify")
+        page.shows("Compared 1 topic", "No finding matters")
         ask("DELETE", "/v1/links/old")
 
 

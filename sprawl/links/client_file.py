@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Final
 
 from sprawl.config.librdkafka_settings import java_settings
@@ -99,4 +100,18 @@ def _naming(subject: str) -> Iterator[None]:
 def _store(client: Mapping[str, str], read: ReadFile, name: str, *texts: str) -> bytes:
     inline = "\n".join(client[text] for text in texts if client.get(text))
     location = client.get(f"ssl.{name}.location", "")
-    return inline.encode() if inline or not location else b"\n".join(read(path.strip()) for path in location.split(","))
+    if inline or not location:
+        return inline.encode()
+    return b"\n".join(_content(path.strip(), read) for path in location.split(","))
+
+
+def _content(path: str, read: ReadFile) -> bytes:
+    """librdkafka also takes a folder with certificates."""
+    try:
+        return read(path)
+    except IsADirectoryError:
+        contents = [read(str(file)) for file in sorted(Path(path).iterdir()) if file.is_file()]
+    certificates = [content for content in dict.fromkeys(contents) if b"-----BEGIN CERTIFICATE-----" in content]
+    if not certificates:
+        raise KeyStoreError(f"the folder {path} has no certificates as PEM")
+    return b"\n".join(certificates)

@@ -52,6 +52,12 @@ def test_a_login_by_token_keeps_its_extensions(login: str) -> None:
     assert login_in(settings.for_client()) == TokenGrant("https://127.0.0.1/token", "a", "b", "", extensions)
 
 
+def test_authorities_may_be_in_a_folder(tmp_path: Path) -> None:
+    for name, text in (("ca.pem", CA.pem), ("1a2b3c4d.0", CA.pem), ("README", "text")):
+        (tmp_path / name).write_text(text)
+    assert taken(f"security.protocol=SSL\nssl.ca.location={tmp_path}").ssl_truststore_certificates == CA.pem.strip()
+
+
 def java_stores(folder: Path) -> str:
     """Writes a trust store and a key store, whose key has a password of its own. Returns their settings."""
     key = load_pem_private_key(MINE.key_pem().encode(), None).private_bytes(
