@@ -22,6 +22,7 @@ from sprawl.config.definitions import ConfigError, text_of
 from sprawl.config.ignored_settings import inert_definitions
 from sprawl.config.loading import Loaded, check_file, load, parse_pair
 from sprawl.config.members import members_of
+from sprawl.config.pitfalls import pitfalls
 from sprawl.quorum.features import initial_levels
 from sprawl.server import health_check
 from sprawl.server.data_directory import prepare, prepare_all, read_secret
@@ -310,7 +311,10 @@ def config_check(
         errors = list(found.errors)
         if not errors:
             arguments = [parse_pair("sprawl.insecure=true")] if insecure else []
-            errors = start_problems(load(file=(path, text), arguments=arguments, placeholders=placeholders()).config)
+            config = load(file=(path, text), arguments=arguments, placeholders=placeholders()).config
+            errors = start_problems(config)
+            for pitfall in pitfalls(config):
+                typer.echo(f"Warning: {pitfall}", err=True)
     except ConfigError as problem:
         fail(str(problem), FAILED)
     for notice in found.notices:

@@ -25,6 +25,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.listeners import address
 from sprawl.config.loading import Loaded
+from sprawl.config.pitfalls import pitfalls
 from sprawl.config.quotas import OPEN_FILES
 from sprawl.reporting import logs
 from sprawl.reporting.metrics import Registry
@@ -68,6 +69,8 @@ def run(loaded: Loaded, lifeline: int | None = None) -> int:
         config = config.changed(sprawl_host=os.uname().nodename)
     if loaded.warning:
         log.warning("%s", loaded.warning)
+    for pitfall in pitfalls(config):
+        log.warning("%s", pitfall)
     if config.exposed:
         log.warning(_BANNER, "; ".join(config.exposed))
     try:

@@ -291,6 +291,23 @@ def test_config_check_names_what_has_no_effect(tmp_path: Path) -> None:
     assert sprawl("config", "check", "--insecure", str(file)).exit_code == 0
 
 
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ("num.partitions=8\nsprawl.topic.partitions.max=4", "num.partitions=8 is above"),
+        ("sprawl.topic.replicas.min=3", "default.replication.factor=1 is below"),
+        ("super.users=User:ann,User:bo", "separate principals with semicolons"),
+        ("super.users=User:CN=ops,O=Example;User:bo\nsprawl.topic.replicas.min=3\ndefault.replication.factor=3", ""),
+    ],
+)
+def test_config_check_warns_of_valid_settings_that_miss_their_aim(tmp_path: Path, text: str, warning: str) -> None:
+    file = tmp_path / "server.properties"
+    file.write_text(text)
+    result = sprawl("config", "check", str(file))
+    assert result.exit_code == 0
+    assert warning in result.stderr if warning else not result.stderr
+
+
 def test_config_check_reads_the_files_that_a_start_reads(tmp_path: Path) -> None:
     store, users, file = tmp_path / "store.jks", tmp_path / "users", tmp_path / "server.properties"
     store.write_bytes(b"\xfe\xed\xfe\xed\0\0")
