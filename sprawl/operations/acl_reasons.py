@@ -8,6 +8,7 @@ without a right on it.
 
 from __future__ import annotations
 
+import ipaddress
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -104,9 +105,19 @@ def questions(rules: Iterable[Rule], groups: frozenset[str] = frozenset()) -> li
             raise ClusterRefusedError(
                 f"{word(rule.operation)}: what is done to a {word(resource.type)} is {can}", USAGE
             )
+        if rule.host not in (None, ANY_HOST):
+            _must_be_address(str(rule.host))
         some = known if rule.operation is Operation.ANY else (rule.operation,)
         found += [AccessQuestion(rule.principal or "", operation, resource, rule.host, groups) for operation in some]
     return found
+
+
+def _must_be_address(host: str) -> None:
+    """Raises `ClusterRefusedError`. A name or a range would pass by each entry for an address."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        raise ClusterRefusedError(f"{host}: name the IP address of one client, such as 10.0.0.7", USAGE) from None
 
 
 async def explain(cluster: ClusterQueries, asked: Sequence[AccessQuestion]) -> list[Answer]:
@@ -221,12 +232,23 @@ def _judged(question: AccessQuestion, found: Sequence[AclEntry], settings: Setti
             settings.everyone,
             f"there is no entry about it, and {_EVERYONE} is {str(settings.everyone).lower()}",
         )
+    if verdict and question.host in (None, ANY_HOST):
+        why += _about_denied_hosts(meant)
     why += _about_other_groups(question, found, AclEffect.FORBIDS if verdict else AclEffect.ALLOWS)
     if verdict:
         return Answer(question, True, why)
     if settings.super_users is None and verdict is False:
         why += "; super users still may"
     return Answer(question, verdict, why, tuple(_commands(question, meant)))
+
+
+def _about_denied_hosts(effects: Sequence[tuple[AclEffect, AclEntry]]) -> str:
+    """Names the entries that deny it to some addresses, for a question without an address."""
+    return "".join(
+        f"; but {entry}"
+        for effect, entry in effects
+        if effect is AclEffect.OTHER_HOST and entry.permission is Permission.DENY
+    )
 
 
 def _about_other_groups(question: AccessQuestion, acls: Sequence[AclEntry], effect: AclEffect) -> str:

@@ -46,6 +46,18 @@ def test_acl_explain_names_allow_entry() -> None:
     assert (answer.allowed, answer.why, answer.commands) == (True, "allow User:alice write on topic orders", ())
 
 
+def test_acl_explain_without_a_host_mentions_denied_hosts() -> None:
+    acls = [ALLOW, replace(ALLOW, host="10.0.0.0/8", permission=Permission.DENY)]
+    assert answered(ASKED, acls, Settings()).why.endswith("; but deny User:alice write on topic orders from 10.0.0.0/8")
+    assert "deny" not in answered(replace(ASKED, host="192.0.2.1"), acls, Settings()).why
+
+
+@pytest.mark.parametrize("host", ["localhost", "10.0.0.0/16"])
+def test_acl_explain_refuses_a_host_that_is_no_address(host: str) -> None:
+    with pytest.raises(ClusterRefusedError, match="IP address"):
+        questions([Rule(THE_CLUSTER, "User:alice", Operation.ALTER, Permission.ANY, host)])
+
+
 def test_acl_explain_mentions_entry_for_another_host() -> None:
     answer = answered(replace(ASKED, host="10.0.0.2"), [replace(ALLOW, host="10.0.0.1")], Settings())
     assert answer.why == "no entry allows it from here, but allow User:alice write on topic orders from 10.0.0.1"
