@@ -8,6 +8,7 @@ from typing import Any
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import USAGE, ClusterRefusedError
+from sprawl.operations.listings import registered_brokers
 from sprawl.reporting.node_load import NodeLoad
 
 
@@ -19,11 +20,21 @@ async def list_loads(cluster: ClusterQueries) -> list[dict[str, Any]]:
     return loads
 
 
+async def inactive_loads(cluster: ClusterQueries) -> list[dict[str, Any]]:
+    """Returns a row for each registered node that is not active. Raises `ClusterRefusedError`."""
+    _, brokers = await registered_brokers(cluster)
+    return [_unknown_load(broker.broker_id, "is not active") for broker in brokers if broker.is_fenced]
+
+
 def load_row(node: int, answer: Mapping[str, Any] | None, *, is_silent: bool) -> dict[str, Any]:
     """`answer` has the fields of `NodeLoad`; None if the node has not told them."""
     if answer is not None:
         return {"node": node, "unknown": None, **answer}
     reason = "does not answer" if is_silent else "did not tell its load: it is overloaded, or older than version 0.2.0"
+    return _unknown_load(node, reason)
+
+
+def _unknown_load(node: int, reason: str) -> dict[str, Any]:
     return {"node": node, "unknown": reason, **dict.fromkeys(asdict(NodeLoad())), "clients": []}
 
 
@@ -46,7 +57,8 @@ def client_name(client: Mapping[str, Any]) -> str:
 def load_sentence(load: Mapping[str, Any]) -> str:
     """Describes a node whose load is known."""
     parts = ["busy time not measured yet" if load["busy"] is None else f"{load['busy']:.0%} busy"]
-    parts.append(f"{load['batches_per_second']:,.0f} batches a second")
+    batches = load["batches_per_second"]
+    parts.append(f"{batches:.1f} batches a second" if 0 < batches < 1 else f"{batches:,.0f} batches a second")
     if load["produce_p50_ms"] is not None:
         parts.append(f"produce takes {load['produce_p50_ms']:,.1f} ms, 99% within {load['produce_p99_ms']:,.1f} ms")
     if load["commit_p99_ms"] is not None:

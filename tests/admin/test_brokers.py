@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from dataclasses import asdict
 from typing import Any
 
 import pytest
@@ -15,6 +16,8 @@ from sprawl.admin.session import Session, run
 from sprawl.operations.drain_obstacles import obstacle_of
 from sprawl.operations.errors import NOT_FOUND, REFUSED
 from sprawl.operations.layout import layout
+from sprawl.operations.loads import load_row, load_sentence
+from sprawl.reporting.node_load import NodeLoad
 from sprawl.testing import Cluster
 
 HOSTS = {"sprawl.weight.ramp.step.ms": "1"}
@@ -93,3 +96,19 @@ def test_a_broker_that_is_not_there_cannot_be_drained(cluster: Cluster) -> None:
     code, said = ask(cluster, "broker", "drain", "9")
     assert code == NOT_FOUND
     assert "broker 9 does not exist; existing: 1, 2, 3, 4" in said
+
+
+def test_broker_load_names_a_broker_that_has_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def loads_of_active_nodes(session: Session) -> list[dict[str, Any]]:
+        return [load_row(node, asdict(NodeLoad()), is_silent=False) for node in (1, 3)]
+
+    monkeypatch.setattr(Session, "loads", loads_of_active_nodes)  # test clusters serve no HTTP API
+    with Cluster(3, in_memory=True) as cluster:
+        cluster.node(2).stop()
+        code, said = ask(cluster, "broker", "load", "-o", "table")
+    assert code == 0, said
+    assert "incomplete: broker 2 is not active" in said
+
+
+def test_few_batches_are_not_rounded_to_none() -> None:
+    assert "0.4 batches a second" in load_sentence(asdict(NodeLoad()) | {"batches_per_second": 0.4})
