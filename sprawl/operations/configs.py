@@ -9,7 +9,7 @@ from sprawl.config.broker import BROKER_DEFINITIONS
 from sprawl.config.definitions import text_of
 from sprawl.config.topics import TOPIC_DEFINITIONS
 from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_succeed
+from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl_protocol.messages import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
@@ -36,6 +36,8 @@ _DELETE: Final = 1
 _AT_ONCE: Final = 200
 _ITS_OWN: Final = 7
 """Source of a value that a subscription sets itself."""
+_LETTER_PREFIX: Final = "errors.deadletterqueue.topic.name.prefix"
+_TAKES_LETTERS: Final = "errors.deadletterqueue.group.enable"
 
 
 async def describe_settings(cluster: ClusterQueries, kind: str, name: str, *, everything: bool) -> list[dict[str, Any]]:
@@ -93,6 +95,28 @@ async def alter_settings(
     broker = None if anywhere else _whom(kind, name)
     (result,) = (await cluster.ask(request, IncrementalAlterConfigsResponse, broker)).responses
     must_succeed(f"{kind} {name}", result)
+
+
+async def dead_letter_problem(cluster: ClusterQueries, topic: str) -> str:
+    """Returns the reason why a share group could not write dead letters to the topic now.
+
+    Returns an empty text if it could, or if the user may not read the settings. Raises `ClusterRefusedError`."""
+    is_created = False
+    try:
+        broker = str((await cluster.brokers())[0])
+        rules = {setting.name: setting.value for setting in await settings_of(cluster, "broker", broker)}
+        prefix = rules.get(_LETTER_PREFIX) or ""
+        if not topic.startswith(prefix):
+            return f"its name must begin with {prefix!r} ({_LETTER_PREFIX})"
+        is_created = rules.get("errors.deadletterqueue.auto.create.topics.enable") == "true"
+        if await setting_of(cluster, "topic", topic, _TAKES_LETTERS) != "true":
+            return f"it needs the setting {_TAKES_LETTERS}=true"
+    except ClusterRefusedError as problem:
+        if problem.exit_code not in (NOT_FOUND, DENIED):
+            raise
+        if problem.exit_code == NOT_FOUND and not is_created:
+            return f"it does not exist. Create it with the setting {_TAKES_LETTERS}=true"
+    return ""
 
 
 def _default(kind: str, setting: DescribeConfigsResourceResult) -> str | None:

@@ -110,3 +110,18 @@ def test_subscriptions_to_clients_metrics_are_made_and_deleted(cluster: Cluster)
     assert ask(cluster, "client-metrics", "delete", "lag", "--yes")[0] == 0
     assert json.loads(ask(cluster, "client-metrics", "list")[1]) == []
     assert ask(cluster, "client-metrics", "delete", "lag", "--yes")[0] == NOT_FOUND
+
+
+def test_a_dead_letter_topic_that_would_take_no_letters_is_named(cluster: Cluster) -> None:
+    def warning(topic: str) -> str:
+        words = ["config", "alter", "group", "workers", "--set", f"errors.deadletterqueue.topic.name={topic}"]
+        done = CliRunner().invoke(cli.app, [*words, "--bootstrap-server", cluster.bootstrap_servers])
+        assert done.exit_code == 0, done.output
+        return done.stderr
+
+    cluster.create_topic("dlq.closed")
+    cluster.create_topic("dlq.open", config={"errors.deadletterqueue.group.enable": "true"})
+    assert "must begin with 'dlq.'" in warning("orders")
+    assert "does not exist" in warning("dlq.missing")
+    assert "needs the setting errors.deadletterqueue.group.enable=true" in warning("dlq.closed")
+    assert warning("dlq.open") == ""

@@ -12,7 +12,8 @@ from sprawl.admin.errors import fail
 from sprawl.admin.options import DryRun, OutputOption, settings_in, show_rows
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
-from sprawl.operations.configs import alter_settings, describe_settings
+from sprawl.config.share_groups import DEAD_LETTER_QUEUE
+from sprawl.operations.configs import alter_settings, dead_letter_problem, describe_settings
 from sprawl.operations.errors import USAGE
 
 app = typer.Typer()
@@ -74,3 +75,6 @@ def config_alter(
         fail("Nothing to change: add --set KEY=VALUE or --unset KEY.", USAGE)
     run(where, lambda session: alter_settings(session, kind, name, changes, only_check=dry_run))
     typer.echo(f"{kind} {name}: " + ("would be changed" if dry_run else "changed"))
+    queue = changes.get(DEAD_LETTER_QUEUE)
+    if queue and (problem := run(where, lambda session: dead_letter_problem(session, queue))):
+        typer.echo(f"warning: dead letters for the topic {queue} would be lost: {problem}", err=True)
