@@ -33,7 +33,7 @@ def validate(schema: Schema, value: Any, position: str = "the body") -> None:
     if kind is not None:
         kinds = [kind] if isinstance(kind, str) else list(kind)
         if not any(_is(kind, value) for kind in kinds):
-            raise _wrong(position, f"must be {' or '.join(kinds)}")
+            raise _wrong(position, f"must be {' or '.join(map(_with_article, kinds))}")
     if "enum" in schema and value not in schema["enum"]:
         raise _wrong(position, f"must be one of {', '.join(map(str, schema['enum']))}")
     if _is("number", value):
@@ -47,6 +47,12 @@ def validate(schema: Schema, value: Any, position: str = "the body") -> None:
                 validate(schema["items"], item, f"{position}[{at}]")
     elif isinstance(value, dict):
         _must_have_fields(schema, value, position)
+
+
+def _with_article(kind: str) -> str:
+    if kind == "null":
+        return kind
+    return f"an {kind}" if kind[0] in "aio" else f"a {kind}"
 
 
 def _must_have_fields(schema: Schema, value: dict[str, Any], position: str) -> None:

@@ -353,7 +353,7 @@ async def test_the_cluster_and_its_brokers(tmp_path: Path) -> None:
         ("PUT", "/v1/topics", None, 405, "use GET, POST"),
         ("POST", "/v1/topics", {"name": "x", "colour": "red"}, 400, "unknown field 'colour'"),
         ("POST", "/v1/topics", {}, 400, "must have 'name'"),
-        ("POST", "/v1/topics", {"name": "x", "partitions": True}, 400, "partitions must be integer"),
+        ("POST", "/v1/topics", {"name": "x", "partitions": True}, 400, "partitions must be an integer"),
         ("POST", "/v1/topics", {"name": "no spaces"}, 400, ""),
         ("POST", "/v1/topics", {"name": "x", "replicas": 7}, 400, ""),
         ("POST", "/v1/topics", {"name": "x", "replication_factor": 7}, 400, ""),
