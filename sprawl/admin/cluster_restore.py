@@ -66,16 +66,20 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
     now_ms = runtime.clock.wall_ms()
     producers, damages = await _producers(store, plan)
     damages = plan.damages + damages
-    lost = [*there.unreadable, *(each.what for each in damages)]
-    lost += [f"{each.name}, offsets {each.loss}" for each in there.gaps]
+    lost = [*there.unreadable, *(damage.what for damage in damages)]
+    lost += [f"{gap.name}, offsets {gap.loss}" for gap in there.gaps]
     lost += [f"all of topic {name}, which was created after the backup was written" for name in there.new_topics]
     if lost and not request.accept_loss:
         raise _damaged(lost)
     plan = leave_out(plan, damages)
-    ends = {(each.topic.name, one.index): one.end for each in plan.topics for one in each.partitions}
+    ends = {
+        (restored.topic.name, partition.index): partition.end
+        for restored in plan.topics
+        for partition in restored.partitions
+    }
     groups = restore_groups(backup.groups, ends, now_ms)
-    found = _summary(plan, groups, lost, 1 + len(request.others))
-    found["grown_topics"] = list(there.grown_topics)
+    report = _summary(plan, groups, lost, 1 + len(request.others))
+    report["grown_topics"] = list(there.grown_topics)
     if request.execute:
         cluster_id = text_of(new_uuid(runtime.token_bytes))
         draft = f"{request.data_dir}/{_DRAFT}"
@@ -89,8 +93,8 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
             os.umask(before)
         await adopt(store, plan, cluster_id, request.node_id, groups.records, etag=etag, now_ms=now_ms)
         _move_up(runtime, draft, request.data_dir)
-        found["new_cluster_id"] = cluster_id
-    return found
+        report["new_cluster_id"] = cluster_id
+    return report
 
 
 def _damaged(what: Sequence[str]) -> ClusterRefusedError:
@@ -108,7 +112,7 @@ def _refuse_if_used(runtime: Runtime, directory: str) -> None:
     there = [name for name in runtime.files.list(directory) if name not in _HARMLESS]
     if not there:
         return
-    topics = sorted({each.topic for each in partition_directories(runtime.files, directory)})
+    topics = sorted({partition.topic for partition in partition_directories(runtime.files, directory)})
     what = (
         f"a node with the topics {', '.join(topics[:10])}" if topics else "a node" if STATE_FILE in there else there[0]
     )
@@ -120,7 +124,7 @@ def _refuse_if_used(runtime: Runtime, directory: str) -> None:
 
 async def _producers(store: ObjectStore, plan: RestorePlan) -> tuple[dict[TopicIdPartition, bytes], list[Damage]]:
     """Producer states at the end of each log, from the last manifests; and manifests that are damaged."""
-    found: dict[TopicIdPartition, bytes] = {}
+    producers: dict[TopicIdPartition, bytes] = {}
     damages: list[Damage] = []
     for topic in plan.topics:
         for partition in topic.partitions:
@@ -137,8 +141,8 @@ async def _producers(store: ObjectStore, plan: RestorePlan) -> tuple[dict[TopicI
                 damages.append(Damage(key, last.segment.id, f"{name} is damaged: {problem}"))
                 continue
             if last.end_offset == last.segment.end_offset and manifest.producers is not None:
-                found[key] = manifest.producers
-    return found, damages
+                producers[key] = manifest.producers
+    return producers, damages
 
 
 def _move_up(runtime: Runtime, draft: str, directory: str) -> None:
@@ -155,21 +159,22 @@ def _move_up(runtime: Runtime, draft: str, directory: str) -> None:
 
 def _summary(plan: RestorePlan, groups: RestoredGroups, damages: list[str], nodes: int) -> dict[str, Any]:
     backup = plan.backup
-    partitions = [(each.topic, one) for each in plan.topics for one in each.partitions]
-    times = [backup.extents_ms.get((topic.id, one.index)) for topic, one in partitions]
+    partitions = [(restored.topic, partition) for restored in plan.topics for partition in restored.partitions]
+    times = [backup.extents_ms.get((topic.id, partition.index)) for topic, partition in partitions]
     return {
         "cluster_id": backup.cluster_id,
         "new_cluster_id": None,
         "backup_written": _time_text(backup.time_ms),
-        "known_until": _time_text(min((each for each in times if each is not None), default=None)),
+        "known_until": _time_text(min((time_ms for time_ms in times if time_ms is not None), default=None)),
         "topics": len(plan.topics),
         "groups": len(groups.groups),
         "unreadable_group_records": groups.unreadable,
-        "commits_drawn_back": [asdict(each) for each in groups.drawn_back],
+        "commits_drawn_back": [asdict(commit) for commit in groups.drawn_back],
         "damages": damages,
         "partitions": [
-            _row(topic.name, min(topic.replicas, nodes), topic.replicas, one) | {"known_until": _time_text(time_ms)}
-            for (topic, one), time_ms in zip(partitions, times, strict=True)
+            _row(topic.name, min(topic.replicas, nodes), topic.replicas, partition)
+            | {"known_until": _time_text(time_ms)}
+            for (topic, partition), time_ms in zip(partitions, times, strict=True)
         ],
     }
 
@@ -187,10 +192,10 @@ def _row(topic: str, replicas: int, replicas_before: int, partition: RestoredPar
         "last_offset": partition.end - 1 if partition.end > partition.start else None,
         "next_offset": partition.end,
         "segments": len(partition.segments),
-        "bytes": sum(each.segment.size for each in partition.segments),
+        "bytes": sum(backed.segment.size for backed in partition.segments),
         "replicas": replicas,
         "replicas_before": replicas_before,
-        "missing": [str(each) for each in partition.losses],
+        "missing": [str(loss) for loss in partition.losses],
     }
 
 
@@ -232,28 +237,30 @@ def restore_groups(
         kept = records[index] = []
         for key, value in body.records:
             try:
-                found = decode(key, value)
+                decoded = decode(key, value)
             except ProtocolError:
-                found = None
-            if found is None:
+                decoded = None
+            if decoded is None:
                 unreadable += 1
                 continue
-            if isinstance(found, OffsetRecord):
-                end = ends.get((found.topic, found.partition))
-                if end is None or found.committed is None:
+            if isinstance(decoded, OffsetRecord):
+                end = ends.get((decoded.topic, decoded.partition))
+                if end is None or decoded.committed is None:
                     continue  # of a topic that is gone
-                if found.committed.offset > end:
-                    drawn.append(DrawnBack(found.group_id, found.topic, found.partition, found.committed.offset, end))
-                record = replace(found, committed=_now(found.committed, end, now_ms))
-                packed, told = encode(record)
-            elif not isinstance(found, GroupRecord):
+                if decoded.committed.offset > end:
+                    drawn.append(
+                        DrawnBack(decoded.group_id, decoded.topic, decoded.partition, decoded.committed.offset, end)
+                    )
+                record = replace(decoded, committed=_now(decoded.committed, end, now_ms))
+                packed, encoded = encode(record)
+            elif not isinstance(decoded, GroupRecord):
                 continue  # members of the consumer protocol join again, and only offsets outlive them
             else:
-                stored = None if found.stored is None else _empty(found.stored, now_ms)
-                packed, told = encode(GroupRecord(found.group_id, stored))
-            if told is not None:
-                groups.add(found.group_id)
-                kept.append((packed, told))
+                stored = None if decoded.stored is None else _empty(decoded.stored, now_ms)
+                packed, encoded = encode(GroupRecord(decoded.group_id, stored))
+            if encoded is not None:
+                groups.add(decoded.group_id)
+                kept.append((packed, encoded))
     return RestoredGroups(records, tuple(sorted(groups)), tuple(drawn), unreadable)
 
 

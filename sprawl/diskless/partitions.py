@@ -204,9 +204,9 @@ class DisklessPartitions:
             await self.writer.run()
             self._former_puts += self.writer.puts
             self.writer = self._new_writer()
-            async for each in in_turns(list(self._assigned.values()), _AT_ONCE):
-                if self._assigned.get(each.key) is each:
-                    self._take_over_again(each)
+            async for assigned in in_turns(list(self._assigned.values()), _AT_ONCE):
+                if self._assigned.get(assigned.key) is assigned:
+                    self._take_over_again(assigned)
 
     async def _shorten_journal(self) -> None:
         """Keeps the time short that the next leaders need to read the journal."""
@@ -229,12 +229,16 @@ class DisklessPartitions:
         large = writer.open_bytes > _MOST_BYTES // 2
         if oldest is None and not large:
             return []
-        led = {each.section.name: each.section.log for each in self._assigned.values() if each.section is not None}
-        found = list[Log]()
+        led = {
+            assigned.section.name: assigned.section.log
+            for assigned in self._assigned.values()
+            if assigned.section is not None
+        }
+        due = list[Log]()
         for part in () if oldest is None else oldest.parts.values():
             log = led.get(f"{writer.journal}/{part.section}")
             if log is not None and log.segments.active.base_offset < part.end_offset:
-                found.append(log)
+                due.append(log)
         if large:
             writer.open_bytes = 0
             logs = sorted(led.values(), key=lambda log: log.segments.active.size, reverse=True)
@@ -242,8 +246,8 @@ class DisklessPartitions:
             while half > 0:
                 log = logs.pop(0)
                 half -= log.segments.active.size
-                found.append(log)
-        return found
+                due.append(log)
+        return due
 
     async def sweep(self) -> None:
         """Deletes former journals. Ends with the node. Raises `ForeignBucket`."""
@@ -307,7 +311,7 @@ class DisklessPartitions:
         self._take_over(topic, wanted, config)
 
     async def until_led(self) -> None:
-        takeovers = {each.takeover for each in self._assigned.values() if each.takeover is not None}
+        takeovers = {assigned.takeover for assigned in self._assigned.values() if assigned.takeover is not None}
         if takeovers:
             await asyncio.wait(takeovers, timeout=_LED_SECONDS)
 

@@ -102,25 +102,25 @@ class LakeTable:
         """Returns None if there is no table yet. Raises `StoreError`."""
         self._looked = self._runtime.clock.monotonic()
         number = max(await self._hint(), 0 if self._newest is None else self._newest.number)
-        found = self._newest
-        if found is None or found.number != number:
-            found = await self._read(number) if number else None
-        if found is None:
+        version = self._newest
+        if version is None or version.number != number:
+            version = await self._read(number) if number else None
+        if version is None:
             number = await self._highest_listed()
-            found = await self._read(number) if number else None
-        while found is not None and (later := await self._read(found.number + 1)) is not None:
-            found = later
-        self._newest = found
-        return found
+            version = await self._read(number) if number else None
+        while version is not None and (later := await self._read(version.number + 1)) is not None:
+            version = later
+        self._newest = version
+        return version
 
     async def create(self, schema: TableSchema, properties: dict[str, str]) -> TableVersion:
         """Returns the new table, or that of a writer who was quicker. Raises `StoreError`."""
         number = str(UUID(bytes=self._runtime.token_bytes(16), version=4))
         first = TableVersion.first(self.location, number, schema, properties, self._runtime.clock.agreed_ms())
         await self._add(first)
-        found = await self.newest()
-        assert found is not None, "there is a first version"
-        return found
+        version = await self.newest()
+        assert version is not None, "there is a first version"
+        return version
 
     async def store(self, file: DataFile, read: Callable[[str], Awaitable[Buffer]]) -> DataFile:
         """Stores a data file, which counts once a snapshot names it. Raises `StoreError`.
@@ -141,10 +141,10 @@ class LakeTable:
     async def files(self, version: TableVersion) -> list[ManifestEntry]:
         """Returns the data files in the order of their rows. Raises `StoreError`."""
         manifests = await self._manifests(version)
-        found = await _each(self._entries, manifests)
+        entries = await _each(self._entries, manifests)
         self._known.clear()
-        self._known.update(zip((each["manifest_path"] for each in manifests), found, strict=True))
-        return sorted((each for some in found for each in some), key=lambda each: each.sequence)
+        self._known.update(zip((manifest["manifest_path"] for manifest in manifests), entries, strict=True))
+        return sorted((entry for some in entries for entry in some), key=lambda entry: entry.sequence)
 
     async def clean(self, version: TableVersion) -> int:
         """Deletes objects that no snapshot of the newest version needs. Returns their number. Raises `StoreError`.
@@ -152,9 +152,11 @@ class LakeTable:
         Young ones stay, because another writer may be about to commit them. A writer cannot commit manifests that are
         older than the oldest snapshot, because these belong to a version that exists already.
         """
-        lists = [each["manifest-list"] for each in version.content["snapshots"]]
-        manifests = {each["manifest_path"]: each for some in await _each(self._listed_in, lists) for each in some}
-        files = {each.file.path for some in await _each(self._entries, list(manifests.values())) for each in some}
+        lists = [snapshot["manifest-list"] for snapshot in version.content["snapshots"]]
+        manifests = {
+            manifest["manifest_path"]: manifest for some in await _each(self._listed_in, lists) for manifest in some
+        }
+        files = {entry.file.path for some in await _each(self._entries, list(manifests.values())) for entry in some}
         used = {path.rsplit("/", 1)[1] for path in (*lists, *manifests, *files)} | {_HINT}
         now_ms = self._runtime.clock.expiry_ms()
         oldest_ms = min((snapshot["timestamp-ms"] for snapshot in version.content["snapshots"]), default=0)
@@ -180,7 +182,7 @@ class LakeTable:
     async def delete(self) -> None:
         """Deletes the table with all its objects. Raises `StoreError`."""
         for directory in (_DELETED, "data", "metadata"):  # while there is metadata, the next attempt finds the table
-            await self._store.delete_many([each.key async for each in self._listed(f"{directory}/")])
+            await self._store.delete_many([stored.key async for stored in self._listed(f"{directory}/")])
 
     async def add(self, base: TableVersion, change: TableChange) -> TableVersion | None:
         """Returns the next version after `base`; None if another writer was quicker. Raises `StoreError`."""
@@ -191,19 +193,19 @@ class LakeTable:
     async def _changed(self, base: TableVersion, change: TableChange) -> TableVersion:
         base = base.with_schema(change.schema)
         snapshot_id, sequence = int.from_bytes(self._runtime.token_bytes(8)) >> 2, base.sequence + 1
-        place = max((each.sequence for each in change.removed), default=sequence)
-        entries = [ManifestEntry(each, snapshot_id, place) for each in change.files]
-        manifests, gone = [], {each.file.path for each in change.removed}
+        place = max((entry.sequence for entry in change.removed), default=sequence)
+        entries = [ManifestEntry(file, snapshot_id, place) for file in change.files]
+        manifests, gone = [], {entry.file.path for entry in change.removed}
         present = await self._manifests(base)
-        for each in present:
-            small = each["added_files_count"] + each["existing_files_count"] < _FILES_PER_MANIFEST
+        for manifest in present:
+            small = manifest["added_files_count"] + manifest["existing_files_count"] < _FILES_PER_MANIFEST
             if gone or (small and len(present) > _MOST_MANIFESTS):
-                inside = await self._entries(each)
+                inside = await self._entries(manifest)
                 kept = [entry for entry in inside if entry.file.path not in gone]
                 if len(kept) < len(inside) or (small and len(present) > _MOST_MANIFESTS):
                     entries += kept
                     continue
-            manifests.append(each)
+            manifests.append(manifest)
         if entries:
             data = await write_manifest(entries, snapshot_id, base.schema)
             path = await self._put("metadata", f"{snapshot_id:x}-m0.avro", data)
@@ -216,8 +218,8 @@ class LakeTable:
             manifests.append(listed(path, len(data), change.removed, snapshot_id, sequence, deleted=True))
         data = await write_manifest_list(manifests, snapshot_id, sequence)
         path = await self._put("metadata", f"snap-{snapshot_id:x}.avro", data)
-        added = sum(each.rows for each in change.files)
-        removed = sum(each.file.rows for each in change.removed)
+        added = sum(file.rows for file in change.files)
+        removed = sum(entry.file.rows for entry in change.removed)
         snapshot = TableSnapshot(
             snapshot_id,
             _operation(change),
@@ -227,7 +229,7 @@ class LakeTable:
             added_rows=added,
             removed_files=len(change.removed),
             removed_rows=removed,
-            invalid=[asdict(each) for each in change.invalid],
+            invalid=[asdict(file) for file in change.invalid],
             gaps=change.gaps,
             rest=change.rest,
             kinds=change.kinds,
@@ -236,8 +238,8 @@ class LakeTable:
 
     async def _manifests(self, version: TableVersion) -> list[dict[str, Any]]:
         """Returns those with present files."""
-        found = [] if version.snapshot is None else await self._listed_in(version.snapshot["manifest-list"])
-        return [each for each in found if not each["deleted_files_count"]]
+        manifests = [] if version.snapshot is None else await self._listed_in(version.snapshot["manifest-list"])
+        return [manifest for manifest in manifests if not manifest["deleted_files_count"]]
 
     async def _listed_in(self, path: str) -> list[dict[str, Any]]:
         return read_manifest_list(await self._get(path))
@@ -265,11 +267,11 @@ class LakeTable:
     def _encoded(self, version: TableVersion) -> bytes:
         """Encodes only the new snapshots: with a commit each second, there are thousands of the last hour."""
         snapshots = {
-            (each["snapshot-id"], each["timestamp-ms"], each["summary"][OFFSETS]): each
-            for each in version.content["snapshots"]
+            (snapshot["snapshot-id"], snapshot["timestamp-ms"], snapshot["summary"][OFFSETS]): snapshot
+            for snapshot in version.content["snapshots"]
         }
-        self._texts = {known: self._texts.get(known) or json.dumps(each) for known, each in snapshots.items()}
-        others = {name: each for name, each in version.content.items() if name != "snapshots"}
+        self._texts = {known: self._texts.get(known) or json.dumps(snapshot) for known, snapshot in snapshots.items()}
+        others = {name: value for name, value in version.content.items() if name != "snapshots"}
         return joined(others, list(self._texts.values())).encode()
 
     async def _raise_hint(self, number: int) -> int:
@@ -295,15 +297,15 @@ class LakeTable:
             return 0
 
     async def _highest_listed(self) -> int:
-        found = [_VERSION.fullmatch(each.key) async for each in self._listed("metadata/")]
-        return max((int(each[1]) for each in found if each), default=0)
+        matches = [_VERSION.fullmatch(stored.key) async for stored in self._listed("metadata/")]
+        return max((int(match[1]) for match in matches if match), default=0)
 
     async def _listed(self, directory: str) -> AsyncIterator[ListedObject]:
         after = None
         while True:
             page = await self._store.list(f"{self._place}/{directory}", after=after)
-            for each in page.objects:
-                yield each
+            for stored in page.objects:
+                yield stored
             after = page.after
             if after is None:
                 return
@@ -324,7 +326,7 @@ class LakeTable:
     def _key(self, path: str) -> str:
         """Finds the file also if the directory was moved."""
         directory, name = path.rsplit("/", 1)
-        return f"{self._place}/{next(each for each in _DIRECTORIES[::-1] if directory.endswith(f'/{each}'))}/{name}"
+        return f"{self._place}/{next(known for known in _DIRECTORIES[::-1] if directory.endswith(f'/{known}'))}/{name}"
 
     def _version_key(self, number: int) -> str:
         return f"{self._place}/metadata/v{number}.metadata.json"
@@ -341,7 +343,7 @@ def _operation(change: TableChange) -> str:
 
 async def _each(read: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
     """Reads some at a time: a table with a commit each second has thousands, and its writer waits."""
-    found: list[R] = []
+    results: list[R] = []
     for at in range(0, len(items), _READ_AT_ONCE):
-        found += await asyncio.gather(*map(read, items[at : at + _READ_AT_ONCE]))
-    return found
+        results += await asyncio.gather(*map(read, items[at : at + _READ_AT_ONCE]))
+    return results

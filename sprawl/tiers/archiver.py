@@ -138,7 +138,7 @@ class Archiver:
             or self._dependencies.repair.due(self._key)
             or self._dependencies.compaction.due(partition, catalog)
             or self._may_join()
-            or any(self._is_deletable(each) or self._is_due(each, now_ms) for each in catalog.unfinished)
+            or any(self._is_deletable(entry) or self._is_due(entry, now_ms) for entry in catalog.unfinished)
         )
 
     async def round(self) -> None:
@@ -244,7 +244,7 @@ class Archiver:
         if self._is_given_up:
             return max(start, here.local_start_offset)
         end = catalog.end_offset
-        untiered = sum(each.size for each in here.segments if each.next_offset > end)
+        untiered = sum(segment.size for segment in here.segments if segment.next_offset > end)
         lacking = self._dependencies.unwritten(here)
         start = start_after_retention(catalog.chain, untiered, config, now_ms, start, lacking)
         return min(start, self.partition.high_watermark)
@@ -306,9 +306,9 @@ class Archiver:
         config, here = self.partition.config, self.partition.log
         if not config.remote_storage_enable or config.remote_log_copy_disable or here.damaged is not None:
             return None
-        found = here.reader.next_closed(max(uploaded, here.log_start_offset), self.partition.last_stable_offset)
-        ripe = found is not None and is_ripe(found, here.segments.all, config, self._clock.agreed_ms())
-        return found if ripe else None
+        closed = here.reader.next_closed(max(uploaded, here.log_start_offset), self.partition.last_stable_offset)
+        ripe = closed is not None and is_ripe(closed, here.segments.all, config, self._clock.agreed_ms())
+        return closed if ripe else None
 
     async def _upload(self, epoch: int) -> None:
         here, uploaded = self.partition.log, self._catalog.end_offset
@@ -343,7 +343,7 @@ def is_ripe(segment: Segment, segments: Sequence[Segment], config: TopicConfig, 
     newest = segment.newest_ms
     if least_ms > 0 and not 0 <= now_ms - newest < least_ms:
         return True
-    behind = (each.size for each in segments if each.base_offset >= segment.next_offset)
+    behind = (later.size for later in segments if later.base_offset >= segment.next_offset)
     return least_bytes > 0 and sum(behind) >= least_bytes
 
 
@@ -387,13 +387,13 @@ def _extents(chain: Sequence[Entry], now_ms: int) -> list[_Extent]:
     """Gives each segment a time. Records without a timestamp count from their upload, but never as newer than the
     next segment, because compaction uploads old segments again.
     """
-    found: list[_Extent] = []
+    extents: list[_Extent] = []
     following = now_ms
-    for each in reversed(chain):
-        newest = each.segment.max_timestamp
-        following = newest if newest > 0 else min(each.since_ms, following)
-        found.append(_Extent(each.segment.size, following, each.end_offset))
-    return found[::-1]
+    for entry in reversed(chain):
+        newest = entry.segment.max_timestamp
+        following = newest if newest > 0 else min(entry.since_ms, following)
+        extents.append(_Extent(entry.segment.size, following, entry.end_offset))
+    return extents[::-1]
 
 
 Entries = Sequence[tuple[int, int]]
@@ -437,7 +437,9 @@ class Archivers:
             await cancel_all(self._rounds.values())
 
     def look(self) -> None:
-        led = {(each.topic_id, each.index): each for each in self._partitions() if each.leading}
+        led = {
+            (partition.topic_id, partition.index): partition for partition in self._partitions() if partition.leading
+        }
         for key in [key for key in self._archivers if key not in led]:
             del self._archivers[key]
         self._dependencies.repair.damages.keep(led)

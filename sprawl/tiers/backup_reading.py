@@ -83,16 +83,16 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
     groups: dict[int, GroupsBody] = {}
     for name, section in sections.items():
         if name.startswith(TIER):
-            tier |= {each.key: each for each in body_of(section, TierBody.from_json).partitions}
+            tier |= {backed.key: backed for backed in body_of(section, TierBody.from_json).partitions}
         elif name.startswith(NODE):
-            for each in body_of(section, NodeBody.from_json).extents:
-                known = extents.get(each.key)
-                if known is None or (each.leader_epoch, each.committed) > (known.leader_epoch, known.committed):
-                    extents[each.key], extents_ms[each.key] = each, section.time_ms
+            for extent in body_of(section, NodeBody.from_json).extents:
+                known = extents.get(extent.key)
+                if known is None or (extent.leader_epoch, extent.committed) > (known.leader_epoch, known.committed):
+                    extents[extent.key], extents_ms[extent.key] = extent, section.time_ms
         elif name.startswith(GROUPS):
             groups[int(name.removeprefix(GROUPS))] = body_of(section, GroupsBody.from_json)
     cluster = body_of(sections[CLUSTER], ClusterBody.from_json)
-    time_ms = max(each.time_ms for each in sections.values())
+    time_ms = max(section.time_ms for section in sections.values())
     return Backup(cluster_id, time_ms, cluster, tier, extents, groups, names[CLUSTER], extents_ms)
 
 
@@ -100,7 +100,8 @@ async def _names(store: ObjectStore, cluster_id: str) -> dict[str, int]:
     """Returns the times at which the store got the sections, by their names."""
     prefix = f"{BACKUP}{cluster_id}/"
     return {
-        each.key.removeprefix(prefix).removesuffix(".json"): each.modified_ms async for each in list_all(store, prefix)
+        listed.key.removeprefix(prefix).removesuffix(".json"): listed.modified_ms
+        async for listed in list_all(store, prefix)
     }
 
 

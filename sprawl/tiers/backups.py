@@ -88,8 +88,8 @@ class _Due:
         return same and put.epoch == self.epoch
 
 
-def _same(one: object, other: object) -> bool:
-    return one == other if isinstance(one, int) else one is other
+def _same(first: object, second: object) -> bool:
+    return first == second if isinstance(first, int) else first is second
 
 
 def _has_more_partitions(image: MetadataImage, before: MetadataImage) -> bool:
@@ -201,7 +201,7 @@ class Backups:
 
     async def _look_what_is_there(self) -> set[str]:
         """Returns the names of the sections there. A section that is missing will be put again."""
-        there = {each.key async for each in list_all(self._store, f"{BACKUP}{self._cluster_id}/")}
+        there = {listed.key async for listed in list_all(self._store, f"{BACKUP}{self._cluster_id}/")}
         for name in [name for name in self._put if section_key(self._cluster_id, name) not in there]:
             del self._put[name]
         return there
@@ -227,13 +227,13 @@ class Backups:
     def _cluster(self, image: MetadataImage) -> ClusterBody:
         topics = tuple(
             BackedTopic(
-                each.name,
-                each.id,
-                tuple(partition.leader_epoch for partition in each.partitions),
-                max(len(partition.replicas) for partition in each.partitions),
-                image.config(ConfigKind.TOPIC, each.name),
+                topic.name,
+                topic.id,
+                tuple(partition.leader_epoch for partition in topic.partitions),
+                max(len(partition.replicas) for partition in topic.partitions),
+                image.config(ConfigKind.TOPIC, topic.name),
             )
-            for each in image.topics.values()
+            for topic in image.topics.values()
         )
         configs = {int(kind): {name: image.config(kind, name) for name in image.configured(kind)} for kind in _KEPT}
         return ClusterBody(topics, {kind: of for kind, of in configs.items() if of}, image.next_producer_id)
@@ -249,17 +249,20 @@ class Backups:
                 yield replace(due, body=TierBody(tuple(map(self._backed, sorted(owned.keys)))).to_json)
 
     def _backed(self, key: TopicIdPartition) -> BackedPartition:
-        segments = tuple(BackedSegment(each.segment, each.end_offset) for each in self._contents.in_bucket(key))
+        segments = tuple(BackedSegment(entry.segment, entry.end_offset) for entry in self._contents.in_bucket(key))
         return BackedPartition(key, self._bucket.catalogs[key].leader_epoch, segments)
 
     def _node(self) -> NodeBody:
         return NodeBody(
             tuple(
                 LogExtent(
-                    (each.topic_id, each.index), each.leader_epoch, each.log.log_start_offset, each.high_watermark
+                    (partition.topic_id, partition.index),
+                    partition.leader_epoch,
+                    partition.log.log_start_offset,
+                    partition.high_watermark,
                 )
-                for each in self._partitions()
-                if each.replica.established and each.topic != METADATA_TOPIC
+                for partition in self._partitions()
+                if partition.replica.established and partition.topic != METADATA_TOPIC
             )
         )
 
@@ -294,7 +297,7 @@ class Backups:
         Raises `PreconditionFailed`, `StoreError`."""
         try:
             info = await self._store.head(key)
-            found = Section.parse(await self._store.get(key, etag=info.etag), key)
+            section = Section.parse(await self._store.get(key, etag=info.etag), key)
         except NotFound:
             return None
         except FutureBackup:
@@ -302,8 +305,8 @@ class Backups:
         except (BadBackup, Corrupt) as problem:
             log.error("%s is damaged; replacing it: %s", key, problem)
             return info.etag
-        if found.epoch > epoch:
-            raise PreconditionFailed(f"{key} was written in epoch {found.epoch}, this node is in {epoch}")
+        if section.epoch > epoch:
+            raise PreconditionFailed(f"{key} was written in epoch {section.epoch}, this node is in {epoch}")
         return info.etag
 
 

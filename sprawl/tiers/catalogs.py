@@ -29,8 +29,8 @@ class Catalogs:
 
     def __getitem__(self, key: TopicIdPartition) -> Catalog:
         """Returns an empty catalog for an unknown partition."""
-        found = self._catalogs.get(key)
-        return Catalog() if found is None else found
+        catalog = self._catalogs.get(key)
+        return Catalog() if catalog is None else catalog
 
     def __contains__(self, key: TopicIdPartition) -> bool:
         return key in self._catalogs
@@ -65,7 +65,7 @@ class Catalogs:
                 self[key].leader_epoch,
                 self[key].compacted_until,
                 self[key].dated_until,
-                tuple(replace(each) for each in self[key].entries),
+                tuple(replace(entry) for entry in self[key].entries),
                 self[key].tail,
             )
             for key in keys

@@ -192,11 +192,11 @@ class TierCompaction:
             run.newest.left_some = True
             return  # the log was cut within the segment
         sources: list[tuple[Entry, Manifest]] = []
-        for each in neighbours(catalog, entry, run.until, partition.config.max_segment_bytes):
-            manifest = await self._manifest(run.key, each)
-            if sources and manifest.chunks[0].offset < each.segment.base_offset:
+        for neighbour in neighbours(catalog, entry, run.until, partition.config.max_segment_bytes):
+            manifest = await self._manifest(run.key, neighbour)
+            if sources and manifest.chunks[0].offset < neighbour.segment.base_offset:
                 break  # its first batch is also the last one of the segment before
-            sources.append((each, manifest))
+            sources.append((neighbour, manifest))
         last, manifest = sources[-1]
         run.at = last.end_offset
         rules = Rules(
@@ -218,7 +218,7 @@ class TierCompaction:
             entry.segment,
             id=self._uploads.new_id(),
             end_offset=last.end_offset,
-            epochs=epochs_of(each.segment for each, _ in sources),
+            epochs=epochs_of(source.segment for source, _ in sources),
             manifest_crc32c=-1,
         )
         unfinished = set(run.unfinished)
@@ -306,21 +306,23 @@ class TierCompaction:
 
 
 def _aborted_in(manifests: Iterable[Manifest]) -> AbortedBatches:
-    return AbortedBatches(each for manifest in manifests for each in manifest.aborted)
+    return AbortedBatches(aborted for manifest in manifests for aborted in manifest.aborted)
 
 
 def neighbours(catalog: Catalog, first: Entry, until: int, segment_bytes: int) -> list[Entry]:
     """Returns `first` and the next entries that fit into one segment with it. Each is smaller than half of one.
     Pure."""
-    found, size = [first], first.segment.size
-    for each in (entry for entry in catalog.chain if entry.segment.base_offset > first.segment.base_offset):
-        size += each.segment.size
-        follows = found[-1].end_offset == each.segment.base_offset and each.end_offset == each.segment.end_offset
-        small = 2 * max(found[-1].segment.size, each.segment.size) < segment_bytes and size <= segment_bytes
-        if not follows or not small or each.end_offset > until:
+    run, size = [first], first.segment.size
+    for following in (entry for entry in catalog.chain if entry.segment.base_offset > first.segment.base_offset):
+        size += following.segment.size
+        follows = (
+            run[-1].end_offset == following.segment.base_offset and following.end_offset == following.segment.end_offset
+        )
+        small = 2 * max(run[-1].segment.size, following.segment.size) < segment_bytes and size <= segment_bytes
+        if not follows or not small or following.end_offset > until:
             break
-        found.append(each)
-    return found
+        run.append(following)
+    return run
 
 
 def dirty_until(partition: Partition, catalog: Catalog, now_ms: int, lacking: int | None) -> int | None:

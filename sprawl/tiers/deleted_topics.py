@@ -84,7 +84,7 @@ class DeletedTopics:
     async def _collect(self, key: TopicIdPartition) -> None:
         now_ms = self._clock.expiry_ms()
         entries = self._catalogs[key].entries
-        referenced = await self._bucket.references.of(key, [each.segment.id for each in entries])
+        referenced = await self._bucket.references.of(key, [entry.segment.id for entry in entries])
         for entry in entries:
             if entry.state is not SegmentState.DELETE_STARTED:
                 await self._write(key, RecordKind.DELETE_STARTED, entry.segment.id)

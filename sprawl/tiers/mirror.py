@@ -57,11 +57,13 @@ def _formerly(spoken_of: Mapping[_Records, Entry], entry: Entry) -> list[Entry]:
     if same is not None:
         return [same]
     start, end, epochs = _records(entry)
-    within = [each for each in spoken_of.values() if start <= each.segment.base_offset and each.end_offset <= end]
-    within.sort(key=lambda each: each.segment.base_offset)
-    bounds = [start, *(each.end_offset for each in within)]
-    follow = all(each.segment.base_offset == at for each, at in zip(within, bounds, strict=False))
-    return within if follow and bounds[-1] == end and epochs_of(each.segment for each in within) == epochs else []
+    within = [
+        former for former in spoken_of.values() if start <= former.segment.base_offset and former.end_offset <= end
+    ]
+    within.sort(key=lambda former: former.segment.base_offset)
+    bounds = [start, *(former.end_offset for former in within)]
+    follow = all(former.segment.base_offset == at for former, at in zip(within, bounds, strict=False))
+    return within if follow and bounds[-1] == end and epochs_of(former.segment for former in within) == epochs else []
 
 
 @dataclass(slots=True)
@@ -96,11 +98,11 @@ class Mirror:
 
     def unknown(self) -> list[TopicIdPartition]:
         """Returns partitions for which the bucket was not listed yet."""
-        return [key for key, each in self._partitions.items() if not each.known]
+        return [key for key, partition in self._partitions.items() if not partition.known]
 
     def knows(self, key: TopicIdPartition) -> bool:
-        found = self._partitions.get(key)
-        return found is not None and found.known
+        partition = self._partitions.get(key)
+        return partition is not None and partition.known
 
     def found(self, key: TopicIdPartition, there: Iterable[str]) -> None:
         """These segments, and no others, are in the second bucket."""
@@ -109,8 +111,8 @@ class Mirror:
 
     def next_due(self, now: float) -> DueCopy | None:
         """Returns the oldest segment that is not being copied yet."""
-        ready = (self._first(key, now) for key, each in self._partitions.items() if each.known)
-        return min((each for each in ready if each is not None), key=lambda due: due.entry.since_ms, default=None)
+        ready = (self._first(key, now) for key, partition in self._partitions.items() if partition.known)
+        return min((due for due in ready if due is not None), key=lambda due: due.entry.since_ms, default=None)
 
     def copied(self, due: DueCopy) -> None:
         """The segment is in the second bucket now."""
@@ -126,7 +128,9 @@ class Mirror:
         if partition is not None:
             gone = set(segment_ids)
             partition.there -= gone
-            partition.spoken_of = {of: each for of, each in partition.spoken_of.items() if each.segment.id not in gone}
+            partition.spoken_of = {
+                of: entry for of, entry in partition.spoken_of.items() if entry.segment.id not in gone
+            }
             self._note_change(key)
 
     def version(self, key: TopicIdPartition) -> int:
@@ -138,40 +142,40 @@ class Mirror:
         partition = self._partitions.get(key)
         if partition is None:
             return []
-        found: list[Entry] = []
+        named: list[Entry] = []
         for entry in self._catalogs[key].chain:
             there = [entry] if entry.segment.id in partition.there else _formerly(partition.spoken_of, entry)
             if not there:
                 break
-            found += there
-        partition.spoken_of = {_records(each): each for each in found}
-        return found
+            named += there
+        partition.spoken_of = {_records(entry): entry for entry in named}
+        return named
 
     def behind(self, now_ms: int) -> Behind:
         """Returns the sum over all partitions that this node owns."""
         partitions = [self._fresh(key) for key in self._partitions]
-        waiting = [each for each in partitions if each.due]
-        oldest = min((next(iter(each.due.values())).entry.since_ms for each in waiting), default=now_ms)
+        waiting = [partition for partition in partitions if partition.due]
+        oldest = min((next(iter(partition.due.values())).entry.since_ms for partition in waiting), default=now_ms)
         return Behind(
-            sum(len(each.due) for each in waiting),
-            sum(each.due_bytes for each in waiting),
+            sum(len(partition.due) for partition in waiting),
+            sum(partition.due_bytes for partition in waiting),
             max(now_ms - oldest, 0) / 1000,
         )
 
     def _first(self, key: TopicIdPartition, now: float) -> DueCopy | None:
         due = self._fresh(key).due.values()
-        return next((each for each in due if not each.under_way and each.not_before <= now), None)
+        return next((copy for copy in due if not copy.under_way and copy.not_before <= now), None)
 
     def _fresh(self, key: TopicIdPartition) -> _Partition:
         partition = self._partitions[key]
         if partition.stale:
             chain = self._catalogs[key].chain
-            partition.there &= {each.segment.id for each in chain}
-            missing = [each for each in chain if each.segment.id not in partition.there]
+            partition.there &= {entry.segment.id for entry in chain}
+            missing = [entry for entry in chain if entry.segment.id not in partition.there]
             partition.due = {
-                each.segment.id: partition.due.get(each.segment.id) or DueCopy(key, each) for each in missing
+                entry.segment.id: partition.due.get(entry.segment.id) or DueCopy(key, entry) for entry in missing
             }
-            partition.due_bytes = sum(each.segment.size for each in missing)
+            partition.due_bytes = sum(entry.segment.size for entry in missing)
             partition.stale = False
         return partition
 

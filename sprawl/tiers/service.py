@@ -210,7 +210,7 @@ class TierService:
         return 0 if self._cache is None else self._cache.disk_bytes
 
     def _led(self) -> list[TopicIdPartition]:
-        return [(each.topic_id, each.index) for each in self._partitions() if each.leading]
+        return [(partition.topic_id, partition.index) for partition in self._partitions() if partition.leading]
 
     def _found_damaged(self, key: TopicIdPartition, segment: TierSegment, what: str) -> None:
         """Notes damage if this node leads the partition, because its leader repairs it."""

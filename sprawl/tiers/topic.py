@@ -102,7 +102,7 @@ class TierTopic:
         """Creates the topic if it is missing. Raises `ApiError`."""
         image = self._quorum.image
         if TIER_TOPIC not in image.topics:
-            alive = sum(each.active for each in image.brokers.values())
+            alive = sum(broker.active for broker in image.brokers.values())
             if alive < min(len(image.brokers), 2):
                 raise ApiError(ErrorCode.INVALID_REPLICATION_FACTOR, "one live node is too few for tier metadata")
             try:
@@ -163,7 +163,7 @@ class TierTopic:
             while True:
                 self._changed.clear()
                 for leader in {partition.leader for partition in self._partitions()} - {-1}:
-                    led = [each.index for each in self._partitions() if each.leader == leader]
+                    led = [partition.index for partition in self._partitions() if partition.leader == leader]
                     before, reader = readers.get(leader, ([], None))
                     if reader is None or reader.done() or before != led:
                         if reader is not None:
@@ -189,14 +189,14 @@ class TierTopic:
     async def _follow(self, leader: int, lane: str) -> None:
         """Reads from one node, as long as it leads a partition of the topic."""
         client = TopicClient(NodeLane(self._dependencies, lane, _TIMEOUT), TIER_TOPIC)
-        while led := [each.index for each in self._partitions() if each.leader == leader]:
+        while led := [partition.index for partition in self._partitions() if partition.leader == leader]:
             try:
                 await client.find()
                 await self._ask_for_ends(client, led)
-                found = await client.fetch(
-                    {each: self.position(each) for each in led}, committed=False, wait_ms=_WAIT_MS
+                fetched = await client.fetch(
+                    {index: self.position(index) for index in led}, committed=False, wait_ms=_WAIT_MS
                 )
-                taken = [self._taken(data, client.leaders[data.partition_index].epoch) for data in found]
+                taken = [self._taken(data, client.leaders[data.partition_index].epoch) for data in fetched]
                 if not all(taken):
                     await sleep(_PAUSE)
             except (ApiError, ClientError, ProtocolError) as problem:

@@ -71,7 +71,7 @@ async def verify(
     backup, there = await _look(store, await _first_backup(store, runtime, before))
     verdict = check_list(backup, there, orphans_before_ms=before)
     findings = [*verdict.findings]
-    total = sum(one.segment.size for each in backup.tier.values() for one in each.segments)
+    total = sum(backed.segment.size for partition in backup.tier.values() for backed in partition.segments)
     read = 0
     if deep:
 
@@ -85,13 +85,15 @@ async def verify(
         newer, now_there = await _look(store, await read_backup(store))
         again = set(check_list(newer, now_there, orphans_before_ms=before).findings)
         findings = [
-            each for each in still_spoken_of(findings, newer) if each in again or each.trouble is Trouble.CHECKSUM
+            finding
+            for finding in still_spoken_of(findings, newer)
+            if finding in again or finding.trouble is Trouble.CHECKSUM
         ]
-    known = {each.partition for each in findings}
+    known = {finding.partition for finding in findings}
     journals = await _verify_journals(store, backup, there, deep=deep)
-    findings += [each for each in journals.findings if each.partition not in known]
-    count = sum(len(each.segments) for each in backup.tier.values())
-    findings.sort(key=lambda one: (one.trouble.value, one.object, one.start))
+    findings += [finding for finding in journals.findings if finding.partition not in known]
+    count = sum(len(partition.segments) for partition in backup.tier.values())
+    findings.sort(key=lambda finding: (finding.trouble.value, finding.object, finding.start))
     return BucketReport(backup, count, len(there), total, read, verdict.unsettled, tuple(findings), journals)
 
 
@@ -107,19 +109,19 @@ async def _verify_journals(
     """Finds records of diskless topics that are neither in segments nor in journals. Looks twice, because leaders may
     change between two requests."""
     first = await read_restorable(store, backup, there, deep=deep)
-    records = sum(each.in_journal for topic in first.plan.topics for each in topic.partitions)
-    before = {(each.key, each.loss.start) for each in first.gaps if each.diskless}
+    records = sum(partition.in_journal for topic in first.plan.topics for partition in topic.partitions)
+    before = {(gap.key, gap.loss.start) for gap in first.gaps if gap.diskless}
     missing = bool(before) and not first.has_journals
     if missing or not (before or first.unreadable):
         return JournalsVerdict((), records, missing)
     second = await read_restorable(store, await read_backup(store), await list_segments(store), deep=deep)
     findings = [
-        TierFinding(Trouble.HOLE, each.name, each.key, each.loss.start, each.loss.end, each.loss.why)
-        for each in second.gaps
-        if (each.key, each.loss.start) in before
+        TierFinding(Trouble.HOLE, gap.name, gap.key, gap.loss.start, gap.loss.end, gap.loss.why)
+        for gap in second.gaps
+        if (gap.key, gap.loss.start) in before
     ]
-    objects = [each for each in second.unreadable if each in first.unreadable]
-    findings += [TierFinding(Trouble.MISSING, each.partition(" ")[0], None, -1, -1, each) for each in objects]
+    objects = [problem for problem in second.unreadable if problem in first.unreadable]
+    findings += [TierFinding(Trouble.MISSING, problem.partition(" ")[0], None, -1, -1, problem) for problem in objects]
     return JournalsVerdict(tuple(findings), records, missing)
 
 
@@ -130,7 +132,7 @@ async def _first_backup(store: ObjectStore, runtime: Runtime, orphans_before_ms:
         try:
             return await read_backup(store)
         except NoBackup:
-            old = [each for each in (await list_segments(store)).values() if each.modified_ms < orphans_before_ms]
+            old = [listed for listed in (await list_segments(store)).values() if listed.modified_ms < orphans_before_ms]
             if old or runtime.clock.monotonic() >= deadline:
                 raise
         log.warning("%s has no backup yet; waiting for the first one of a new cluster", store.url)
@@ -139,20 +141,24 @@ async def _first_backup(store: ObjectStore, runtime: Runtime, orphans_before_ms:
 
 async def list_segments(store: ObjectStore) -> dict[str, ListedObject]:
     """Returns all objects of segments, by their keys. Raises `StoreError`."""
-    return {each.key: each async for each in list_all(store, ROOT)}
+    return {listed.key: listed async for listed in list_all(store, ROOT)}
 
 
 async def _deep(
     store: ObjectStore, runtime: Runtime, backup: Backup, came: Callable[[int], Awaitable[None]]
 ) -> list[TierFinding]:
     """Reads a few segments at a time, to limit memory."""
-    left = iter([(each.key, one.segment) for each in backup.tier.values() for one in each.segments])
+    left = iter(
+        [(partition.key, backed.segment) for partition in backup.tier.values() for backed in partition.segments]
+    )
     findings: list[TierFinding] = []
 
     async def work() -> None:
         for key, segment in left:
-            found = await read_through(store, runtime, key, segment, came)
-            findings.extend(each for each in found if each.trouble is Trouble.CHECKSUM)  # the list has shown all others
+            of_segment = await read_through(store, runtime, key, segment, came)
+            findings.extend(
+                finding for finding in of_segment if finding.trouble is Trouble.CHECKSUM
+            )  # the list has shown all others
 
     workers = [asyncio.create_task(work()) for _ in range(_AT_ONCE)]
     try:
