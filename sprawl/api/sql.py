@@ -73,7 +73,7 @@ class SqlRoutes(HttpRoutes):
     async def run_sql(self, call: ApiCall) -> EncodedAnswer:
         """Run a query on topics. Changes nothing."""
         services = self._cluster.services
-        if any(find_spec(each) is None for each in ("duckdb", "pyarrow")):
+        if any(find_spec(library) is None for library in ("duckdb", "pyarrow")):
             raise Problem(501, "this node has no libraries for SQL: pip install 'sprawl-broker[sql]'")
         service = await services.sql.service()
         from sprawl.sql.conversation import QueryError  # the service has imported it
@@ -128,8 +128,10 @@ class CallersTopics:
         return filter(self._may_see, self._services.image().topics)
 
     def similar(self, name: str) -> str:
-        found = get_close_matches(name, list(self.names()), 1)
-        return f'Did you mean the topic "{found[0]}"?' if found else "There is no such topic, or you may not see it."
+        matches = get_close_matches(name, list(self.names()), 1)
+        return (
+            f'Did you mean the topic "{matches[0]}"?' if matches else "There is no such topic, or you may not see it."
+        )
 
     def _may_see(self, name: str) -> bool:
         return self._services.metadata.authorizer.authorize(self._caller, Operation.DESCRIBE, topic(name), quiet=True)

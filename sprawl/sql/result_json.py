@@ -83,7 +83,7 @@ def _readable(kind: Any) -> str:
     """Returns the type in which a value is fetched."""
     match kind.id:
         case "struct" if all(name for name, _ in kind.children):
-            return f"STRUCT({', '.join(f'{quoted_name(name)} {_readable(each)}' for name, each in kind.children)})"
+            return f"STRUCT({', '.join(f'{quoted_name(name)} {_readable(child)}' for name, child in kind.children)})"
         case "map":
             (_, key), (_, value) = kind.children
             return f"MAP({_readable(key)}, {_readable(value)})"
@@ -110,7 +110,7 @@ def _value(value: Any) -> Any:
         case dict():
             return {_name(key): _value(item) for key, item in value.items()}
         case list() | tuple():
-            return [_value(each) for each in value]
+            return list(map(_value, value))
     return str(value)
 
 

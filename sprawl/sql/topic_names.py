@@ -24,20 +24,22 @@ def list_of_topics(topics: Iterable[str]) -> str:
 
 def with_topics(error: str, similar: Callable[[str], str]) -> str:
     """Returns DuckDB's error about a missing table with the most similar topic. DuckDB itself offers its own tables."""
-    return _MISSING.sub(lambda found: f"{found[1]}\n{similar(found[2])}", error)
+    return _MISSING.sub(lambda match: f"{match[1]}\n{similar(match[2])}", error)
 
 
 def topic_named(name: str, topics: Iterable[str]) -> str | None:
     """Returns the topic of this name. As in SQL, the case does not matter, unless several topics differ only by it."""
     folded = name.casefold()
-    found = [each for each in topics if each.casefold() == folded]
-    return name if name in found else found[0] if len(found) == 1 else None
+    matches = [topic for topic in topics if topic.casefold() == folded]
+    return name if name in matches else matches[0] if len(matches) == 1 else None
 
 
 def why_ambiguous(topics: Iterable[str]) -> str:
     """Returns the reason why one query cannot read all these topics; empty if it can."""
     seen: dict[str, str] = {}
-    for each in topics:
-        if (other := seen.setdefault(each.casefold(), each)) != each:
-            return f"SQL cannot tell the topics {other} and {each} apart, because it ignores case. Ask them one by one."
+    for topic in topics:
+        if (other := seen.setdefault(topic.casefold(), topic)) != topic:
+            return (
+                f"SQL cannot tell the topics {other} and {topic} apart, because it ignores case. Ask them one by one."
+            )
     return ""

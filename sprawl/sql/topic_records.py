@@ -67,7 +67,7 @@ class TopicRecords:
             by_node[leader.node].add(partition)
         self.missing = by_node.pop(-1, set())
         self._groups = [_Group(self._reader(some), some) for some in by_node.values()]
-        await asyncio.gather(*(self._open(each, known, since_ms) for each in self._groups))
+        await asyncio.gather(*(self._open(group, known, since_ms) for group in self._groups))
 
     def _reader(self, partitions: Iterable[int]) -> TopicReader:
         return TopicReader(_SomePartitions(self._cluster, partitions), self._topic, _TURN_BYTES, self._find_in_file)
@@ -78,9 +78,9 @@ class TopicRecords:
             times = {} if since_ms is None else await group.reader.since(since_ms)
             return await group.reader.starts({}), await group.reader.ends(), times
 
-        found = await self._asked(group, find)
-        if found is not None:
-            starts, ends, times = found
+        offsets = await self._asked(group, find)
+        if offsets is not None:
+            starts, ends, times = offsets
             for partition, end in ends.items():
                 later = end if times.get(partition, 0) < 0 else times.get(partition, 0)
                 self._starts[partition] = min(max(starts[partition].offset, known.get(partition, 0), later), end)
@@ -116,65 +116,66 @@ class TopicRecords:
 
     async def _read_back_to(self, begins: dict[int, int], take: TakeBatches) -> None:
         ends, self._begins = dict(self._begins), begins
-        await asyncio.gather(*(self._read(each, ends, take) for each in self._groups))
+        await asyncio.gather(*(self._read(group, ends, take) for group in self._groups))
 
     async def _back(self, count: int) -> dict[int, int]:
         """Returns the offsets at which `count` older records begin."""
         if self.left <= count:
             return dict(self._starts)
         many, few = self._since_ms, self._since_ms
-        found, span = self._begins, 1000
+        begins, span = self._begins, 1000
         while few == many and many > 0:
             many, span = max(many - span, 0), span * _LONGER
             at = await self._at(many)
             if self._count(at) <= count:
-                found, few = at, many
+                begins, few = at, many
         for _ in range(_STEPS):
-            if self._count(found) >= count // 2 or few - many <= 1:
+            if self._count(begins) >= count // 2 or few - many <= 1:
                 break
             middle = (many + few) // 2
             at = await self._at(middle)
             if self._count(at) <= count:
-                found, few = at, middle
+                begins, few = at, middle
             else:
                 many = middle
-        self._is_aligned = self._count(found) > 0
+        self._is_aligned = self._count(begins) > 0
         if self._is_aligned:
             self._since_ms = few
-            return found
+            return begins
         return self._by_share(count)  # too many records have one time
 
     def _by_share(self, count: int) -> dict[int, int]:
         """Returns offsets that divide `count` records among the partitions, whatever their times are."""
         share = min(count / max(self.left, 1), 1)
         begins = self._begins.items()
-        return {each: begin - ceil((begin - self._starts[each]) * share) for each, begin in begins}
+        return {partition: begin - ceil((begin - self._starts[partition]) * share) for partition, begin in begins}
 
     async def _at(self, time_ms: int) -> dict[int, int]:
         """Returns the first offsets as new as the time, and not above the present ones."""
-        found = dict(self._begins)
+        offsets = dict(self._begins)
         answers = await asyncio.gather(
-            *(self._asked(each, lambda each=each: each.reader.since(time_ms)) for each in self._groups)  # type: ignore[misc]
+            *(self._asked(group, lambda group=group: group.reader.since(time_ms)) for group in self._groups)  # type: ignore[misc]
         )
         for partition, offset in (pair for some in answers if some is not None for pair in some.items()):
-            if offset >= 0 and partition in found:
-                found[partition] = max(min(offset, found[partition]), self._starts[partition])
-        return found
+            if offset >= 0 and partition in offsets:
+                offsets[partition] = max(min(offset, offsets[partition]), self._starts[partition])
+        return offsets
 
     def _count(self, begins: Mapping[int, int]) -> int:
         return sum(before - begins.get(partition, before) for partition, before in self._begins.items())
 
     async def _read(self, group: _Group, ends: Mapping[int, int], take: TakeBatches) -> None:
-        positions = {each: Position(self._begins[each], -1) for each in group.partitions if each in self._begins}
-        while positions := {each: at for each, at in positions.items() if at.offset < ends[each]}:
+        partitions = [partition for partition in group.partitions if partition in self._begins]
+        positions = {partition: Position(self._begins[partition], -1) for partition in partitions}
+        while positions := {partition: at for partition, at in positions.items() if at.offset < ends[partition]}:
             fetched = await self._asked(group, partial(group.fetch, positions))
-            for each in fetched or ():
-                offset = each.start  # retention has deleted the records before it
-                if each.file is not None or each.batches:
-                    offset = await take(each, ends[each.partition])
-                    if offset <= each.start:
-                        group.reader.note_damage(each.partition)
-                positions[each.partition] = Position(offset, -1)
+            for records in fetched or ():
+                offset = records.start  # retention has deleted the records before it
+                if records.file is not None or records.batches:
+                    offset = await take(records, ends[records.partition])
+                    if offset <= records.start:
+                        group.reader.note_damage(records.partition)
+                positions[records.partition] = Position(offset, -1)
             if fetched is None:
                 return
 
@@ -187,8 +188,8 @@ class TopicRecords:
                 return await ask()
         except (TimeoutError, ApiError, ClientError, LostRecords):
             self.missing |= group.partitions
-            for each in group.partitions:
-                self._begins.pop(each, None)
+            for partition in group.partitions:
+                self._begins.pop(partition, None)
             group.partitions = set()
             return None
 
@@ -202,9 +203,9 @@ class _Group:
 
     async def fetch(self, positions: Positions) -> list[Fetched]:
         """Waits while the leader changes, or gets the records from the cloud tier."""
-        while not (found := await self.reader.fetch(positions, 0)):
+        while not (fetched := await self.reader.fetch(positions, 0)):
             await sleep(_PAUSE)
-        return found
+        return fetched
 
 
 class _SomePartitions:
@@ -219,7 +220,7 @@ class _SomePartitions:
 
     async def leaders(self, topic: str) -> tuple[UUID | None, dict[int, Leader]]:
         number, leaders = await self._cluster.leaders(topic)
-        return number, {each: leader for each, leader in leaders.items() if each in self._partitions}
+        return number, {partition: leader for partition, leader in leaders.items() if partition in self._partitions}
 
     async def coordinator(self, group: str) -> int:
         return await self._cluster.coordinator(group)

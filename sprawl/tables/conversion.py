@@ -245,19 +245,19 @@ def unpack(data: bytes) -> Message:
         fields[_BODIES[kind]] = body
     if kind == "Files":
         fields["rows"], fields["invalid"] = data_files(fields["rows"]), data_files(fields["invalid"])
-    found: Message = _KINDS[kind](**fields)
-    return found
+    message: Message = _KINDS[kind](**fields)
+    return message
 
 
-def data_files(given: Sequence[dict[str, Any]]) -> list[DataFile]:
+def data_files(descriptions: Sequence[dict[str, Any]]) -> list[DataFile]:
     """Reads descriptions of files from JSON, whose names are text."""
     return [
         DataFile(
             **{
-                **each,
-                "lower": {int(name): value for name, value in each["lower"].items()},
-                "upper": {int(name): value for name, value in each["upper"].items()},
+                **description,
+                "lower": {int(name): value for name, value in description["lower"].items()},
+                "upper": {int(name): value for name, value in description["upper"].items()},
             }
         )
-        for each in given
+        for description in descriptions
     ]

@@ -82,20 +82,20 @@ class Converters:
         if not rest:
             self._topics.pop(topic, None)
             return b""
-        asked = unpack(rest)
-        if isinstance(asked, BeginTable):
-            self._topics[topic] = Converter(asked)
+        request = unpack(rest)
+        if isinstance(request, BeginTable):
+            self._topics[topic] = Converter(request)
         converter = self._topics.get(topic)
         if converter is None:
             return b""
-        answer = converter.answer(asked)
+        answer = converter.answer(request)
         if isinstance(answer, TakenRecords):
             answer = replace(answer, is_full=self._is_full(converter))
         return b"".join(pack(answer))
 
     def _is_full(self, converter: Converter) -> bool:
         """Returns True if the topic has enough records, or more than its share of a full memory."""
-        held = [size for each in self._topics.values() if (size := each.held)]
+        held = [size for other in self._topics.values() if (size := other.held)]
         is_crowded = sum(held) >= _FULL_BYTES and converter.held * len(held) >= sum(held)
         return converter.size >= _FULL_BYTES or is_crowded
 
@@ -140,33 +140,33 @@ class Converter:
     @property
     def held(self) -> int:
         """Returns the memory that the records need until the next `FinishFiles`."""
-        return sum(each.size for each in self._waiting.values()) + self._rows.size + self._invalid.size
+        return sum(records.size for records in self._waiting.values()) + self._rows.size + self._invalid.size
 
-    def answer(self, asked: Message) -> Message:
-        if isinstance(asked, ReadFile):
-            written = self._finished[asked.number]
+    def answer(self, request: Message) -> Message:
+        if isinstance(request, ReadFile):
+            written = self._finished[request.number]
             content, written.content = written.content, b""  # an idle topic needs no memory
-            return FileContent(_stored_or_given(content, asked.path))
+            return FileContent(_stored_or_given(content, request.path))
         self._finished = []
-        match asked:
+        match request:
             case BeginTable():
                 return TakenRecords(0, -1, 0)
             case KnownSchema():
-                self.know(asked)
+                self.know(request)
                 return TakenRecords(0, -1, 0)
             case TakeRecords():
-                return self.take(asked)
+                return self.take(request)
             case FinishFiles():
                 return self._finish()
             case MergeFile():
-                return self._merge(asked)
+                return self._merge(request)
             case GetColumns():
                 schema = self.settled_schema()
                 return TableColumns(schema.columns, schema.last_id, self.kinds.stored())
             case LearnRest():
-                return self._learn_rest(asked)
+                return self._learn_rest(request)
             case RenewFile():
-                return self.renew(asked)
+                return self.renew(request)
             case FinishMerge():
                 merged = self._merged.finish(self._merge_schema)
                 return self._described(self._merge_schema, merged, [], self._merged_rest)
@@ -264,7 +264,7 @@ class Converter:
             waiting.extend(records)
         if waiting.is_full:
             self._convert(partition, self._waiting.pop(partition))
-        elif sum(each.size for each in self._waiting.values()) >= _WAITING_BYTES:
+        elif sum(others.size for others in self._waiting.values()) >= _WAITING_BYTES:
             self._convert_waiting()
 
     def _convert_waiting(self) -> None:
@@ -280,7 +280,7 @@ class Converter:
             self._convert(partition, first)
         self._follow_newest_schemas()
         try:
-            found = self._values.convert(records, self._schema)
+            converted = self._values.convert(records, self._schema)
         except (pa.ArrowException, ArithmeticError, LookupError, RecursionError, TypeError, ValueError) as problem:
             if len(records) > 1:  # find the one that cannot be converted
                 for half in records.split(len(records) // 2):
@@ -288,26 +288,28 @@ class Converter:
                 return
             if isinstance(problem, MemoryError):
                 raise  # another process, without the other topics, may have enough
-            found = self._invalid_value(f"it cannot be converted: {problem!r}")
-        self._add(partition, records, found)
+            converted = self._invalid_value(f"it cannot be converted: {problem!r}")
+        self._add(partition, records, converted)
         if self._table_rows >= 2 * self._settled_rows + _FIRST_RECORDS:  # a wrong column is slow to fill and to change
             self._settle_kinds()
 
     def _invalid_value(self, reason: str) -> ConvertedValues:
         return ConvertedValues(self._schema, pa.nulls(1, value_type(self._schema)), invalid={0: reason})
 
-    def _add(self, partition: int, records: RecordColumns, found: ConvertedValues) -> None:
-        self._change_schema(found.schema)
-        self._rest.update(found.rest)
+    def _add(self, partition: int, records: RecordColumns, converted: ConvertedValues) -> None:
+        self._change_schema(converted.schema)
+        self._rest.update(converted.rest)
         self._table_rows += len(records)
-        kafka = _kafka_column(partition, records, {**found.plain, **{at: records.values[at] for at in found.invalid}})
-        columns = dict(zip(found.rows.type.names, found.rows.flatten(), strict=True))
-        valid = _with_columns(_with_writers(kafka, found.writers), columns)
-        if found.invalid:
-            wrong = sorted(found.invalid)
-            reasons = pa.array([found.invalid[at] for at in wrong], pa.string())
+        kafka = _kafka_column(
+            partition, records, {**converted.plain, **{at: records.values[at] for at in converted.invalid}}
+        )
+        columns = dict(zip(converted.rows.type.names, converted.rows.flatten(), strict=True))
+        valid = _with_columns(_with_writers(kafka, converted.writers), columns)
+        if converted.invalid:
+            wrong = sorted(converted.invalid)
+            reasons = pa.array([converted.invalid[at] for at in wrong], pa.string())
             self._invalid.add(_with_columns(kafka.take(pa.array(wrong)), {"reason": reasons}), INVALID_RECORDS)
-            valid = valid.filter(pa.array([at not in found.invalid for at in range(len(records))]))
+            valid = valid.filter(pa.array([at not in converted.invalid for at in range(len(records))]))
         if len(valid):
             self._rows.add(valid, self._schema)
 
@@ -333,11 +335,11 @@ class Converter:
                 schema = extended(schema, needed, siblings=False, types=self._types)
         return schema
 
-    def _learn_rest(self, asked: LearnRest) -> SeenFile:
-        for rows in rows_of_file(asked.content):
-            objects = [each for each in rest_of(rows) if isinstance(each, dict)]
-            for each in objects:
-                self._merged_rest.update(paths_of(each))
+    def _learn_rest(self, request: LearnRest) -> SeenFile:
+        for rows in rows_of_file(request.content):
+            objects = [document for document in rest_of(rows) if isinstance(document, dict)]
+            for document in objects:
+                self._merged_rest.update(paths_of(document))
             self._change_schema(self._values.learn(objects, self._schema))
         return SeenFile()
 
@@ -347,17 +349,17 @@ class Converter:
         self._merged_rest.clear()
         return [file.content for file in self._merged.finish(self._merge_schema)], changes
 
-    def renew(self, asked: RenewFile) -> SeenFile:
-        has_rest = asked.with_rest and any(map(rest_of, rows_of_file(asked.content)))
-        if ids_of_file(asked.content) <= column_ids(self._schema.columns) and not has_rest:
+    def renew(self, request: RenewFile) -> SeenFile:
+        has_rest = request.with_rest and any(map(rest_of, rows_of_file(request.content)))
+        if ids_of_file(request.content) <= column_ids(self._schema.columns) and not has_rest:
             return SeenFile()
-        schema = self._with_decimals(self._schema, rows_of_file(asked.content))
+        schema = self._with_decimals(self._schema, rows_of_file(request.content))
         if schema is not self._schema:
             self._change_schema(schema)
             return SeenFile(is_outgrown=True)
         self._merge_schema = schema
-        refitter = self.refitter(TableSchema(tuple(asked.columns), asked.last_id), asked.kinds)
-        for rows in rows_of_file(asked.content):
+        refitter = self.refitter(TableSchema(tuple(request.columns), request.last_id), request.kinds)
+        for rows in rows_of_file(request.content):
             self._merged.add(refitter.fitted(rows), schema)
         self._merged_rest.update(refitter.rest)
         return SeenFile(is_current=False)
@@ -392,8 +394,8 @@ class Converter:
         return Files(
             schema.columns,
             schema.last_id,
-            [each.description for each in rows],
-            [each.description for each in invalid],
+            [file.description for file in rows],
+            [file.description for file in invalid],
             changes,
             self.kinds.stored(),
         )
@@ -410,7 +412,7 @@ def _stored_or_given(content: bytes, path: str) -> bytes:
 
 def _kafka_column(partition: int, records: RecordColumns, values: dict[int, bytes | None]) -> pa.StructArray:
     count = len(records)
-    times = [each * _MICROSECONDS if 0 <= each < _LATEST_MS else None for each in records.timestamps]
+    times = [item * _MICROSECONDS if 0 <= item < _LATEST_MS else None for item in records.timestamps]
     plain: list[bytes | None] = [None] * count
     for at, value in values.items():
         plain[at] = value
@@ -419,12 +421,12 @@ def _kafka_column(partition: int, records: RecordColumns, values: dict[int, byte
         "offset": records.offsets,
         "timestamp": times,
         "key": records.keys,
-        "tombstone": [each is None for each in records.values],
+        "tombstone": [item is None for item in records.values],
         "value": plain,
     }
-    arrays = {name: pa.array(each, _KAFKA_TYPE.field(name).type) for name, each in columns.items()}
+    arrays = {name: pa.array(item, _KAFKA_TYPE.field(name).type) for name, item in columns.items()}
     arrays["headers"] = _headers(records)
-    return pa.StructArray.from_arrays([arrays[each.name] for each in _KAFKA_TYPE], fields=list(_KAFKA_TYPE))
+    return pa.StructArray.from_arrays([arrays[item.name] for item in _KAFKA_TYPE], fields=list(_KAFKA_TYPE))
 
 
 def _with_writers(kafka: pa.StructArray, writers: Mapping[int, str]) -> pa.StructArray:
@@ -439,9 +441,9 @@ def _headers(records: RecordColumns) -> pa.ListArray:
     counts = np.zeros(len(records) + 1, np.int32)
     for at, some in records.headers.items():
         counts[at + 1] = len(some)
-    found = [each for at in sorted(records.headers) for each in records.headers[at]]
-    names = [name if name.isascii() else _readable(name) for name, _ in found]
-    parts = [pa.array(names, pa.string()), pa.array([value for _, value in found], pa.binary())]
+    all_headers = [header for at in sorted(records.headers) for header in records.headers[at]]
+    names = [name if name.isascii() else _readable(name) for name, _ in all_headers]
+    parts = [pa.array(names, pa.string()), pa.array([value for _, value in all_headers], pa.binary())]
     items = pa.StructArray.from_arrays(parts, fields=list(kind.value_type))
     return pa.ListArray.from_arrays(pa.array(counts.cumsum(dtype=np.int32)), items, type=kind)
 
@@ -454,6 +456,6 @@ def _readable(name: str) -> str:
 def _with_columns(kafka: pa.StructArray, columns: dict[str, pa.Array]) -> pa.StructArray:
     fields = [
         pa.field(KAFKA, kafka.type, nullable=False),
-        *(pa.field(name, each.type) for name, each in columns.items()),
+        *(pa.field(name, array.type) for name, array in columns.items()),
     ]
     return pa.StructArray.from_arrays([kafka, *columns.values()], fields=fields)

@@ -35,8 +35,8 @@ _MANY_DIGITS: Final = Context(prec=100)
 
 def fitter(schema: TableSchema) -> Fitter:
     """Returns the fitter for values without a schema: each field belongs into the column of its name."""
-    columns = {name: each for each in value_type(schema) if (name := source_name(each.name))}
-    return _struct({name: (each.name, _column_fitter(each)) for name, each in columns.items()})
+    columns = {name: column for column in value_type(schema) if (name := source_name(column.name))}
+    return _struct({name: (column.name, _column_fitter(column)) for name, column in columns.items()})
 
 
 def typed_fitter(schema: TableSchema, shape: pa.StructType, places: Mapping[str, str]) -> Fitter:
@@ -55,7 +55,7 @@ def content_of(left: Any) -> Any:
     """Returns an object without its empty fields."""
     if not isinstance(left, dict):
         return left
-    return {name: content_of(each) for name, each in left.items() if has_content(each)}
+    return {name: content_of(part) for name, part in left.items() if has_content(part)}
 
 
 def paths_of(left: Any, path: str = "") -> Iterator[str]:
@@ -63,8 +63,8 @@ def paths_of(left: Any, path: str = "") -> Iterator[str]:
     if not isinstance(left, dict):
         yield path
         return
-    for name, each in left.items():
-        yield from paths_of(each, f"{path}.{name}" if path else name)
+    for name, part in left.items():
+        yield from paths_of(part, f"{path}.{name}" if path else name)
 
 
 def as_text(value: Any) -> str:
@@ -84,11 +84,11 @@ def _plain(value: Any) -> Any:
 
 def _typed_struct(columns: pa.StructType, shape: pa.StructType, places: Mapping[str, str], path: str) -> Fitter:
     parts = {}
-    for each in shape:
-        name = places.get(path + each.name if path else column_name(each.name))
+    for field in shape:
+        name = places.get(path + field.name if path else column_name(field.name))
         if name is not None:
             kind = columns.field(name).type
-            parts[each.name] = (name, _typed(kind, each.type, places, f"{path}{name}."))
+            parts[field.name] = (name, _typed(kind, field.type, places, f"{path}{name}."))
     return _struct(parts)
 
 
@@ -141,13 +141,13 @@ def _column_fitter(column: pa.Field) -> Fitter:
 
 def _without_content(value: Any, kind: pa.DataType) -> Any:
     if isinstance(value, list) and pa.types.is_list(kind):
-        return [_without_content(each, kind.value_type) for each in value]
+        return [_without_content(item, kind.value_type) for item in value]
     return NO_FIELDS if isinstance(value, dict) and pa.types.is_string(kind) else None
 
 
 def _fitter(kind: pa.DataType) -> Fitter:
     if pa.types.is_struct(kind):
-        return _struct({each.name: (each.name, _column_fitter(each)) for each in kind})
+        return _struct({column.name: (column.name, _column_fitter(column)) for column in kind})
     if pa.types.is_map(kind):
         return _map(_fitter(kind.item_type))
     if pa.types.is_list(kind):
@@ -178,12 +178,12 @@ def _struct(parts: Mapping[str, tuple[str, Fitter]]) -> Fitter:
         if not isinstance(fields, dict):
             return None, NOTHING if value is None else value
         row, left = {}, {}
-        for name, each in fields.items():
+        for name, content in fields.items():
             part = parts.get(name)
             if part is None:
-                left[name] = each
+                left[name] = content
                 continue
-            row[part[0]], more = part[1](each)
+            row[part[0]], more = part[1](content)
             if more is not NOTHING:
                 left[name] = more
         return row, left or NOTHING
@@ -195,8 +195,8 @@ def _map(item: Fitter) -> Fitter:
     def fit(value: Any) -> tuple[Any, Any]:
         if not isinstance(value, dict):
             return None, NOTHING if value is None else value
-        pairs = [(name, item(each)) for name, each in value.items()]
-        return _whole([(name, each) for name, (each, _) in pairs], [left for _, (_, left) in pairs], value)
+        pairs = [(name, item(entry)) for name, entry in value.items()]
+        return _whole([(name, entry) for name, (entry, _) in pairs], [left for _, (_, left) in pairs], value)
 
     return fit
 
@@ -207,16 +207,16 @@ def _list(element: Fitter) -> Fitter:
         if not isinstance(items, list):
             return None, NOTHING if value is None else _handed_back(value)
         pairs = list(map(element, items))
-        return _whole([each for each, _ in pairs], [left for _, left in pairs], value)
+        return _whole([item for item, _ in pairs], [left for _, left in pairs], value)
 
     return fit
 
 
 def _whole(items: list[Any], rests: list[Any], value: Any) -> tuple[Any, Any]:
     """Keeps a list or map together: its column has all content of the items, or none."""
-    if all(each is NOTHING for each in rests):
+    if all(rest is NOTHING for rest in rests):
         return items, NOTHING
-    left = [None if each is NOTHING else each for each in rests]
+    left = [None if rest is NOTHING else rest for rest in rests]
     if not has_content(left):
         return items, left
     return (items, Narrowed(items, value)) if _is_only_narrowed(left) else (None, value)
@@ -262,10 +262,10 @@ def _number(value: Any) -> int | float | Decimal:
     return value
 
 
-def _is_rounded(found: float | Decimal, value: Any) -> bool:
-    if isinstance(found, Decimal):
-        return found != _exact(value)
-    return type(value) is int and found != value
+def _is_rounded(cell: float | Decimal, value: Any) -> bool:
+    if isinstance(cell, Decimal):
+        return cell != _exact(value)
+    return type(value) is int and cell != value
 
 
 def _float(value: Any) -> float:
@@ -284,10 +284,10 @@ def _integer(value: Any, allowed: range) -> int:
 
 
 def _decimal(value: Any, kind: pa.DataType) -> Decimal:
-    found = _exact(value).quantize(Decimal(1).scaleb(-kind.scale), context=_MANY_DIGITS)
-    if found and found.adjusted() >= kind.precision - kind.scale:
+    number = _exact(value).quantize(Decimal(1).scaleb(-kind.scale), context=_MANY_DIGITS)
+    if number and number.adjusted() >= kind.precision - kind.scale:
         raise ValueError("too large")
-    return found
+    return number
 
 
 def _exact(value: Any) -> Decimal:

@@ -29,7 +29,7 @@ def _number(text: str) -> float:
 class JsonSchemaValues:
     def __init__(self, text: str, references: Mapping[str, str]) -> None:
         root = json.loads(text)
-        self._others = {name: json.loads(each) for name, each in references.items()}
+        self._others = {name: json.loads(reference) for name, reference in references.items()}
         self._left = iter(range(MOST_MESSAGES))
         column = self._kind(root, root, ())
         self._is_object = pa.types.is_struct(column)
@@ -62,23 +62,23 @@ class JsonSchemaValues:
     def _kind(self, schema: Any, root: Any, around: tuple[int, ...]) -> pa.DataType:
         """`root` is the document that `#/...` refers to. Returns text for all that has no other column."""
         parts = list(parts_of(schema, root, self._others))
-        if any(id(each) in around for each, _ in parts) or next(self._left, None) is None:
+        if any(id(part) in around for part, _ in parts) or next(self._left, None) is None:
             return pa.string()
-        kinds = [self._own_kind(each, document, (*around, id(each))) for each, document in parts]
-        fields = {each.name: each for kind in kinds if pa.types.is_struct(kind) for each in kind}
+        kinds = [self._own_kind(part, document, (*around, id(part))) for part, document in parts]
+        fields = {part.name: part for kind in kinds if pa.types.is_struct(kind) for part in kind}
         if fields:
             return pa.struct(list(fields.values()))
-        return next((each for each in kinds if each != pa.string()), pa.string())
+        return next((part for part in kinds if part != pa.string()), pa.string())
 
     def _own_kind(self, schema: dict[str, Any], root: Any, around: tuple[int, ...]) -> pa.DataType:
         names = schema.get("type", "object" if "properties" in schema else "")
-        kinds = [each for each in ([names] if isinstance(names, str) else names) if each != "null"]
+        kinds = [part for part in ([names] if isinstance(names, str) else names) if part != "null"]
         if set(kinds) == {"integer", "number"}:
             return pa.float64()
         if len(kinds) != 1:
             return pa.string()
         if kinds[0] == "object" and schema.get("properties"):
-            return pa.struct([(name, self._kind(each, root, around)) for name, each in schema["properties"].items()])
+            return pa.struct([(name, self._kind(part, root, around)) for name, part in schema["properties"].items()])
         if kinds[0] == "object" and isinstance(schema.get("additionalProperties"), dict):
             return pa.map_(pa.string(), self._kind(schema["additionalProperties"], root, around))
         if kinds[0] == "array" and isinstance(schema.get("items"), dict):

@@ -50,8 +50,10 @@ class JsonColumns:
 
         Each value becomes `{"v": value}`. So none can end early or be two without an error or another number of rows.
         """
-        fields = [each.with_name(source_name(each.name)) for each in arrow_schema(schema) if source_name(each.name)]
-        expected = _with_empty(pa.struct([_readable(each) for each in fields]), self._empty)
+        fields = [
+            column.with_name(source_name(column.name)) for column in arrow_schema(schema) if source_name(column.name)
+        ]
+        expected = _with_empty(pa.struct([_readable(column) for column in fields]), self._empty)
         if not len(expected):
             return None
         data = b"".join((b'{"v":', b'}\n{"v":'.join(values), b"}"))
@@ -61,13 +63,11 @@ class JsonColumns:
         try:
             data.decode()  # Arrow takes any bytes for text
             block = arrow_json.ReadOptions(use_threads=False, block_size=len(data) + 1)
-            found = arrow_json.read_json(pa.BufferReader(data), block, options)["v"].combine_chunks()
-            if len(found) != len(values) or not _is_exact(found):
+            rows = arrow_json.read_json(pa.BufferReader(data), block, options)["v"].combine_chunks()
+            if len(rows) != len(values) or not _is_exact(rows):
                 return None
-            names = [column_name(each.name) for each in found.type]
-            return projected(
-                pa.StructArray.from_arrays(found.flatten(), names, mask=found.is_null()), value_type(schema)
-            )
+            names = [column_name(column.name) for column in rows.type]
+            return projected(pa.StructArray.from_arrays(rows.flatten(), names, mask=rows.is_null()), value_type(schema))
         except (pa.ArrowException, UnicodeDecodeError):
             return None
 
@@ -81,8 +81,8 @@ class JsonColumns:
 
     def _learned(self, objects: Iterable[dict[str, Any]], schema: TableSchema) -> TableSchema:
         shape: dict[str, Shape] = {}
-        for each in objects:
-            _joined(shape, _shape(each, DEEPEST))
+        for document in objects:
+            _joined(shape, _shape(document, DEEPEST))
         _joined(self._empty, _unsettled(shape))
         if _size(self._empty) > MOST_COLUMNS:
             self._empty = {}  # Arrow gets slow with so many
@@ -90,7 +90,7 @@ class JsonColumns:
         return self._extended(schema, _numbers(shape))  # other values of a field must not hide its numbers
 
     def _extended(self, schema: TableSchema, shape: dict[str, Shape]) -> TableSchema:
-        fields = [each.with_name(column_name(each.name)) for each in _fields(shape)]
+        fields = [column.with_name(column_name(column.name)) for column in _fields(shape)]
         return extended(schema, pa.struct(fields), siblings=False, types=self._types)
 
 
@@ -102,11 +102,11 @@ def _shape(value: Any, levels: int) -> Shape:
         case str() | int() | float():
             return simple(value)
         case dict() if levels:
-            return {name: _shape(each, levels - 1) for name, each in value.items() if is_utf8(name)}
+            return {name: _shape(part, levels - 1) for name, part in value.items() if is_utf8(name)}
         case list():
             kind: Shape = _UNKNOWN
-            for each in value:
-                other = _shape(each, levels)
+            for part in value:
+                other = _shape(part, levels)
                 kind = _joined(kind, other)
                 if not _covers(kind, other):
                     return pa.string()
@@ -114,20 +114,20 @@ def _shape(value: Any, levels: int) -> Shape:
     return pa.string()
 
 
-def _joined(one: Shape, other: Shape) -> Shape:
+def _joined(first: Shape, other: Shape) -> Shape:
     """Returns a shape for the values of both; the first one if there is none. Objects grow in place."""
-    if one == _UNKNOWN:
+    if first == _UNKNOWN:
         return other
-    if isinstance(one, Simple) and (isinstance(other, Simple) or other == pa.string()):
-        return one.joined(other if isinstance(other, Simple) else TEXT)
-    if isinstance(one, dict) and isinstance(other, dict):
-        for name, each in other.items():
-            one[name] = _joined(one.get(name, _UNKNOWN), each)
-    elif isinstance(one, list) and isinstance(other, list):
-        return [_joined(one[0], other[0])]
-    elif not _has_content(one) and _has_content(other):
+    if isinstance(first, Simple) and (isinstance(other, Simple) or other == pa.string()):
+        return first.joined(other if isinstance(other, Simple) else TEXT)
+    if isinstance(first, dict) and isinstance(other, dict):
+        for name, part in other.items():
+            first[name] = _joined(first.get(name, _UNKNOWN), part)
+    elif isinstance(first, list) and isinstance(other, list):
+        return [_joined(first[0], other[0])]
+    elif not _has_content(first) and _has_content(other):
         return other  # PHP writes an empty object as a list
-    return one
+    return first
 
 
 def _covers(kind: Shape, part: Shape) -> bool:
@@ -137,7 +137,7 @@ def _covers(kind: Shape, part: Shape) -> bool:
     if isinstance(kind, Simple) and isinstance(part, Simple):
         return kind.has_one_type
     if isinstance(kind, dict) and isinstance(part, dict):
-        return all(_covers(kind[name], each) for name, each in part.items())
+        return all(_covers(kind[name], inner) for name, inner in part.items())
     if isinstance(kind, list) and isinstance(part, list):
         return _covers(kind[0], part[0])
     return kind == part
@@ -146,7 +146,7 @@ def _covers(kind: Shape, part: Shape) -> bool:
 def _numbers(shape: Any) -> Any:
     """Returns a shape without the texts and booleans of fields that have numbers, too."""
     if isinstance(shape, dict):
-        return {name: _numbers(each) for name, each in shape.items()}
+        return {name: _numbers(part) for name, part in shape.items()}
     if isinstance(shape, list):
         return [_numbers(shape[0])]
     return shape.only_numbers if isinstance(shape, Simple) else shape
@@ -161,9 +161,9 @@ def _has_content(shape: Shape) -> bool:
 def _fields(shape: dict[str, Shape]) -> list[pa.Field]:
     """Returns the columns for an object's fields. A field that was null each time has none."""
     return [
-        pa.field(name, _settled(each), metadata=None if _has_content(each) else NO_CONTENT)
-        for name, each in shape.items()
-        if each != _UNKNOWN
+        pa.field(name, _settled(part), metadata=None if _has_content(part) else NO_CONTENT)
+        for name, part in shape.items()
+        if part != _UNKNOWN
     ]
 
 
@@ -178,13 +178,13 @@ def _settled(shape: Shape) -> pa.DataType:
 
 def _unsettled(shape: dict[str, Shape]) -> dict[str, Shape]:
     """Returns the parts of an object that are empty, with those around them."""
-    found: dict[str, Shape] = {}
-    for name, each in shape.items():
-        if not _has_content(each):
-            found[name] = each
-        elif isinstance(each, dict) and (inner := _unsettled(each)):
-            found[name] = inner
-    return found
+    empty: dict[str, Shape] = {}
+    for name, part in shape.items():
+        if not _has_content(part):
+            empty[name] = part
+        elif isinstance(part, dict) and (inner := _unsettled(part)):
+            empty[name] = inner
+    return empty
 
 
 def _size(shape: Shape) -> int:
@@ -208,9 +208,9 @@ def _with_empty(kind: pa.DataType, empty: Shape) -> pa.DataType:
         return pa.list_(_with_empty(kind.value_type, empty[0]))
     if not isinstance(empty, dict) or not pa.types.is_struct(kind):
         return kind
-    fields = {each.name: each.type for each in kind}
-    for name, each in empty.items():
-        fields[name] = _with_empty(fields[name], each) if name in fields else _arrow(each)
+    fields = {part.name: part.type for part in kind}
+    for name, part in empty.items():
+        fields[name] = _with_empty(fields[name], part) if name in fields else _arrow(part)
     return pa.struct(list(fields.items()))
 
 
@@ -226,7 +226,7 @@ def _readable(field: pa.Field) -> pa.Field:
 
 def _readable_type(kind: pa.DataType) -> pa.DataType:
     if pa.types.is_struct(kind):
-        return pa.struct([_readable(each) for each in kind])
+        return pa.struct([_readable(column) for column in kind])
     if pa.types.is_list(kind):
         return pa.list_(_readable_type(kind.value_type))
     if pa.types.is_date(kind):
@@ -243,4 +243,4 @@ def _is_exact(array: pa.Array) -> bool:
     if not pa.types.is_floating(array.type):
         return True
     ends = compute.min_max(array)
-    return all(each.as_py() is None or abs(each.as_py()) < EXACT_FLOAT for each in ends.values())
+    return all(end.as_py() is None or abs(end.as_py()) < EXACT_FLOAT for end in ends.values())

@@ -75,11 +75,11 @@ async def known_schema(schemas: CompiledSchemas, name: str, subject: str) -> Kno
     """
     try:
         number = int(name) if name.isdecimal() else UUID(name)
-        found, references = await schemas.source(number, subject)
+        schema, references = await schemas.source(number, subject)
     except RegistryError as problem:
         if isinstance(problem, UnknownSchema):
             return KnownSchema(name, problem=str(problem), is_unknown=True)
         raise
     except SchemaError as problem:
         return KnownSchema(name, problem=str(problem))
-    return KnownSchema(name, found.kind, found.text, references)
+    return KnownSchema(name, schema.kind, schema.text, references)

@@ -45,8 +45,8 @@ class RecordColumns:
         return len(self) >= _AT_ONCE or self.size >= _BYTES_AT_ONCE
 
     def split(self, middle: int) -> tuple[RecordColumns, RecordColumns]:
-        first = {at: each for at, each in self.headers.items() if at < middle}
-        second = {at - middle: each for at, each in self.headers.items() if at >= middle}
+        first = {at: record_headers for at, record_headers in self.headers.items() if at < middle}
+        second = {at - middle: record_headers for at, record_headers in self.headers.items() if at >= middle}
         size = self.size * middle // max(len(self), 1)
         return (
             RecordColumns(
@@ -74,7 +74,7 @@ class RecordColumns:
         )
 
     def extend(self, more: RecordColumns) -> None:
-        self.headers.update({len(self) + at: each for at, each in more.headers.items()})
+        self.headers.update({len(self) + at: record_headers for at, record_headers in more.headers.items()})
         self.offsets += more.offsets
         self.timestamps += more.timestamps
         self.keys += more.keys
@@ -89,7 +89,7 @@ def committed_records(
 
     Brokers do not look into compressed batches, so some may be damaged. Raises `ProtocolError` for broken headers.
     """
-    found = RecordColumns()
+    records = RecordColumns()
     view = memoryview(batches)
     for at, header in headers(view):
         if committed.sees(view, at, header) and header.next_offset > start:
@@ -98,21 +98,21 @@ def committed_records(
                 if keys and not may_have_key(view, at, header, keys):
                     continue
                 for piece in _pieces(view, at, header, start):
-                    found.extend(piece.with_keys(keys) if keys else piece)
+                    records.extend(piece.with_keys(keys) if keys else piece)
                     if len(piece):
                         following = piece.offsets[-1] + 1
-                    if found.is_full:
-                        yield found
-                        found = RecordColumns()
+                    if records.is_full:
+                        yield records
+                        records = RecordColumns()
             except (ProtocolError, MemoryError) as problem:
-                if len(found):
-                    yield found
-                    found = RecordColumns()
+                if len(records):
+                    yield records
+                    records = RecordColumns()
                 reason = f"its batch, up to offset {header.next_offset - 1}, cannot be read: {problem!r}"
                 data = bytes(view[at : at + header.size])
                 yield RecordColumns([following], [header.max_timestamp], [None], [data], size=len(data), problem=reason)
-    if len(found):
-        yield found
+    if len(records):
+        yield records
 
 
 def _pieces(batches: memoryview, at: int, header: BatchHeader, start: int) -> Iterator[RecordColumns]:
@@ -130,17 +130,17 @@ def _pieces(batches: memoryview, at: int, header: BatchHeader, start: int) -> It
                 return
         except UnusualError:
             pass
-    found = RecordColumns()
+    records = RecordColumns()
     for record in records_of(batches, at, INT32_MAX):
         if record.offset >= start:
             if record.headers:
-                found.headers[len(found)] = [(name, _bytes(value)) for name, value in record.headers]
-            found.offsets.append(record.offset)
-            found.timestamps.append(record.timestamp)
-            found.keys.append(_bytes(record.key))
-            found.values.append(_bytes(record.value))
-    found.size = header.size
-    yield found
+                records.headers[len(records)] = [(name, _bytes(value)) for name, value in record.headers]
+            records.offsets.append(record.offset)
+            records.timestamps.append(record.timestamp)
+            records.keys.append(_bytes(record.key))
+            records.values.append(_bytes(record.value))
+    records.size = header.size
+    yield records
 
 
 def _read_piece(content: bytes, place: int, count: int, header: BatchHeader) -> tuple[int, RecordColumns]:
@@ -151,8 +151,8 @@ def _read_piece(content: bytes, place: int, count: int, header: BatchHeader) -> 
     if len(with_headers):
         view, behind_values = memoryview(content), piece.values + piece.value_sizes.clip(0)
         for at, begin in zip(with_headers.tolist(), behind_values[with_headers].tolist(), strict=True):
-            found, _ = read_record_headers(view, begin, len(content))
-            headers[at] = [(name, _bytes(value)) for name, value in found]
+            record_headers, _ = read_record_headers(view, begin, len(content))
+            headers[at] = [(name, _bytes(value)) for name, value in record_headers]
     timestamps = piece.times + header.base_timestamp
     if header.log_append_time:
         timestamps[:] = header.max_timestamp
@@ -168,10 +168,10 @@ def _read_piece(content: bytes, place: int, count: int, header: BatchHeader) -> 
 
 def _slices(content: bytes, begins: Column, sizes: Column) -> list[bytes | None]:
     places = zip(begins.tolist(), (begins + sizes).tolist(), strict=True)
-    found: list[bytes | None] = [content[begin:end] for begin, end in places]
-    for each in (sizes < 0).nonzero()[0].tolist():
-        found[each] = None
-    return found
+    slices: list[bytes | None] = [content[begin:end] for begin, end in places]
+    for at in (sizes < 0).nonzero()[0].tolist():
+        slices[at] = None
+    return slices
 
 
 def _bytes(data: Buffer | None) -> bytes | None:

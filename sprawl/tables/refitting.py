@@ -37,43 +37,43 @@ def rows_of_file(content: Any) -> Iterator[pa.StructArray]:
 
 def ids_of_file(content: Any) -> set[int]:
     """Returns the ids of all columns of a file."""
-    found = parquet.ParquetFile(pa.BufferReader(content)).schema_arrow
-    return set(_ids(found))
+    columns = parquet.ParquetFile(pa.BufferReader(content)).schema_arrow
+    return set(_ids(columns))
 
 
 def _ids(fields: Any) -> Iterator[int]:
-    for each in fields:
-        if (number := (each.metadata or {}).get(b"PARQUET:field_id")) is not None:
+    for field in fields:
+        if (number := (field.metadata or {}).get(b"PARQUET:field_id")) is not None:
             yield int(number)
-        if pa.types.is_struct(each.type):
-            yield from _ids(each.type)
-        elif pa.types.is_map(each.type):
-            yield from _ids([each.type.key_field, each.type.item_field])
-        elif pa.types.is_list(each.type):
-            yield from _ids([each.type.value_field])
+        if pa.types.is_struct(field.type):
+            yield from _ids(field.type)
+        elif pa.types.is_map(field.type):
+            yield from _ids([field.type.key_field, field.type.item_field])
+        elif pa.types.is_list(field.type):
+            yield from _ids([field.type.value_field])
 
 
 def decimals_needed(array: pa.Array, kind: pa.DataType) -> pa.DataType | None:
     """Returns the parts of a type that have whole numbers which a double cannot hold, where `kind` has doubles."""
     if pa.types.is_struct(array.type) and pa.types.is_struct(kind):
-        parts = dict(zip((each.name for each in array.type), array.flatten(), strict=True))
-        found = [(each.name, decimals_needed(parts[each.name], each.type)) for each in kind if each.name in parts]
-        fields = [(name, part) for name, part in found if part is not None]
+        parts = dict(zip((item.name for item in array.type), array.flatten(), strict=True))
+        needed = [(item.name, decimals_needed(parts[item.name], item.type)) for item in kind if item.name in parts]
+        fields = [(name, part) for name, part in needed if part is not None]
         return pa.struct(fields) if fields else None
     if pa.types.is_list(array.type) and pa.types.is_list(kind):
         element = decimals_needed(array.flatten(), kind.value_type)
         return None if element is None else pa.list_(element)
     if not pa.types.is_integer(array.type) or not pa.types.is_floating(kind):
         return None
-    ends = [each.as_py() for each in compute.min_max(array).values()]
-    return EXACT_DECIMAL if any(each is not None and abs(each) > EXACT_FLOAT for each in ends) else None
+    ends = [item.as_py() for item in compute.min_max(array).values()]
+    return EXACT_DECIMAL if any(item is not None and abs(item) > EXACT_FLOAT for item in ends) else None
 
 
 def rest_of(rows: pa.StructArray) -> list[Any]:
     """Returns the objects that have no place in their columns."""
     if rows.type.get_field_index(REST) < 0:
         return []
-    return [json.loads(each, parse_float=exact_number) for each in rows.field(REST).drop_null().to_pylist()]
+    return [json.loads(text, parse_float=exact_number) for text in rows.field(REST).drop_null().to_pylist()]
 
 
 class Refitter:

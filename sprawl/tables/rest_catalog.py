@@ -64,19 +64,19 @@ class RestCatalog:
         """`path` begins after `/v1/`. Raises `CatalogError`, `StoreError`."""
         if method not in ("GET", "HEAD"):
             raise CatalogError(403, "ForbiddenException", "tables of topics are written by the cluster only")
-        match [unquote(each) for each in path.strip("/").split("/")]:
+        match [unquote(part) for part in path.strip("/").split("/")]:
             case ["config"]:
                 return {"defaults": await self._reader_settings(), "overrides": {}, "endpoints": list(_READS)}
             case ["namespaces"]:
                 [parent] = parse_qs(query).get("parent", [""])[:1]
                 # Engines walk the tree of namespaces. These have none below them.
-                return {"namespaces": [] if parent and _known(parent) else [[each] for each in NAMESPACES]}
+                return {"namespaces": [] if parent and _known(parent) else [[part] for part in NAMESPACES]}
             case ["namespaces", name]:
                 return {"namespace": [_known(name)], "properties": {}}
             case ["namespaces", name, "tables"]:
                 _known(name)
-                topics = sorted([each async for each in in_turns(self._topics)])
-                return {"identifiers": [{"namespace": [name], "name": each} for each in topics]}
+                topics = sorted([part async for part in in_turns(self._topics)])
+                return {"identifiers": [{"namespace": [name], "name": part} for part in topics]}
             case ["namespaces", name, "tables", topic]:
                 name, *parts = name.split(_LEVELS)  # clients take the dots of a topic's name for levels of namespaces
                 topic = ".".join([*parts, topic])
@@ -88,8 +88,8 @@ class RestCatalog:
         asked_ms = self._now_ms()
         if namespace in NAMESPACES and self._may_read(topic):
             await self._catch_up(topic)
-            found = await self._tables(topic)
-            table = None if found is None else found.rows if namespace == NAMESPACES[0] else found.invalid
+            tables = await self._tables(topic)
+            table = None if tables is None else tables.rows if namespace == NAMESPACES[0] else tables.invalid
             version = None if table is None else await table.newest()
             if table is not None and version is not None:
                 content = version.content if not only_newest else {**version.content, "snapshots": _newest(version)}

@@ -62,12 +62,12 @@ _FIXED: Final = re.compile(r"fixed\[(\d+)\]")
 
 def arrow_schema(schema: TableSchema) -> pa.Schema:
     """Returns the same as an Arrow schema, whose fields have their ids for Parquet."""
-    return pa.schema([_arrow_field(each) for each in schema.columns])
+    return pa.schema([_arrow_field(column) for column in schema.columns])
 
 
 def value_type(schema: TableSchema) -> pa.StructType:
     """Returns the columns that come from a record's value."""
-    return pa.struct([each for each in arrow_schema(schema) if each.name != KAFKA])
+    return pa.struct([column for column in arrow_schema(schema) if column.name != KAFKA])
 
 
 def extended(
@@ -172,10 +172,10 @@ def names_for(name: str, kind: pa.DataType) -> Iterator[str]:
 
 def parse_type(text: str) -> pa.DataType:
     """Reads the name of a primitive type. Raises `ValueError`."""
-    if found := _DECIMAL.fullmatch(text):
-        return pa.decimal128(int(found[1]), int(found[2]))
-    if found := _FIXED.fullmatch(text):
-        return pa.binary(int(found[1]))
+    if match := _DECIMAL.fullmatch(text):
+        return pa.decimal128(int(match[1]), int(match[2]))
+    if match := _FIXED.fullmatch(text):
+        return pa.binary(int(match[1]))
     if text not in _PRIMITIVES:
         raise ValueError(f"{text} is no type: use {', '.join(_PRIMITIVES)}, decimal(P,S) or fixed[L]")
     return _PRIMITIVES[text]
@@ -233,25 +233,25 @@ class _Extension:
         self.places: dict[str, str] = {}
         self._siblings = siblings
         self._types = types
-        self._paths = {path for each in schema.columns for path in _paths(each, "")}
+        self._paths = {path for column in schema.columns for path in _paths(column, "")}
 
     def fields(self, columns: Sequence[Column], wanted: pa.StructType, path: str) -> list[Column]:
-        found = list(columns)
+        result = list(columns)
         taken: set[int] = set()
         for field in wanted:
             for name in names_for(field.name, field.type) if self._siblings else (field.name,):
-                at = next((at for at, each in enumerate(found) if each["name"] == name), None)
+                at = next((at for at, present in enumerate(result) if present["name"] == name), None)
                 if at is None:
-                    if self._add(found, field.with_name(name), path):
-                        taken.add(len(found) - 1)
+                    if self._add(result, field.with_name(name), path):
+                        taken.add(len(result) - 1)
                         self.places[path + field.name] = name
                         break
-                elif at not in taken and (column := self._changed(found[at], field, f"{path}{name}")):
-                    found[at] = column
+                elif at not in taken and (column := self._changed(result[at], field, f"{path}{name}")):
+                    result[at] = column
                     taken.add(at)
                     self.places[path + field.name] = name
                     break
-        return found
+        return result
 
     def _add(self, columns: list[Column], field: pa.Field, path: str) -> bool:
         """Returns False if the column is one too many, or has the name of another one in a query.
@@ -290,7 +290,7 @@ class _Extension:
         if has_no_content(field):
             return column
         had_content = "doc" not in column
-        column = {name: each for name, each in column.items() if name != "doc"}
+        column = {name: value for name, value in column.items() if name != "doc"}
         if kind := self._joined(column["type"], field.type, f"{path}."):
             return {**column, "type": kind}
         if self._siblings:
@@ -362,7 +362,7 @@ def arrow_type(kind: Any) -> pa.DataType:
     if isinstance(kind, str):
         return parse_type(kind)
     if kind["type"] == "struct":
-        return pa.struct([_arrow_field(each) for each in kind["fields"]])
+        return pa.struct([_arrow_field(column) for column in kind["fields"]])
     if kind["type"] == "list":
         return pa.list_(_with_id("element", kind["element"], kind["element-id"]))
     key = _with_id("key", kind["key"], kind["key-id"], required=True)
@@ -383,8 +383,8 @@ def _paths(column: Column, path: str) -> Iterator[str]:
 
 def _inner_paths(kind: Any, path: str) -> Iterator[str]:
     if isinstance(kind, dict):
-        for each in kind.get("fields", ()):
-            yield from _paths(each, path)
+        for column in kind.get("fields", ()):
+            yield from _paths(column, path)
         for part in ("element", "value"):
             if part in kind:
                 yield from _inner_paths(kind[part], f"{path}{part}.")

@@ -87,7 +87,7 @@ def has_renewed(before: TableSchema, after: TableSchema) -> bool:
 
 
 def column_ids(columns: Sequence[Column]) -> set[int]:
-    return {number for each in columns for number in (each["id"], *_inner_ids(each["type"]))}
+    return {number for column in columns for number in (column["id"], *_inner_ids(column["type"]))}
 
 
 def _inner_ids(kind: Any) -> Iterator[int]:

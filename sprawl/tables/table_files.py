@@ -59,7 +59,7 @@ class TableFiles:
         async def read(number: int, path: str) -> Buffer:
             return (await self._ask(ReadFile(number, path), FileContent)).content
 
-        return [await table.store(each, partial(read, number)) for number, each in enumerate(files, first)]
+        return [await table.store(file, partial(read, number)) for number, file in enumerate(files, first)]
 
     async def merge(self, topic: TopicTable, base: TableVersion, at_once: int) -> TableVersion | None:
         """Returns a version with fewer files; None if there are few, or another writer was quicker."""
@@ -100,13 +100,13 @@ class TableFiles:
 
     async def _learn_rest(self, table: LakeTable, base: TableVersion) -> Collection[str]:
         """Returns files by earlier versions of this program, which left numbers in `rest`."""
-        if base.fitted == base.sequence or all(each["name"] != REST for each in base.schema["fields"]):
+        if base.fitted == base.sequence or all(entry["name"] != REST for entry in base.schema["fields"]):
             return ()
-        found = [each for each in await table.files(base) if each.sequence > base.fitted]
-        log.info("table at %s: looking for numbers in %d files of an earlier version", table.location, len(found))
-        for each in found:
-            await self._ask(LearnRest(await table.read(each.file)), SeenFile)
-        return {each.file.path for each in found}
+        entries = [entry for entry in await table.files(base) if entry.sequence > base.fitted]
+        log.info("table at %s: looking for numbers in %d files of an earlier version", table.location, len(entries))
+        for entry in entries:
+            await self._ask(LearnRest(await table.read(entry.file)), SeenFile)
+        return {entry.file.path for entry in entries}
 
     async def _renewed(
         self, table: LakeTable, base: TableVersion, files: Sequence[ManifestEntry], unfitted: Collection[str]
@@ -114,15 +114,15 @@ class TableFiles:
         """Returns files to remove, files to add, and the change of `rest`; None if the columns have changed again."""
         removed, added, rest = [], [], Counter[str]()
         before = base.table_schema
-        for each in files:
-            content = await table.read(each.file)
-            renewal = RenewFile(content, each.file.path in unfitted, before.columns, before.last_id, base.kinds)
+        for entry in files:
+            content = await table.read(entry.file)
+            renewal = RenewFile(content, entry.file.path in unfitted, before.columns, before.last_id, base.kinds)
             seen = await self._ask(renewal, SeenFile)
             if seen.is_outgrown:
                 await self._ask(FinishMerge(), Files)
                 return None
             if not seen.is_current:
-                removed.append(each)
+                removed.append(entry)
             merged = await self._ask(FinishMerge(), Files)
             rest.update(merged.rest)
             added += await self.store(table, merged.rows)
@@ -130,33 +130,33 @@ class TableFiles:
 
     async def remove_old(self, topic: TopicTable, base: TableVersion, before: int) -> TableVersion | None:
         """Removes files whose rows are all older than a time in microseconds. Returns None if there are none."""
-        old = [each for each in await topic.rows.files(base) if each.file.upper.get(TIMESTAMP_ID, before) < before]
+        old = [entry for entry in await topic.rows.files(base) if entry.file.upper.get(TIMESTAMP_ID, before) < before]
         return await topic.change(_replacement(base, [], old)) if old else None
 
     async def without_lost(self, table: LakeTable, base: TableVersion, positions: Positions) -> TableChange | None:
         """Returns the change that takes a table back to earlier positions; None if it is not behind them."""
-        earlier = {at: each for at, each in positions.items() if at in base.positions and each < base.positions[at]}
+        earlier = {at: entry for at, entry in positions.items() if at in base.positions and entry < base.positions[at]}
         if not earlier:
             return None
-        ends = {partition: each.offset for partition, each in earlier.items()}
+        ends = {partition: entry.offset for partition, entry in earlier.items()}
         files = [
-            each
-            for each in await table.files(base)
+            entry
+            for entry in await table.files(base)
             if any(
-                each.file.lower[PARTITION_ID] <= partition <= each.file.upper[PARTITION_ID]
-                and each.file.upper[OFFSET_ID] >= end
+                entry.file.lower[PARTITION_ID] <= partition <= entry.file.upper[PARTITION_ID]
+                and entry.file.upper[OFFSET_ID] >= end
                 for partition, end in ends.items()
             )
         ]
-        kept = [one for each in files for one in await self._merged(table, base.table_schema, [each], ends)]
+        kept = [file for entry in files for file in await self._merged(table, base.table_schema, [entry], ends)]
         return _replacement(base, kept, files, {**base.positions, **earlier})
 
     async def _merged(
         self, table: LakeTable, schema: TableSchema, files: Sequence[ManifestEntry], ends: Mapping[int, int] = _NO_ENDS
     ) -> list[DataFile]:
         """Stores the rows of some files in one, without those from the offsets `ends` on."""
-        for each in files:
-            content = await table.read(each.file)
+        for entry in files:
+            content = await table.read(entry.file)
             await self._ask(MergeFile(schema.columns, schema.last_id, list(ends.items()), content), TakenRecords)
         return await self.store(table, (await self._ask(FinishMerge(), Files)).rows)
 
@@ -170,10 +170,10 @@ def _replacement(
 def files_to_merge(files: Sequence[ManifestEntry], at_once: int = FILES_AT_ONCE) -> Sequence[ManifestEntry]:
     """Returns neighbours, or nothing. `files` come in the order of their rows."""
     largest = 1
-    while largest < max((each.file.rows for each in files), default=0) * at_once:
+    while largest < max((entry.file.rows for entry in files), default=0) * at_once:
         least, largest = largest, largest * at_once
         run = _newest_up_to(files, largest)
-        if sum(each.file.rows >= least for each in run) >= at_once:
+        if sum(entry.file.rows >= least for entry in run) >= at_once:
             return run
     return ()
 
@@ -181,8 +181,8 @@ def files_to_merge(files: Sequence[ManifestEntry], at_once: int = FILES_AT_ONCE)
 def _newest_up_to(files: Sequence[ManifestEntry], rows: int) -> Sequence[ManifestEntry]:
     """Returns the newest files that have fewer rows each, and fit into one file."""
     size = 0
-    for at, each in enumerate(reversed(files)):
-        size += each.file.size
-        if each.file.rows >= rows or size > _MOST_BYTES:
+    for at, entry in enumerate(reversed(files)):
+        size += entry.file.size
+        if entry.file.rows >= rows or size > _MOST_BYTES:
             return files[len(files) - at :]
     return files

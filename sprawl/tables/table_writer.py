@@ -207,13 +207,13 @@ class TableWriter:
             batch, now = self._batch, self._clock.monotonic()
             all_read = once and has_reached(batch.positions, ends)
             if self._schedule.is_due(batch, now) or (all_read and batch.has_news):
-                found = await self._commit(topic, base, batch)
-                if found is None:
+                committed = await self._commit(topic, base, batch)
+                if committed is None:
                     log.info("table of %s: another writer was quicker", self._reader.topic)
                     return False
                 self._schedule.note_commit(batch, now)
                 batch = self._batch = UnwrittenBatch(batch.positions, now)
-                base = await self._files.merge(topic, found, self._settings.merged_files) or found
+                base = await self._files.merge(topic, committed, self._settings.merged_files) or committed
                 if await self._has_found_fatal():
                     return False
             if now >= self._clean_at:
@@ -286,7 +286,7 @@ class TableWriter:
     async def _has_found_fatal(self) -> bool:
         """Returns True once the table has all records that may have ended the converter."""
         if self._fatal.is_searching:
-            self._fatal.note_committed({at: each.offset for at, each in self._batch.positions.items()})
+            self._fatal.note_committed({at: position.offset for at, position in self._batch.positions.items()})
             if not self._fatal.is_searching:
                 await self._apart.forget(self._reader.topic)
                 return True
@@ -300,8 +300,8 @@ class TableWriter:
             schema = None
             if fetched and self._settings.mode is TableMode.VALUE_SCHEMA_LATEST and self._schemas is not None:
                 schema = await self._schemas.newest(self._subject, at_present=True)
-            for each in fetched:
-                await self._take(batch, each, schema)
+            for records in fetched:
+                await self._take(batch, records, schema)
                 if batch.is_suspect:
                     break
             self._registry_problem = ""
@@ -343,7 +343,7 @@ class TableWriter:
             await self._tell_schemas(await self._versions.news(taken.missing))
             taken = await self._ask(records, TakenRecords)
         epoch = before.epoch if taken.epoch < 0 else taken.epoch
-        others = {at: each for at, each in batch.positions.items() if at != partition}
+        others = {at: position for at, position in batch.positions.items() if at != partition}
         batch.positions = {**others, partition: Position(taken.next_offset, epoch)}  # it comes last in the next fetch
         batch.taking = None
         if taken.rows and not batch.rows:
@@ -375,8 +375,8 @@ class TableWriter:
         )
         version = await topic.change(addition)
         if version is not None:
-            self.progress.rows += sum(each.rows for each in addition.files)
-            self.progress.invalid += sum(each.rows for each in files.invalid)
+            self.progress.rows += sum(file.rows for file in addition.files)
+            self.progress.invalid += sum(file.rows for file in files.invalid)
             self.progress.files += len(addition.files)
             self.progress.commits += 1
             self.waiting_since = None
@@ -407,8 +407,8 @@ class TableWriter:
         change = await self._files.without_lost(topic.rows, base, {partition: position})
         if change is None:
             return
-        kept = sum(each.rows for each in change.files)
-        if not self._settings.deletes_lost and kept < sum(each.file.rows for each in change.removed):
+        kept = sum(file.rows for file in change.files)
+        if not self._settings.deletes_lost and kept < sum(file.file.rows for file in change.removed):
             raise lost
         if await topic.change(change) is not None:
             reason = f"{lost}. The table has the records before offset {position.offset}, and continues there"
@@ -420,9 +420,9 @@ class TableWriter:
         if self._settings.retention_ms >= 0:
             before = (self._clock.expiry_ms() - self._settings.retention_ms) * 1000
             base = await self._files.remove_old(topic, base, before) or base
-        for each in (topic.rows, topic.invalid):
-            if (newest := await each.newest()) is not None:
-                await each.clean(newest)
+        for table in (topic.rows, topic.invalid):
+            if (newest := await table.newest()) is not None:
+                await table.clean(newest)
         return base
 
     async def _show(self, positions: Mapping[int, Position]) -> None:
@@ -441,6 +441,6 @@ class TableWriter:
 
     async def _ask(self, message: Message, answer: type[M]) -> M:
         converter = self._apart if self._fatal.is_searching else self._converter
-        found = unpack(await converter.ask(self._reader.topic, *pack(message)))
-        assert isinstance(found, answer), "the converter answers each message in its own way"
-        return found
+        reply = unpack(await converter.ask(self._reader.topic, *pack(message)))
+        assert isinstance(reply, answer), "the converter answers each message in its own way"
+        return reply

@@ -53,8 +53,8 @@ class ConvertedValues:
         return ConvertedValues(
             self.schema,
             pa.concat_arrays([self.rows, other.rows]),
-            {**self.plain, **{before + at: each for at, each in other.plain.items()}},
-            {**self.invalid, **{before + at: each for at, each in other.invalid.items()}},
+            {**self.plain, **{before + at: content for at, content in other.plain.items()}},
+            {**self.invalid, **{before + at: content for at, content in other.invalid.items()}},
             self.unusual + other.unusual,
             Counter(self.rest) + Counter(other.rest),
             {**self.writers, **{before + at: name for at, name in other.writers.items()}},
@@ -95,25 +95,25 @@ class ValueColumns:
         return in_order_of(settled, schema) if has_room else schema
 
     def convert(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
-        found = self._together(records, schema)
-        if found is None and self._few_are_unusual:
-            found = self._in_halves(records, schema)
-        if found is None:
-            found = self._one_by_one(records, schema)
-        self._few_are_unusual = found.unusual * _SEARCHED <= len(records)
-        for document in found.documents:
+        converted = self._together(records, schema)
+        if converted is None and self._few_are_unusual:
+            converted = self._in_halves(records, schema)
+        if converted is None:
+            converted = self._one_by_one(records, schema)
+        self._few_are_unusual = converted.unusual * _SEARCHED <= len(records)
+        for document in converted.documents:
             if isinstance(document, dict):
                 self.kinds.add(document)
             else:
                 self.kinds.add_rows(document)
-        return found
+        return converted
 
     def _in_halves(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
         """Reads unusual values one by one, and the others together. Returns None if the schema needs a new column,
         because its type depends on all values."""
         if len(records) < _SEARCHED:
-            found = self._one_by_one(records, schema)
-            return found if found.schema is schema else None
+            few = self._one_by_one(records, schema)
+            return few if few.schema is schema else None
         halves = []
         for half in records.split(len(records) // 2):
             converted = self._together(half, schema) or self._in_halves(half, schema)
@@ -127,10 +127,10 @@ class ValueColumns:
         values = records.values
         if self._mode in (TableMode.AUTO, TableMode.JSON) and len(values) > FEW_VALUES:
             tombstones = values.count(None)
-            given = [b"null" if each is None else each for each in values] if tombstones else values
-            found = self._json.read(given, schema)  # type: ignore[arg-type]
-            if found is not None and (found.null_count == tombstones or self._mode is TableMode.JSON):
-                return ConvertedValues(schema, found, documents=[found])
+            texts = [b"null" if value is None else value for value in values] if tombstones else values
+            rows = self._json.read(texts, schema)  # type: ignore[arg-type]
+            if rows is not None and (rows.null_count == tombstones or self._mode is TableMode.JSON):
+                return ConvertedValues(schema, rows, documents=[rows])
         return None
 
     def _one_by_one(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues:
