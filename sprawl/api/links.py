@@ -8,7 +8,7 @@ import msgspec
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, Parameter, route
 from sprawl.api.shapes import array, boolean, integer, nullable, obj, text
-from sprawl.links.verify.findings import FindingKind, LinkFinding, MoveStep, Verification
+from sprawl.links.verify.findings import FindingKind, LinkFinding, LinkVerification, MoveStep
 from sprawl.node.links_feature import ORDERS, PROGRESS, VERIFY
 from sprawl.operations.links import (
     obstacles_of,
@@ -286,12 +286,12 @@ class LinkRoutes(HttpRoutes):
         rows = await self._order(call, step.value, link_name=call.path["link"], **call.body)
         return with_findings(rows, verification, obstacles)
 
-    async def _verification(self, call: ApiCall, order: str, **fields: Any) -> Verification:
+    async def _verification(self, call: ApiCall, order: str, **fields: Any) -> LinkVerification:
         verification = await self._verified(call, order, **fields)
         assert verification is not None, "only the order `recent` may have no answer"
         return verification
 
-    async def _verified(self, call: ApiCall, order: str, **fields: Any) -> Verification | None:
+    async def _verified(self, call: ApiCall, order: str, **fields: Any) -> LinkVerification | None:
         """An older controller cannot verify, nor can a link whose settings are unusable. Both are a finding."""
         name = call.path["link"]
         try:
@@ -302,8 +302,8 @@ class LinkRoutes(HttpRoutes):
             if refusal.code not in (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_CONFIG):
                 raise
             reason = f"is not verified, because the controller answers: {refusal.message}"
-            return Verification([LinkFinding(FindingKind.NOT_VERIFIED, f"link {name}", reason)])
-        return None if answer is None else msgspec.convert(answer, Verification)
+            return LinkVerification([LinkFinding(FindingKind.NOT_VERIFIED, f"link {name}", reason)])
+        return None if answer is None else msgspec.convert(answer, LinkVerification)
 
     async def _alter(self, call: ApiCall, settings: dict[str, str | None]) -> Any:
         altered = await self._order(

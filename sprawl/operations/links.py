@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
-from sprawl.links.verify.findings import FindingKind, LinkFinding, MoveStep, Verification, some_names
+from sprawl.links.verify.findings import FindingKind, LinkFinding, LinkVerification, MoveStep, some_names
 from sprawl.quorum.mirrors import STOP_REASONS, MirrorState
 
 _CURRENT_SECONDS: Final = 5
@@ -142,10 +142,10 @@ def _concerned(findings: Sequence[LinkFinding], topics: Collection[str]) -> set[
 
 
 def _first_of(findings: Sequence[LinkFinding]) -> str:
-    return f"{findings[0]}" + (f" (and {len(findings) - 1} more)" if len(findings) > 1 else "")
+    return str(findings[0]).rstrip(".") + (f" (and {len(findings) - 1} more)" if len(findings) > 1 else "")
 
 
-def obstacles_of(verification: Verification, step: MoveStep, topics: Collection[str] = ()) -> list[LinkFinding]:
+def obstacles_of(verification: LinkVerification, step: MoveStep, topics: Collection[str] = ()) -> list[LinkFinding]:
     """Returns the findings that refuse a step for these topics, or for all.
 
     A link without promoted topics can always be deleted, because a new link continues its copies."""
@@ -160,7 +160,7 @@ def refusal_of(obstacles: Sequence[LinkFinding], outcome: str) -> str:
 
 
 def with_findings(
-    rows: Sequence[Mapping[str, Any]], verification: Verification, obstacles: Sequence[LinkFinding]
+    rows: Sequence[Mapping[str, Any]], verification: LinkVerification, obstacles: Sequence[LinkFinding]
 ) -> list[dict[str, Any]]:
     """Adds findings to the rows of a promotion or a return: obstacles as problems, and warnings as notes.
 
@@ -202,7 +202,7 @@ def finding_row(finding: LinkFinding) -> dict[str, Any]:
     return {**msgspec.to_builtins(finding), "topics": list(finding.topics), "matters": weight.matters, "stops": stops}
 
 
-def verification_report(verification: Verification) -> dict[str, Any]:
+def verification_report(verification: LinkVerification) -> dict[str, Any]:
     return {
         "findings": [finding_row(finding) for finding in verification.findings],
         "topics": verification.topics,

@@ -9,13 +9,15 @@ import msgspec
 import pytest
 
 from sprawl.handlers.forwarder import ask_controller
-from sprawl.links.verify.findings import FindingKind, Verification
+from sprawl.links.verify.findings import FindingKind, LinkVerification
 from sprawl.node.links_feature import VERIFY
 from sprawl.quorum.image import ConfigKind
 from sprawl.security.access import NODE, Operation, Principal, ResourceType
 from sprawl_protocol import messages
 from sprawl_protocol.messages import AclCreation, CreateAclsRequest
 from tests.links.test_operators_simulated import NOW, Pair, tell
+from tests.test_links_simulated import TwoClusters
+from tests.test_links_simulated import tell as tell_of_two
 from tools.simulate.clients import TOPIC, ClientLinks
 from tools.simulate.link_incidents import MovingGroup, eventually
 from tools.simulate.links import delete_records, order_until_done
@@ -30,10 +32,10 @@ def services_of(pair: Pair) -> Any:
     return pair.copy.up[0].node.services
 
 
-async def verify(pair: Pair, order: str = "verify", **fields: Any) -> Verification:
+async def verify(pair: Pair, order: str = "verify", **fields: Any) -> LinkVerification:
     client = services_of(pair).metadata.controller_client
     asking = ask_controller(client, Principal(NODE, "1"), "", VERIFY, order=order, link_name="source", **fields)
-    return msgspec.convert(await pair.copy.up[0].machine.run(asking), Verification)
+    return msgspec.convert(await pair.copy.up[0].machine.run(asking), LinkVerification)
 
 
 async def mattering(pair: Pair, **fields: Any) -> list[str]:
@@ -224,6 +226,30 @@ def test_offsets_keep_their_side_through_a_restart() -> None:
         assert await MovingGroup(pair.at_copy, "flink").offset() == 100
 
     tell(story)
+
+
+def test_each_of_three_nodes_adds_its_part_and_a_dead_one_is_named() -> None:
+    async def story(both: TwoClusters) -> None:
+        async def ask(order: str, **fields: Any) -> LinkVerification:
+            member = both.copy.up[0]
+            client = member.node.services.metadata.controller_client
+            me = Principal(NODE, str(member.node_id))
+            asking = ask_controller(client, me, "", VERIFY, order=order, link_name="source", **fields)
+            return msgspec.convert(await member.machine.run(asking), LinkVerification)
+
+        for name in "abcdef":
+            await MovingGroup(both.at_source, name).commit(1)
+        await asyncio.sleep(10)
+        result = await ask("verify")
+        assert (result.groups, [finding for finding in result.findings if finding.weight.matters]) == (6, [])
+        compared = await ask("compare", ranges=msgspec.to_builtins(result.unread))
+        assert (compared.compared, compared.findings) == (result.unread[0].end, [])
+        dead = next(member for member in both.copy.up if not member.node.services.mirrors.verifier.alerts())
+        dead.kill()
+        assert f"groups of node {dead.node_id}" in [finding.subject for finding in (await ask("verify")).findings]
+        dead.restart()
+
+    tell_of_two(story)
 
 
 class ShareGroup:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from sprawl.links.verify.findings import FindingKind, LinkFinding, MoveStep, Verification
+from sprawl.links.verify.findings import FindingKind, LinkFinding, LinkVerification, MoveStep
 from sprawl.operations.links import obstacles_of, with_findings, with_losses, with_progress
 
 LINK: dict[str, Any] = {
@@ -79,19 +79,19 @@ def test_no_step_is_proposed_that_a_finding_stops() -> None:
 
 
 def test_a_step_is_refused_only_for_the_topics_that_it_changes() -> None:
-    verification = Verification([GAP], mirrors=["orders", "other"])
+    verification = LinkVerification([GAP], mirrors=["orders", "other"])
     assert obstacles_of(verification, MoveStep.PROMOTE) == [GAP]
     assert not obstacles_of(verification, MoveStep.PROMOTE, ["other"])
-    assert not obstacles_of(Verification([NO_RIGHT], promoted=["orders"]), MoveStep.PROMOTE), "it is repeated"
-    assert obstacles_of(Verification([NO_RIGHT], promoted=["orders"]), MoveStep.DELETE) == [NO_RIGHT]
-    assert not obstacles_of(Verification([NO_RIGHT], mirrors=["orders"]), MoveStep.DELETE), "no move has begun"
+    assert not obstacles_of(LinkVerification([NO_RIGHT], promoted=["orders"]), MoveStep.PROMOTE), "it is repeated"
+    assert obstacles_of(LinkVerification([NO_RIGHT], promoted=["orders"]), MoveStep.DELETE) == [NO_RIGHT]
+    assert not obstacles_of(LinkVerification([NO_RIGHT], mirrors=["orders"]), MoveStep.DELETE), "no move has begun"
 
 
 def test_a_forced_step_still_shows_the_findings() -> None:
     rows = [{"topic": "other", "problem": "", "note": "no way back"}]
-    (row,) = with_findings(rows, Verification([GAP, NO_RIGHT]), [])
+    (row,) = with_findings(rows, LinkVerification([GAP, NO_RIGHT]), [])
     assert row["note"] == f"no way back; {NO_RIGHT}; elsewhere, {GAP}"
-    assert with_findings(rows, Verification([NO_RIGHT]), [NO_RIGHT])[0]["problem"] == str(NO_RIGHT)
+    assert with_findings(rows, LinkVerification([NO_RIGHT]), [NO_RIGHT])[0]["problem"] == str(NO_RIGHT)
 
 
 def test_the_plan_of_a_failover_tells_the_loss_as_far_as_it_is_known() -> None:

@@ -126,7 +126,7 @@ class RecordRange(msgspec.Struct, frozen=True):
     end: int
 
 
-class Verification(msgspec.Struct):
+class LinkVerification(msgspec.Struct):
     findings: list[LinkFinding]
     unread: list[RecordRange] = []
     """Records that were not compared yet."""

@@ -20,7 +20,14 @@ from sprawl.links.source import OPTIONAL, SourceCluster, settings_requests
 from sprawl.links.source_groups import list_groups
 from sprawl.links.survey import all_topics, local_sizes
 from sprawl.links.topic_settings import SourceSettings, read_settings
-from sprawl.links.verify.findings import FindingKind, LinkFinding, NodeFindings, RecordRange, Verification, some_names
+from sprawl.links.verify.findings import (
+    FindingKind,
+    LinkFinding,
+    LinkVerification,
+    NodeFindings,
+    RecordRange,
+    some_names,
+)
 from sprawl.links.verify.topics import PartitionBounds, TopicComparison, hidden_topic, promoted_at
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
 from sprawl.quorum.topic_changes import Ground
@@ -66,11 +73,11 @@ class SourceInventory:
         self._nodes = nodes
         self._ask_node = ask_node
         self._comparison = TopicComparison(ground, link, source.settings)
-        self._result = Verification([])
+        self._result = LinkVerification([])
         self.suspects: list[RecordRange] = []
         """Last records of the source that a forgotten producer may have written. Only their content tells."""
 
-    async def take(self, only: Collection[str] = ()) -> Verification:
+    async def take(self, only: Collection[str] = ()) -> LinkVerification:
         """Compares everything but the content of records, which the result has as `unread`.
 
         `only`: the topics to compare; empty: all."""

@@ -45,7 +45,7 @@ class VerifyOrders:
         self._audit = audit
 
     async def do(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
-        """Returns a `Verification` as JSON values, or None. Raises `ApiError`."""
+        """Returns a `LinkVerification` as JSON values, or None. Raises `ApiError`."""
         name = fields.get("order")
         operation = {"recent": Operation.DESCRIBE, "gap": Operation.CLUSTER_ACTION}.get(str(name), Operation.ALTER)
         check_access(self._authorizer, requester, operation, CLUSTER)

@@ -20,7 +20,14 @@ from sprawl.links.facts import MirrorGap, gaps_of
 from sprawl.links.secrets import LinkSecrets
 from sprawl.links.settings import LinkSettings
 from sprawl.links.source import SourceCluster
-from sprawl.links.verify.findings import FindingKind, LinkFinding, NodeFindings, RecordRange, Verification, by_weight
+from sprawl.links.verify.findings import (
+    FindingKind,
+    LinkFinding,
+    LinkVerification,
+    NodeFindings,
+    RecordRange,
+    by_weight,
+)
 from sprawl.links.verify.inventory import SourceInventory
 from sprawl.links.verify.records import RecordComparison
 from sprawl.quorum.controller import Controller
@@ -70,7 +77,7 @@ class _LinkState:
 
 @dataclass(slots=True)
 class _VerifiedLink:
-    latest: Verification | None = None
+    latest: LinkVerification | None = None
     state: _LinkState | None = None
     """The state in which the latest inventory began."""
     ended_at: float = 0.0
@@ -130,13 +137,13 @@ class LinkVerifier:
             if name in names and link.latest is not None
         }
 
-    async def recent(self, name: str) -> Verification | None:
+    async def recent(self, name: str) -> LinkVerification | None:
         """Returns a recent inventory, or None if none is ready in time. Raises `ApiError`."""
         state = await self._state(name)
         link = self._links[name]
         if link.state != state or self._runtime.clock.monotonic() - link.ended_at > max(_RECENT, link.rest / 4):
             await asyncio.wait([self._begin(name)], timeout=_DESCRIBE_SECONDS)
-        return Verification(link.latest.findings) if link.latest is not None and link.state == state else None
+        return LinkVerification(link.latest.findings) if link.latest is not None and link.state == state else None
 
     def _begin(self, name: str) -> asyncio.Task[None]:
         link = self._links[name]
@@ -152,7 +159,7 @@ class LinkVerifier:
         except Exception:
             log.exception("link %s not verified; this is a bug", name)
 
-    async def verify(self, name: str, only: Collection[str] = (), *, last_records: bool = True) -> Verification:
+    async def verify(self, name: str, only: Collection[str] = (), *, last_records: bool = True) -> LinkVerification:
         """Takes an inventory now. `only`: the topics to compare; empty: all. Raises `ApiError`.
 
         `last_records` also compares the last batch of each partition, as far as a few seconds allow."""
@@ -181,22 +188,22 @@ class LinkVerifier:
             link.first_seen = {key: link.first_seen.get(key, link.ended_at) for key in keys}
         return result
 
-    async def compare(self, name: str, ranges: Sequence[RecordRange]) -> Verification:
+    async def compare(self, name: str, ranges: Sequence[RecordRange]) -> LinkVerification:
         """Compares records for a few seconds. The result has the rest as `unread`. Raises `ApiError`."""
         async with self._source(name) as source:
             return await self._compare(name, source, ranges)
 
-    async def _compare(self, name: str, source: SourceCluster, ranges: Sequence[RecordRange]) -> Verification:
+    async def _compare(self, name: str, source: SourceCluster, ranges: Sequence[RecordRange]) -> LinkVerification:
         comparison = RecordComparison(self._controller.ground(), source, self._nodes, self._runtime.clock)
         try:
             await comparison.run(ranges, _RECORD_SECONDS)
         except ClientError as problem:
-            return Verification(
+            return LinkVerification(
                 [LinkFinding(FindingKind.UNCHECKED, "records", f"not compared: {problem}", "try again")]
             )
         link = self._links[name]
         link.differing = link.differing - {*ranges} | {*comparison.differing}
-        return Verification(comparison.findings, list(comparison.unread), comparison.equal)
+        return LinkVerification(comparison.findings, list(comparison.unread), comparison.equal)
 
     @asynccontextmanager
     async def _source(self, name: str) -> AsyncIterator[SourceCluster]:
