@@ -1,7 +1,7 @@
 """Keeps this node in a share group while workers receive the group's records over HTTP.
 
 One member stands for all workers of a user with the same topics. The coordinator then creates the group and the states
-of new partitions, and refuses to reset or delete the group. The member ignores its assignment: it reads all partitions.
+of new partitions, and refuses to reset or delete the group. The member reads all partitions of its topics.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Final
 
 from sprawl.api.asking import ClusterClient
 from sprawl.api.declarations import Caller
+from sprawl.groups.share.assignor import HTTP_MEMBER_PREFIX
 from sprawl.operations.errors import ClusterRefusedError, must_succeed
 from sprawl.security.access import Principal
 from sprawl.share.share_partitions import SESSIONLESS_SECONDS
@@ -45,7 +46,7 @@ class QueueMember:
         self._cluster = cluster
         self._group_id = group_id
         self._topics = sorted(topics)
-        self._id = f"http-{cluster.runtime.token_bytes(12).hex()}"
+        self._id = f"{HTTP_MEMBER_PREFIX}{cluster.runtime.token_bytes(12).hex()}"
         self._epoch = _JOINING
         self._interval = _RETRY_SECONDS
         self._beating = asyncio.Lock()

@@ -1,7 +1,8 @@
 """Computes the assignment of a share group, as Kafka's `simple` assignor does.
 
 Each partition has a member, and each member has a partition. Partitions are shared evenly, and members keep what they
-have where that allows it.
+have where that allows it. A member that stands for workers over HTTP reads all partitions, so it takes none from
+others.
 """
 
 from __future__ import annotations
@@ -16,12 +17,26 @@ from sprawl.groups.consumer.records import by_topic
 from sprawl.quorum.image import TopicIdPartition
 
 NAME: Final = "simple"
+HTTP_MEMBER_PREFIX: Final = "http-"
 
 
 def assign_shared(
     members: Mapping[str, AssignorMember], partitions: Partitions
 ) -> dict[str, frozenset[TopicIdPartition]]:
-    """`partitions` are those that may be read. Where subscriptions differ, each topic is shared by itself."""
+    """`partitions` are those that may be read."""
+    over_http = {
+        member_id: frozenset(partition for partition in partitions if partition[0] in member.topics)
+        for member_id, member in members.items()
+        if member_id.startswith(HTTP_MEMBER_PREFIX)
+    }
+    consumers = {member_id: member for member_id, member in members.items() if member_id not in over_http}
+    return _assign_consumers(consumers, partitions) | over_http
+
+
+def _assign_consumers(
+    members: Mapping[str, AssignorMember], partitions: Partitions
+) -> dict[str, frozenset[TopicIdPartition]]:
+    """Where subscriptions differ, each topic is shared by itself."""
     assigned: dict[str, set[TopicIdPartition]] = {member_id: set() for member_id in members}
     if len({member.topics for member in members.values()}) == 1:
         topics = next(iter(members.values())).topics

@@ -48,3 +48,12 @@ def test_members_with_other_subscriptions_share_each_topic_by_itself() -> None:
     assert found["b"] >= partitions(0, 2)
     assert found["a"] | found["b"] == partitions(2, 2)
     assert found["c"] == frozenset()
+
+
+def test_workers_over_http_take_no_partition_from_consumers() -> None:
+    orders, other = UUID(int=1), UUID(int=2)
+    of_orders = frozenset((orders, index) for index in range(3))
+    member = AssignorMember(None, frozenset({orders}), frozenset())
+    partitions = of_orders | {(other, 0)}
+    assert assign_shared({"http-1": member}, partitions) == {"http-1": of_orders}
+    assert assign_shared({"http-1": member, "java": member}, partitions) == {"http-1": of_orders, "java": of_orders}
