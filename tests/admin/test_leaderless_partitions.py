@@ -45,6 +45,9 @@ class HalfLed:
     async def coordinator(self, _: str) -> int:
         return 1
 
+    def version_of(self, request: Any) -> int:
+        return request.MAX_VERSION
+
     async def ask(self, message: Any, _: type[Any], broker: int | None = None, *, version: int = 0) -> Any:
         match message:
             case MetadataRequest():

@@ -177,7 +177,11 @@ class LinkVerifier:
             places = {(at.topic, at.partition): at for at in result.unread}
             again = [at for at in link.differing if _is_within(at, places.get((at.topic, at.partition)))]
             ranges = list(dict.fromkeys([*again, *inventory.suspects, *last]))
-            result.findings = by_weight([*result.findings, *(await self._compare(name, source, ranges)).findings])
+            compared = await self._compare(name, source, ranges)
+        if compared.unread:
+            text = f"the last batches of {len(compared.unread):,} partitions were not read in the first seconds"
+            compared.findings.append(LinkFinding(FindingKind.NOTE, "records", text, "only --quick leaves them out"))
+        result.findings = by_weight([*result.findings, *compared.findings])
         if not only:
             link.latest = result
             link.state = state
