@@ -120,7 +120,7 @@ class TopicRoutes(HttpRoutes):
 
     @route("DELETE", "/v1/topics/{topic}", problems=(404, 422))
     async def delete_topic(self, call: ApiCall) -> None:
-        """Delete a topic and its records."""
+        """Delete a topic. It can be undeleted for `sprawl.deleted.topic.retention.ms`."""
         await delete_topics(self._cluster.of(call.caller), [call.path["topic"]])
 
     @route("GET", "/v1/topics/{topic}/partitions", array(PARTITION), query=_PARTITIONS_QUERY, problems=(404,))

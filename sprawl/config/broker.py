@@ -241,6 +241,14 @@ class BrokerConfig(
         BOOLEAN, False, "Creates a topic when a client first requests it. (Kafka: true.)"
     )
     delete_topic_enable: bool = setting(BOOLEAN, True, "Allows topics to be deleted.")
+    sprawl_deleted_topic_retention_ms: int = setting(
+        LONG,
+        86_400_000,
+        "Time for which `topic undelete` can bring a deleted topic back, unless a disk gets full; 0: its records go at "
+        "once.",
+        at_least(0),
+        dynamic=True,
+    )
     num_partitions: int = setting(
         INT, 1, "Number of partitions of a new topic, if the request does not specify it.", at_least(1)
     )

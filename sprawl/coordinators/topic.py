@@ -15,6 +15,7 @@ from uuid import UUID
 
 from sprawl.coordinators.led_partitions import CoordinatorTopicSettings, LedPartitions, Sweep, report_failure
 from sprawl.coordinators.shard import MakeShard, ShardT
+from sprawl.quorum.deleted_topics import ended_notes
 from sprawl.quorum.image import MetadataImage
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.runtime.tasks import cancel_all
@@ -57,7 +58,9 @@ class CoordinatorTopic(Generic[ShardT]):
         sweeps: Sequence[Sweep[ShardT]] = (),
         forget: Callable[[Mapping[UUID, str]], Awaitable[None]] | None = None,
     ) -> None:
-        """`forget` gets the names of deleted topics by their ids, after the coordinators have followed the image."""
+        """`forget` gets the names of deleted topics by their ids, after the coordinators have followed the image.
+
+        It gets a kept topic again when that is purged or undeleted, and must look at the image."""
         self._settings = settings
         self._node = node
         self._forget = forget
@@ -84,6 +87,8 @@ class CoordinatorTopic(Generic[ShardT]):
         if self._forget is not None and old is not None and old.topics_by_id is not new.topics_by_id:
             changed = (old.topics[name] for name in new.changed_topics(old) if name in old.topics)
             self._deleted.update({topic.id: topic.name for topic in changed if topic.id not in new.topics_by_id})
+        if self._forget is not None and old is not None:
+            self._deleted.update({deleted.id: deleted.name for deleted in ended_notes(old, new)})
         self._changed.set()
 
     # Finding coordinators

@@ -37,6 +37,7 @@ from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import ReplicaEvents
 from sprawl.partitions.unified_log import RemoteLog
+from sprawl.quorum.deleted_topics import find_kept, is_live_or_kept
 from sprawl.quorum.image import BrokerImage, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.runtime import Runtime
 from sprawl.runtime.pauses import pause_after
@@ -162,6 +163,8 @@ class DisklessPartitions:
         self._numbers = count(1)
         self._slots = asyncio.Semaphore(_AT_ONCE)
         self._former_puts = 0
+        self._ended_writer: JournalWriter | None = None
+        """The last writer whose journal this node has sealed itself. It notices with its next object."""
         self.writer = self._new_writer()
 
     @property
@@ -219,8 +222,26 @@ class DisklessPartitions:
                     log_.warning("%s: its newest records stay in the journal for now: %s", log, problem)
             try:
                 await self.writer.trim(self._is_needed, self._delete_seconds)
-            except StoreError as problem:
+                await self._end_journal_of_deleted_topic()
+            except (StoreError, BadJournalObject) as problem:
                 log_.warning("journal %s: old objects not deleted, retrying: %s", self.writer.journal, problem)
+
+    async def _end_journal_of_deleted_topic(self) -> None:
+        """Seals a long journal whose oldest records belong to a deleted topic that is kept.
+
+        No leader puts these records into segments, so the journal could only grow. The deleted topic keeps the sealed
+        journal, and the other partitions move to a new one. Raises `StoreError`, `BadJournalObject`.
+        """
+        writer = self.writer
+        oldest = writer.first_kept() if writer.kept > _MOST_OBJECTS and writer is not self._ended_writer else None
+        if oldest is not None and any(
+            find_kept(self._image(), part.topic_id) is not None
+            and self._is_part_needed(f"{writer.journal}/{part.section}", part, recent=False)
+            for part in oldest.parts.values()
+        ):
+            log_.info("journal %s: sealing it, because a deleted topic keeps its oldest records", writer.journal)
+            await self._sealed(writer.journal)
+            self._ended_writer = writer
 
     def _logs_to_upload(self) -> list[Log]:
         """Returns logs whose newest segment should go to the tier now, so that the journal gets shorter."""
@@ -261,7 +282,7 @@ class DisklessPartitions:
 
             try:
                 journals = await list_journals(self._store)  # first: this node may sleep while others begin new ones
-                named = await self._catalog.named_journals(lambda key: self._image().partition(*key) is not None)
+                named = await self._catalog.named_journals(lambda key: is_live_or_kept(self._image(), key[0]))
                 if named is None:
                     continue
                 if self._others is not None:
@@ -280,7 +301,7 @@ class DisklessPartitions:
 
     def _is_part_needed(self, section: str, part: JournalPart, recent: bool) -> bool:
         key = (part.topic_id, part.partition)
-        if self._image().partition(*key) is None:
+        if not is_live_or_kept(self._image(), part.topic_id):
             return False
         assigned = self._assigned.get(key)
         if section in self._ending or key in self._leaving or (assigned is not None and assigned.partition is None):

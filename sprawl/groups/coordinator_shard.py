@@ -48,6 +48,7 @@ from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams_shell import StreamsGroupShell
 from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.partitions.waiting import Commit
+from sprawl.quorum.deleted_topics import all_notes, find_kept
 from sprawl.quorum.image import MetadataImage
 from sprawl.routing.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.runtime import Runtime
@@ -114,7 +115,11 @@ class GroupCoordinatorShard:
         self._runtime = runtime
         self._settings = settings
         self._journal = journal
+        self._image = image
         self._shard = Shard(settings)
+        self._in_line: set[str] = set()
+        """Groups whose offsets were found in line with the deleted topics of `_in_line_with`."""
+        self._in_line_with: object = None
         migration = GroupMigration(settings.migration_policy, settings.consumers.max_size, settings.limits.max_size)
         self.consumers: Final = ConsumerGroupShell(
             runtime, self._shard, journal, image, self.give_way, self.succeed, migration
@@ -325,7 +330,28 @@ class GroupCoordinatorShard:
             group.check_fetch(reader.member_id, reader.epoch)
         if stable:
             await self.in_time(self._journal.commit((), partial(self._apply, ())))
+        await self._bring_in_line(group_id)
         return self._shard.offsets(group_id)
+
+    async def _bring_in_line(self, group_id: str) -> None:
+        """Lets no consumer of an undeleted topic find itself without offsets. Raises `ApiError`."""
+        if self._in_line_with is not all_notes(self._image()):
+            self._in_line_with = all_notes(self._image())
+            self._in_line.clear()
+        if group_id in self._in_line:
+            return
+        while self._moves_of(group_id):
+            await self._write_found(partial(self._moves_of, group_id))
+        saved = self._shard.saved(group_id, SaveReason.TOPIC_DELETED)
+        for topic_id in {place.topic_id for place in saved}:
+            deleted = find_kept(self._image(), topic_id)
+            if deleted is not None and deleted.returning:  # other nodes may serve the topic already
+                raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, f"topic {deleted.name} is being undeleted")
+        if group_id in self._shard.groups and self._in_line_with is all_notes(self._image()):
+            self._in_line.add(group_id)
+
+    def _moves_of(self, group_id: str) -> list[GroupsRecord]:
+        return self._shard.moves_of(group_id, self._image(), self._now(), _STEP_OFFSETS)
 
     async def delete_offsets(
         self, group_id: str, asked: Collection[TopicNamePartition]
@@ -371,13 +397,27 @@ class GroupCoordinatorShard:
                 log.info("group %s: %d records expired", group_id, len(expired))
             return expired + self._shard.expiry_of_seek(group_id, now, retention_ms, _STEP_OFFSETS)
 
+        # The first and the last step find topics that were deleted while this partition was loading.
+        self._in_line.clear()
+        await self._write_in_steps(self._moves_of)
         await self._write_in_steps(find)
-        # Also finds topics that were deleted while this partition was loading.
         await self.in_time(self.shares.forget_deleted_topics())
 
     async def forget_topics(self, topics: Mapping[str, UUID]) -> None:
-        """Deletes the offsets committed for deleted topics, and the share groups' states. Raises `ApiError`."""
-        await self._write_in_steps(lambda group_id: self._shard.offsets_of_topics(group_id, topics, _STEP_OFFSETS))
+        """Deletes the offsets committed for deleted topics, and the share groups' states. Saves the offsets of topics
+        that are kept, and restores those of undeleted ones. Raises `ApiError`."""
+
+        def find(group_id: str) -> list[GroupsRecord]:
+            image = self._image()
+            offsets = self._shard.offsets(group_id).topics()
+            names = {*offsets, *(at.topic for at in self.pending_offsets(group_id))} & topics.keys()
+            gone = {name: topics[name] for name in names if topics[name] not in image.topics_by_id}
+            kept = {name: topic_id for name, topic_id in gone.items() if find_kept(image, topic_id) is not None}
+            tombstones = self._shard.offsets_of_topics(group_id, gone, _STEP_OFFSETS)
+            return self._shard.saving_of(group_id, tombstones, kept) + tombstones
+
+        await self._write_in_steps(find)
+        await self._write_in_steps(self._moves_of)
         await self.in_time(self.shares.forget_deleted_topics())
 
     # Requests and decisions of groups

@@ -34,6 +34,8 @@ from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.share.records import ShareEpochRecord, ShareGroupRecord
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams.records import StreamsEpochRecord, StreamsGroupRecord
+from sprawl.quorum.deleted_topics import find_kept
+from sprawl.quorum.image import MetadataImage
 from sprawl.routing.keyed_log import KeyValue
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import NO_PRODUCER_ID
@@ -379,6 +381,54 @@ class Shard:
         """Returns whether the latest offset of a partition was committed for this topic."""
         latest = self._transactional.latest(group_id, at) or self.offsets(group_id).get(at.topic, at.partition)
         return latest is not None and latest.is_of(topic_id)
+
+    # Records for deleted topics that can come back
+
+    def saving_of(
+        self, group_id: str, tombstones: Iterable[GroupsRecord], kept: Mapping[str, UUID]
+    ) -> list[GroupsRecord]:
+        """Returns records that save the offsets which `tombstones` delete, as far as their topics are `kept`."""
+        records: list[GroupsRecord] = []
+        for tombstone in tombstones:
+            if isinstance(tombstone, OffsetRecord) and (topic_id := kept.get(tombstone.topic)) is not None:
+                committed = self.offsets(group_id).get(tombstone.topic, tombstone.partition, topic_id)
+                if committed is not None:
+                    place = SavedPlace(SaveReason.TOPIC_DELETED, topic_id, tombstone.partition)
+                    records.append(SavedOffsetRecord(group_id, place, committed))
+        return records
+
+    def moves_of(self, group_id: str, image: MetadataImage, now: Instant, most: int) -> list[GroupsRecord]:
+        """Returns records that bring about `most` offsets in line with deleted, undeleted and purged topics.
+
+        They follow from the state alone, so a coordinator that has missed a change makes up for it. Repeat the call
+        until it returns nothing.
+        """
+        moves = list(islice(self._to_save(group_id, image), most))
+        moves = moves or list(islice(self._to_restore(group_id, image, now), most))
+        return list(chain.from_iterable(moves))
+
+    def _to_save(self, group_id: str, image: MetadataImage) -> Iterator[Sequence[GroupsRecord]]:
+        """Finds offsets that have the name of a kept topic, or the former name of an undeleted one."""
+        for at, committed in self.offsets(group_id):
+            live = image.topics_by_id.get(committed.topic_id)
+            if find_kept(image, committed.topic_id) is not None if live is None else live.name != at.topic:
+                pending = self._transactional.latest(group_id, at)
+                if pending is None or pending.topic_id == committed.topic_id:  # a tombstone would drop it
+                    place = SavedPlace(SaveReason.TOPIC_DELETED, committed.topic_id, at.partition)
+                    tombstone = OffsetRecord(group_id, at.topic, at.partition, None)
+                    yield SavedOffsetRecord(group_id, place, committed), tombstone
+
+    def _to_restore(self, group_id: str, image: MetadataImage, now: Instant) -> Iterator[Sequence[GroupsRecord]]:
+        """Finds saved offsets whose topics are back, or gone for good."""
+        commits = not isinstance(self.groups.get(group_id), ShareGroup)
+        for place, saved in self.saved(group_id, SaveReason.TOPIC_DELETED).items():
+            live = image.topics_by_id.get(place.topic_id)
+            tombstone = SavedOffsetRecord(group_id, place, None)
+            if live is not None and commits and self.offsets(group_id).get(live.name, place.partition, live.id) is None:
+                restored = replace(saved, topic_id=live.id, committed_ms=now.wall_ms, expires_ms=None)
+                yield OffsetRecord(group_id, live.name, place.partition, restored), tombstone
+            elif find_kept(image, place.topic_id) is None:
+                yield (tombstone,)
 
     # Snapshots
 

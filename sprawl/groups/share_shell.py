@@ -23,6 +23,7 @@ from sprawl.groups.records import GroupsRecord
 from sprawl.groups.shard import Shard
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.share.members import ShareHeartbeat, ShareHeartbeatAnswer
+from sprawl.quorum.deleted_topics import is_live_or_kept
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -150,7 +151,8 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         """Forgets the states of topics that were deleted, in all groups. Raises `ApiError`."""
         image = self._image()
         for group_id, group in tuple(self._shard.groups.items()):
-            if isinstance(group, ShareGroup) and not group.state.topics_with_states() <= image.topics_by_id.keys():
+            topic_ids = group.state.topics_with_states() if isinstance(group, ShareGroup) else frozenset()
+            if not all(is_live_or_kept(image, topic_id) for topic_id in topic_ids):
                 await self._submit(group_id, lambda draft: draft.forget_deleted_topics(image))
 
     def _new_group(self, group_id: str) -> tuple[ShareGroup, Iterable[GroupsRecord]]:

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from sprawl.config.broker import BrokerConfig, Routing
 from sprawl.config.cluster import ReplicaSelector
+from sprawl.config.topics import TopicConfig
 from sprawl.coordinators.topic import CoordinatorNode
 from sprawl.handlers.any_node_fetch import AnyNodeFetch
 from sprawl.handlers.api import ApiHandlers
@@ -118,6 +119,7 @@ class RecordsFeature(NodeFeature):
             damaged=lambda: self._repair.due(),
             surely_leading=lambda: self.lifecycle.surely_active,
             diskless=lambda: None if tiering is None else tiering.diskless,
+            config_from=lambda own: TopicConfig.accepted(own, node.present()),
         )
 
     def _registration(self) -> BrokerRegistration:

@@ -15,6 +15,7 @@ from sprawl.handlers.forwarder import EnvelopeHandlers, Forwarder
 from sprawl.handlers.login import LoginHandlers
 from sprawl.node.balancer_feature import BalancerFeature
 from sprawl.node.delays_feature import DelaysFeature
+from sprawl.node.deleted_topics_feature import DeletedTopicsFeature
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.links_feature import LinksFeature
@@ -63,6 +64,7 @@ class Services(NodeParts):
             lambda: self.records.lifecycle.surely_active,
         )
         records = self.records = RecordsFeature(self, metadata, tiers, unwritten)
+        deleted_topics = self.deleted_topics = DeletedTopicsFeature(self, metadata, tiers, records)
         logins = self.logins = LoginsFeature(self, metadata)
         quotas = self.quotas = QuotasFeature(self, metadata, records)
         transactions = self.transactions = TransactionsFeature(self, metadata, records)
@@ -77,7 +79,16 @@ class Services(NodeParts):
         mirrors = self.mirrors = LinksFeature(self, metadata, records, groups)
         monitoring = self.monitoring = MonitoringFeature(self, metadata, tiers, records, shares, groups)
         serving = metadata, logins, quotas, tiers, records, transactions, shares, groups
-        self.features: Sequence[NodeFeature] = (*serving, balancer, validation, tables, sql, delays, mirrors)
+        self.features: Sequence[NodeFeature] = (
+            *serving,
+            deleted_topics,
+            balancer,
+            validation,
+            tables,
+            sql,
+            delays,
+            mirrors,
+        )
         """In the order in which they start. They stop in reverse."""
         self._handlers = (
             *metadata.handlers(quotas.client_quotas, records.partitions.served, shares.key_promises.check_may_grow),

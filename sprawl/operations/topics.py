@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
-from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
+from sprawl.operations.listings import list_topics
 from sprawl.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
@@ -27,6 +28,8 @@ from sprawl_protocol.messages import (
     DeleteTopicsResponse,
     DeleteTopicState,
 )
+
+DELETED_TOPICS: Final = "/v1/deleted-topics"
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,13 +85,46 @@ async def plan_delete(cluster: ClusterQueries, names: Sequence[str]) -> list[dic
 
 async def delete_topics(cluster: ClusterQueries, names: Sequence[str]) -> None:
     """Deletes all topics that can be deleted. Raises `ClusterRefusedError` naming the others."""
+    answer = await _delete(cluster, names)
+    must_all_succeed((response.name or "?", response) for response in answer.responses)
+
+
+async def plan_purge(cluster: HttpQueries, names: Sequence[str]) -> list[dict[str, Any]]:
+    """Returns the topics that these names or ids stand for. Raises `ClusterRefusedError`.
+
+    The name of a live topic stands for that topic only, so that earlier ones of its name can still be undeleted.
+    """
+    deleted = await cluster.http("GET", DELETED_TOPICS)
+    live = {row["name"]: row for row in await list_topics(cluster, internal=True)}
+    rows = []
+    for name in dict.fromkeys(names):
+        if name in live:
+            rows.append({"name": name, "id": None, "partitions": live[name]["partitions"], "state": "live"})
+        elif matches := [row for row in deleted if name in (row["name"], row["id"])]:
+            rows += [{key: row[key] for key in ("name", "id", "partitions")} | {"state": "deleted"} for row in matches]
+        else:
+            raise ClusterRefusedError(f"there is no topic {name}, and no deleted one is kept", NOT_FOUND)
+    return rows
+
+
+async def purge_topics(cluster: HttpQueries, plan: Sequence[Mapping[str, Any]]) -> None:
+    """Deletes the topics of a plan so that they cannot be undeleted. Raises `ClusterRefusedError`."""
+    live = [row["name"] for row in plan if row["state"] == "live"]
+    responses = (await _delete(cluster, live)).responses if live else []
+    ids = {row["id"] for row in plan} | {str(response.topic_id) for response in responses if not response.error_code}
+    for row in await cluster.http("GET", DELETED_TOPICS):
+        if row["id"] in ids:
+            await cluster.http("DELETE", f"{DELETED_TOPICS}/{row['id']}")
+    must_all_succeed((response.name or "?", response) for response in responses)
+
+
+async def _delete(cluster: ClusterQueries, names: Sequence[str]) -> DeleteTopicsResponse:
     request = DeleteTopicsRequest(
         topics=[DeleteTopicState(name=name) for name in names],
         topic_names=list(names),
         timeout_ms=cluster.timeout_ms,
     )
-    answer = await cluster.ask(request, DeleteTopicsResponse)
-    must_all_succeed((response.name or "?", response) for response in answer.responses)
+    return await cluster.ask(request, DeleteTopicsResponse)
 
 
 async def add_partitions(cluster: ClusterQueries, topic: str, count: int, *, only_check: bool) -> None:

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import zip_longest
 from typing import Final, Protocol, TypeVar
@@ -20,12 +21,14 @@ from sprawl.partitions.fetcher import ReplicaFetchers
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import Replica, ReplicaEvents
 from sprawl.partitions.unified_log import RemoteLog
+from sprawl.quorum.deleted_topics import find_kept
 from sprawl.quorum.image import ConfigKind, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.runtime import Clock
 from sprawl.runtime.interface import is_out_of_files
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all, until_first_ends
 from sprawl.runtime.turns import in_turns
+from sprawl.storage.directories import PartitionDirectory
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -69,17 +72,20 @@ class PartitionManager:
         cold: Callable[[UUID, int], RemoteLog | None] = lambda *_: None,
         surely_leading: Callable[[], bool] = lambda: True,
         diskless: Callable[[], DisklessLeaders | None] = lambda: None,
+        config_from: Callable[[Mapping[str, str]], TopicConfig] = TopicConfig.of,
     ) -> None:
         """`kept`: topics that are not in the image and still have their place on this disk: the metadata log.
         `fetchers` follow the leaders on other nodes. `isr_due` is called with leaders whose ISR may have to change.
         `damaged` is called when a replica is damaged or does not open, when the role of a damaged one changes, and when
         the controller takes an open replica for one that does not open.
         `cold` returns the part of a partition that the cloud tier has. `surely_leading`: see `Replica`. `diskless`
-        returns None on a node that leads no diskless topics."""
+        returns None on a node that leads no diskless topics. `config_from` takes the own settings of a deleted
+        topic."""
         self._node_id = node_id
         self._logs = logs
         self._clock = clock
         self._config_of = config_of
+        self._config_from = config_from
         self._kept = kept
         self._fetchers = fetchers
         self._events = ReplicaEvents(self.unconfirmed, isr_due, damaged, self._log_changed)
@@ -288,10 +294,13 @@ class PartitionManager:
         changed = image.topics.keys() if settings_changed else image.changed_topics(before)
         for name in changed:
             former = None if before is None else before.topics.get(name)
-            if former is not None and former.id not in image.topics_by_id:
-                await self._remove_topic(former)
+            present = image.topics.get(name)
+            if former is not None and (present is None or present.id != former.id):
+                await self._remove_topic(image, former)
         mine: list[tuple[TopicImage, PartitionImage]] = []
         topics = [image.topics[name] for name in changed if name in image.topics]
+        for topic in topics:
+            self._deleted.pop(topic.id, None)  # it may have been undeleted
         diskless = {each.name for each in topics if self._config_of(image, each.name).diskless_enable}
         known = None if settings_changed else before
         partitions = (
@@ -388,53 +397,98 @@ class PartitionManager:
         if partition.log.damaged is not None or partition.replica.offline:
             self._damaged()
 
-    async def _remove_topic(self, topic: TopicImage) -> None:
+    async def _remove_topic(self, image: MetadataImage, topic: TopicImage) -> None:
+        """Keeps the logs if the topic can be undeleted, or has been already, under another name."""
         self._deleted |= {topic.name: None, topic.id: None}
         while len(self._deleted) > _MOST_DELETED:
             del self._deleted[next(iter(self._deleted))]
         gone = ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {topic.name} has been deleted")
-        for index in range(len(topic.partitions)):
+        to_keep: list[Partition] = []
+        async for index in in_turns(range(len(topic.partitions)), _ROLES_AT_ONCE):
             if (leaders := self._diskless()) is not None:
                 leaders.remove(topic.id, index, gone)
-            await self._remove(topic, index, gone)
+            if not self._may_return_here(image, topic.id, index):
+                await self._remove(topic, index, gone)
+            elif (partition := self._close(topic, index, gone)) is not None:
+                to_keep.append(partition)
+
+        async def keep() -> None:
+            while to_keep:
+                partition = to_keep.pop()
+                async with partition.replica.lock:
+                    await self._logs.keep(partition.log)
+
+        async with asyncio.TaskGroup() as group:
+            for _ in range(min(len(to_keep), _AT_ONCE)):
+                group.create_task(keep(), name="keep logs")
+
+    def _may_return_here(self, image: MetadataImage, topic_id: UUID, index: int) -> bool:
+        partition = image.partition(topic_id, index)
+        return find_kept(image, topic_id) is not None if partition is None else self._node_id in partition.replicas
 
     async def _remove(self, topic: TopicImage, index: int, why: ApiError) -> None:
+        partition = self._close(topic, index, why)
+        if partition is not None:
+            async with partition.replica.lock:
+                await self._logs.delete(partition.log, may_return=why.code is ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+    def _close(self, topic: TopicImage, index: int, why: ApiError) -> Partition | None:
+        """Ends the service of a partition. Returns the partition if it was open; its log still is."""
         partition = self._by_id.get((topic.id, index))
         self._unopenable.pop((topic.id, index), None)
-        if partition is None:
-            return
-        self.closed(partition)
-        if self._fetchers is not None:
-            self._fetchers.remove(partition)
-        partition.close(why)
-        async with partition.replica.lock:
-            await self._logs.delete(partition.log, may_return=why.code is ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if partition is not None:
+            self.closed(partition)
+            if self._fetchers is not None:
+                self._fetchers.remove(partition)
+            partition.close(why)
+        return partition
 
     async def _set_stray_logs_aside(self, image: MetadataImage) -> None:
         """Logs of topics that were deleted, or of replicas that were moved elsewhere, while this node was down.
 
         The records of diskless topics are in the object store, so what the disk has of them is deleted.
         """
-        for directory in await self._logs.on_disk():
-            known = image.topics_by_id.get(directory.topic_id)
-            if known is not None and self._config_of(image, known.name).diskless_enable:
-                await self._logs.discard(directory)
+        directories = await self._logs.on_disk()
+        copies = Counter((directory.topic_id, directory.partition) for directory in directories)
+        for directory in directories:
+            topic_id, index = directory.topic_id, directory.partition
+            if index in self._logs.kept(topic_id):
+                await self._logs.free_kept(topic_id, [index])  # the replica has begun anew since
+            known, deleted = image.topics_by_id.get(topic_id), find_kept(image, topic_id)
+            config = None if deleted is None else self._config_from(deleted.settings())
+            if known is not None:
+                config = self._config_of(image, known.name)
+            if directory.topic in self._kept:
                 continue
-            mine = directory.topic in self._kept or (
-                known is not None
-                and directory.partition < len(known.partitions)
-                and self._node_id in known.partitions[directory.partition].replicas
-            )
-            if not mine:
+            if config is None:
                 await self._logs.set_aside(directory)
+            elif config.diskless_enable:
+                await self._logs.discard(directory)
+            elif not self._may_return_here(image, topic_id, index):
+                await self._logs.set_aside(directory)
+            elif known is None or known.name != directory.topic:
+                await (
+                    self._keep(directory, config) if copies[topic_id, index] == 1 else self._logs.set_aside(directory)
+                )
+
+    async def _keep(self, directory: PartitionDirectory, config: TopicConfig) -> None:
+        """Keeps the log of a topic that was deleted while this node was down. Recovers it first, because only this
+        start knows whether the power has failed."""
+        try:
+            log = await self._logs.open(directory.topic_id, directory.topic, directory.partition, config)
+        except (ApiError, OSError) as problem:
+            log_.warning("%s: this replica of a deleted topic does not open: %s", directory.path, problem)
+            await self._logs.set_aside(directory)
+        else:
+            await self._logs.keep(log)
 
 
 def _changed_partitions(
     before: MetadataImage | None, image: MetadataImage, topic: TopicImage
 ) -> Iterable[PartitionImage]:
     """Returns the partitions that differ from those before; all if the topic is new or has other settings."""
-    former = None if before is None else before.topics_by_id.get(topic.id)
-    if former is None or before is None:
+    former = None if before is None else before.topics.get(topic.name)
+    if former is None or before is None or former.id != topic.id:
         return topic.partitions
     if image.config(ConfigKind.TOPIC, topic.name) is not before.config(ConfigKind.TOPIC, topic.name):
         return topic.partitions

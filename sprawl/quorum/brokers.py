@@ -11,7 +11,8 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.quorum import leadership
-from sprawl.quorum.features import SUPPORTED
+from sprawl.quorum.deleted_topics import give_up_all
+from sprawl.quorum.features import SUPPORTED, UNDELETE
 from sprawl.quorum.image import BrokerImage, ConfigKind, ListenerImage, MetadataImage
 from sprawl.quorum.leadership import RulesOf
 from sprawl.quorum.records import (
@@ -83,6 +84,8 @@ def register(image: MetadataImage, request: BrokerRegistration, rules_of: RulesO
         features=request.features,
     )
     registered: list[MetadataRecord] = [broker_record(broker)]
+    if UNDELETE not in request.features or (present is not None and UNDELETE not in present.features):
+        registered += give_up_all(image, request.id)
     if present is None:
         return registered + _first_step(image, request.id)
     if _same_disk(present, request):

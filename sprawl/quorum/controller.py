@@ -21,6 +21,7 @@ from uuid import UUID
 from sprawl.quorum import brokers, config_changes, elections, isr_changes, leadership, security_changes, topic_changes
 from sprawl.quorum.cluster_control import ClusterControl
 from sprawl.quorum.config_changes import ConfigChange, ConfigOperation, ConfigTarget
+from sprawl.quorum.deleted_topics import note_deletion
 from sprawl.quorum.delta import apply
 from sprawl.quorum.elections import Election, Reassignment, StepDown, hand_over
 from sprawl.quorum.features import SECURITY_RECORDS_LEVEL, FeatureChange, check_all_support, update_features
@@ -114,9 +115,15 @@ class Controller:
 
     async def delete_topics(self, topic_ids: Sequence[UUID]) -> list[TopicImage | ApiError]:
         """Returns each deleted topic as it was, or the error."""
-        return await self._each(
-            topic_ids, topic_changes.delete_topic, lambda before, _, topic_id: before.topics_by_id[topic_id]
-        )
+
+        def decide(image: MetadataImage, topic_id: UUID) -> list[MetadataRecord]:
+            records = topic_changes.delete_topic(image, topic_id)
+            topic = image.topics_by_id[topic_id]
+            if self._settings.broker(image).sprawl_deleted_topic_retention_ms and not topic.internal:
+                records += note_deletion(image, topic, self._runtime.clock.agreed_ms())
+            return records
+
+        return await self._each(topic_ids, decide, lambda before, _, topic_id: before.topics_by_id[topic_id])
 
     # Replicas and leaders of partitions
 

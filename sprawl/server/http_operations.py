@@ -13,6 +13,7 @@ from sprawl.api.configs import ConfigRoutes
 from sprawl.api.connectors import ConnectorRoutes
 from sprawl.api.declarations import HttpOperation
 from sprawl.api.delays import DelayRoutes
+from sprawl.api.deleted_topics import DeletedTopicRoutes
 from sprawl.api.diagnosis import AlertRoutes, DiagnosisRoutes
 from sprawl.api.groups import GroupRoutes
 from sprawl.api.histories import HistoryRoutes
@@ -46,6 +47,7 @@ ROUTES: Final = (
     BalancerRoutes,
     ForecastRoutes,
     TopicRoutes,
+    DeletedTopicRoutes,
     TopicActivityRoutes,
     SegmentRoutes,
     ConfigRoutes,

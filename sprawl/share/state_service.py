@@ -18,6 +18,7 @@ from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.coordinators.led_partitions import LedPartitions
 from sprawl.coordinators.shard import in_chunks
 from sprawl.coordinators.topic import CoordinatorNode, CoordinatorTopic
+from sprawl.quorum.deleted_topics import is_live_or_kept
 from sprawl.quorum.image import MetadataImage
 from sprawl.routing.keyed_log import KeyedLog, KeyedRecord, KeyValue
 from sprawl.runtime import Clock
@@ -97,11 +98,14 @@ class ShareStateService:
         def make_shard(journal: CoordinatorJournal) -> ShareStateShard:
             return ShareStateShard(journal, clock.agreed_ms)
 
+        self._image = node.image
         self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, forget=self._forget)
         self.coordinator: Final = ShareStateCoordinator(self.topic.led, node.image, settings.write_timeout_ms)
 
     async def _forget(self, deleted: Mapping[UUID, str]) -> None:
-        await self.coordinator.forget_topics(frozenset(deleted))
+        image = self._image()
+        if gone := frozenset(topic_id for topic_id in deleted if not is_live_or_kept(image, topic_id)):
+            await self.coordinator.forget_topics(gone)
 
 
 class ShareStateShard:

@@ -23,6 +23,8 @@ log = logging.getLogger(__name__)
 METADATA_FILE: Final = "partition.metadata"
 DELETED: Final = "-delete"
 STRAY: Final = "-stray"
+_LONGEST_PREFIX: Final = 200
+"""Part of its name that a renamed directory keeps. File systems allow 255 bytes, and a topic may have 249."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,9 +75,10 @@ def set_aside(files: FileSystem, path: str, topic_id: UUID, ending: str) -> str:
 
     A replica may come and go again before its former directory is deleted.
     """
-    name = f"{path}.{text_of(topic_id)}"
+    parent, own_name = posixpath.split(path)
+    name = posixpath.join(parent, f"{own_name[:_LONGEST_PREFIX]}.{text_of(topic_id)}")
     names = itertools.chain([name + ending], (f"{name}.{number}{ending}" for number in itertools.count(1)))
-    aside = next(each for each in names if not files.exists(each))
+    aside = next(candidate for candidate in names if not files.exists(candidate))
     files.rename(path, aside)
     files.sync_dir(posixpath.dirname(path))
     return aside

@@ -16,9 +16,10 @@ import json
 import logging
 import posixpath
 from asyncio.tasks import sleep
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
@@ -35,9 +36,11 @@ from sprawl.storage.directories import (
     claim,
     directory_name,
     partition_directories,
+    read_metadata,
     set_aside,
 )
 from sprawl.storage.index import IndexStore, LogIndex, log_id
+from sprawl.storage.kept_logs import KEPT, KeptLog, bring_back, find_kept_logs, is_whole, remove_kept, write_note
 from sprawl.storage.log import Log
 from sprawl.storage.log_retention import LogRetention, RetentionLimits
 from sprawl.storage.log_start_file import begin_reset, noted_start, noted_tier_start
@@ -120,6 +123,8 @@ class LogManager:
         """Set while the disk is full or nearly full."""
         self._store: IndexStore | None = None
         self._logs: dict[tuple[UUID, int], Log] = {}
+        self._kept: dict[UUID, dict[int, tuple[str, KeptLog]]] = {}
+        """Paths and descriptions of the logs of deleted topics, by topic and partition."""
         self._full: dict[Log, None] = {}
         """Logs that ran out of space."""
         self._aging: dict[Log, None] = {}
@@ -157,8 +162,9 @@ class LogManager:
         self._files.make_dirs(self.directory)
         self._files.sync_dir(posixpath.dirname(self.directory.rstrip("/")) or ".")
         for name in self._files.list(self.directory):
-            if name.endswith(DELETED) and name != GUARD_FILE:
+            if name.endswith(DELETED) and not name.endswith(KEPT) and name != GUARD_FILE:
                 self._files.remove_tree(f"{self.directory}/{name}")
+        self._find_kept()
         self._clean_ends = _take_ends(self._files, self.directory)
         self._files.sync_dir(self.directory)  # earlier releases claimed a directory before it was durable
         await self._write_ahead.start()
@@ -166,6 +172,15 @@ class LogManager:
             self._refuse_records()
         self._store = IndexStore(self._open_index, self._runtime.in_thread)
         self._background = asyncio.create_task(self._tick_for_ever(), name="storage ticks")
+
+    def _find_kept(self) -> None:
+        """Of two logs of a partition, the older one is left from a removal that failed. Raises `OSError`."""
+        logs = find_kept_logs(self._files, self.directory)
+        for path, kept in sorted(logs.items(), key=lambda item: item[1].end, reverse=True):
+            if kept.partition in self.kept(kept.topic_id):
+                remove_kept(self._files, path)
+            else:
+                self._kept.setdefault(kept.topic_id, {})[kept.partition] = path, kept
 
     def _open_index(self) -> KeyValueStore:
         path = f"{self.directory}/{INDEX_DIRECTORY}"
@@ -190,7 +205,7 @@ class LogManager:
         config: TopicConfig,
         may_use_reserve: Callable[[], bool] = lambda: False,
     ) -> Log:
-        """Creates a log, or recovers it. `may_use_reserve`: see `Log`. Raises `OSError`."""
+        """Creates a log, or recovers it, also a kept one. `may_use_reserve`: see `Log`. Raises `OSError`."""
         assert self._store is not None, "started"
         key = (topic_id, partition)
         if key in self._logs:
@@ -198,6 +213,8 @@ class LogManager:
         path = f"{self.directory}/{directory_name(topic, partition)}"
         if not self._files.may_open_many():
             raise OSError(errno.EMFILE, _TOO_MANY_FILES, path)
+        if partition in self._kept.get(topic_id, ()):
+            await self._bring_back(topic_id, partition, path)
         await self._replay(path)
         await self._in_thread(lambda: claim(self._files, path, topic_id))
         index = LogIndex(self._store, log_id(topic_id, partition))
@@ -299,8 +316,87 @@ class LogManager:
         log.index.forget()
         if may_return:
             await log.index.flush()  # or a power failure could leave its checkpoint for the next log of this name
-        doomed = await self._in_thread(lambda: set_aside(self._files, log.directory, log.topic_id, DELETED))
-        self._later(log.config.file_delete_delay_ms, lambda: self._files.remove_tree(doomed))
+        doomed = await self._in_thread(lambda: self._rename_deleted(log))
+        if doomed is not None:
+            self._later(log.config.file_delete_delay_ms, lambda: self._files.remove_tree(doomed))
+
+    def _rename_deleted(self, log: Log) -> str | None:
+        """Returns None if another topic of the same name has the directory by now."""
+        if read_metadata(self._files, log.directory) not in (None, log.topic_id):
+            return None
+        return set_aside(self._files, log.directory, log.topic_id, DELETED)
+
+    # -- logs of deleted topics -----------------------------------------------------------------------------
+
+    async def keep(self, log: Log) -> None:
+        """Closes the log of a deleted topic so that `open` can bring it back. Deletes it if the disk does not take its
+        newest records. Raises `OSError`."""
+        try:
+            await log.make_stable()
+            await log.generation.void()
+            log.checkpoint()
+            log.transactions_replicated(log.log_end_offset)
+            stable = log.last_stable_offset(log.log_end_offset)
+            open_transaction = stable if stable < log.log_end_offset else None
+            kept = KeptLog(
+                log.topic_id, log.partition, log.last_epoch, log.log_end_offset, log.size_bytes, open_transaction
+            )
+            await self._in_thread(lambda: write_note(self._files, log.directory, kept))
+        except (ApiError, OSError) as problem:
+            log_.warning("%s: this replica of the deleted topic is not kept: %s", log, problem)
+            await self.delete(log, may_return=True)
+            return
+        self._logs.pop((log.topic_id, log.partition), None)
+        log.close()
+        path = await self._in_thread(lambda: set_aside(self._files, log.directory, log.topic_id, KEPT))
+        self._kept.setdefault(log.topic_id, {})[log.partition] = path, kept
+
+    def kept_topics(self) -> Collection[UUID]:
+        return tuple(self._kept)
+
+    def kept(self, topic_id: UUID) -> Mapping[int, KeptLog]:
+        """Returns the kept logs of a topic by partition."""
+        return {partition: kept for partition, (_, kept) in self._kept.get(topic_id, {}).items()}
+
+    async def confirm_kept(self, topic_id: UUID) -> list[KeptLog]:
+        """Returns the kept logs of a topic that are still on the disk. An operator may have removed some."""
+        logs = list(self._kept.get(topic_id, {}).values())
+        return await self._in_thread(lambda: [kept for path, kept in logs if is_whole(self._files, path)])
+
+    async def _bring_back(self, topic_id: UUID, partition: int, path: str) -> None:
+        """Raises `OSError`."""
+        kept_path, _ = self._kept[topic_id][partition]
+        self._clean_ends.pop(posixpath.basename(path), None)  # both belong to a former log of this name
+        self._write_ahead.replay.forget(path)
+        await self._in_thread(lambda: bring_back(self._files, kept_path, path, topic_id))
+        self._drop_kept(topic_id, partition)
+
+    def _drop_kept(self, topic_id: UUID, partition: int) -> None:
+        self._kept.get(topic_id, {}).pop(partition, None)
+        if not self._kept.get(topic_id):
+            self._kept.pop(topic_id, None)
+
+    async def free_kept(self, topic_id: UUID, partitions: Collection[int]) -> None:
+        """Deletes kept logs. They are missing in `kept` before any other task runs."""
+        assert self._store is not None, "started"
+        paths = [self._kept[topic_id][partition][0] for partition in partitions]
+        for partition in partitions:
+            self._drop_kept(topic_id, partition)
+            LogIndex(self._store, log_id(topic_id, partition)).forget()
+        for path in paths:
+            try:
+                await self._in_thread(partial(remove_kept, self._files, path))
+            except OSError as error:
+                log_.error("%s: not removed, retrying at the next start: %s", path, error)
+        if paths:
+            await self._store.flush()  # the partition may return from other replicas, and must not find a checkpoint
+
+    def lacks_room(self) -> bool:
+        """Returns True if the disk is so full that kept logs must go."""
+        least = max(_SCARCE * self._files.total_bytes(self.directory), 2 * self._settings.disk_reserve_bytes)
+        return self._files.free_bytes(self.directory) < least
+
+    # -- other directories ----------------------------------------------------------------------------------
 
     async def begin_anew(self, log: Log) -> Log:
         """An empty log in the place of a damaged one, which is kept beside it for the operator. Raises `OSError`."""

@@ -25,6 +25,7 @@ QUICK: Final[Mapping[str, str]] = {
     "offsets.topic.num.partitions": "3",
     "transaction.state.log.num.partitions": "3",
     "sprawl.balancer.mode": "off",
+    "sprawl.deleted.topic.retention.ms": "0",
     "sprawl.durability": "disk",
     "sprawl.forecast.enable": "false",
     "sprawl.shutdown.timeout.ms": "2000",

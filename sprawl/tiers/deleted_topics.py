@@ -2,7 +2,7 @@
 
 In: the metadata image, the catalogs. Out: deletions. Also runs the cleanup of orphaned objects, once in a grace time.
 The leader of a partition of `__sprawl_tier` deletes the segments that this partition names. A topic must be missing for
-the whole grace time.
+the whole grace time, which begins when it can no longer be undeleted.
 
     topic gone > grace > DELETE_STARTED of each segment > delete grace > objects > DELETE_FINISHED > forgotten
 """
@@ -16,6 +16,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.objects.errors import StoreError, StoreUnavailable
+from sprawl.quorum.deleted_topics import is_live_or_kept
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
@@ -76,7 +77,7 @@ class DeletedTopics:
         """Returns True if the topic was missing for the whole grace time. Only a node with a current image may tell."""
         image, now = self._image(), self._clock.monotonic()
         me = image.brokers.get(self._bucket.node_id)
-        if topic_id in image.topics_by_id or me is None or not me.active:
+        if is_live_or_kept(image, topic_id) or me is None or not me.active:
             self._missing_since.pop(topic_id, None)
             return False
         return now - self._missing_since.setdefault(topic_id, now) >= self._grace_ms / 1000

@@ -46,16 +46,24 @@ class Worlds:
     kinds: list[FaultKind] | None
     diskless: bool
     queues: bool = False
+    undelete: bool = False
 
     def plan(self, seed: int, only: list[int] | None = None) -> WorldPlan:
         return plan(
-            seed, self.seconds, pace=self.pace, only=only, kinds=self.kinds, diskless=self.diskless, queues=self.queues
+            seed,
+            self.seconds,
+            pace=self.pace,
+            only=only,
+            kinds=self.kinds,
+            diskless=self.diskless,
+            queues=self.queues,
+            undelete=self.undelete,
         )
 
     def command(self, seed: int, only: Iterable[int] | None = None) -> str:
         kinds = "" if self.kinds is None else " --kinds " + ",".join(kind.value for kind in self.kinds)
         pace = "" if self.pace is None else f" --pace {self.pace}"
-        parts = " --diskless" * self.diskless + " --queues" * self.queues
+        parts = " --diskless" * self.diskless + " --queues" * self.queues + " --undelete" * self.undelete
         narrowed = "" if only is None else " --only '" + ",".join(map(str, only)) + "'"
         return f"python -m tools.simulate --seed {seed} --seconds {self.seconds!r}{pace}{kinds}{parts}{narrowed}"
 
@@ -82,6 +90,9 @@ def main(
     queues: Annotated[
         bool, typer.Option("--queues", help="Only worlds with an order by key and a delay topic.")
     ] = False,
+    undelete: Annotated[
+        bool, typer.Option("--undelete", help="Add a topic that is deleted and undeleted to each world.")
+    ] = False,
     ledger: Annotated[Path | None, typer.Option(help="Append a line per seed to this file.")] = None,
     commit: Annotated[str, typer.Option(help="Name of the tested version, for the ledger.")] = "",
     verbose: Annotated[bool, typer.Option("--verbose", help="With --seed: print the logs of the nodes.")] = False,
@@ -102,12 +113,21 @@ def main(
         numbers = None if only is None else [int(each) for each in only.split(",") if each]
         raise typer.Exit(
             _one(
-                plan(seed, length, pace=pace, only=numbers, kinds=drawn, diskless=diskless, queues=queues),
+                plan(
+                    seed,
+                    length,
+                    pace=pace,
+                    only=numbers,
+                    kinds=drawn,
+                    diskless=diskless,
+                    queues=queues,
+                    undelete=undelete,
+                ),
                 verbose=verbose,
             )
         )
     length = seconds or (hours * 3600 / seeds if hours is not None else _USUAL_SECONDS)
-    worlds = Worlds(length, pace, drawn, diskless, queues)
+    worlds = Worlds(length, pace, drawn, diskless, queues, undelete)
     note = None if ledger is None else partial(keep, ledger, commit)
     raise typer.Exit(_many(range(first, first + seeds), worlds, jobs, note, shrinking=not no_shrink))
 

@@ -62,6 +62,7 @@ from tools.simulate.sharers import SimulatedShareGroup
 from tools.simulate.streams_group import SimulatedStreams, streams_settings
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
 from tools.simulate.transfers import Transfers
+from tools.simulate.undeletions import UndoneTopic
 from tools.simulated_runtime import Simulation
 
 log = logging.getLogger(__name__)
@@ -117,6 +118,13 @@ _CLEAR_CUT: Final = frozenset(
     }
 )
 """Faults after which a leader's successor is never known to others before the leader could know it itself."""
+_TAKES_KEPT_LOGS: Final = LOSES_RECORDS | {
+    FaultKind.FULL_DISK,
+    FaultKind.FAILING_SYNC,
+    FaultKind.FAILING_READ,
+    FaultKind.FAILING_APPEND,
+}
+"""Faults after which a node may lack the logs of a deleted topic."""
 _TRANSIT: Final = 0.3
 _REST: Final = 2.0
 """Seconds between checks of the invariants when there was no fault for some time."""
@@ -169,6 +177,8 @@ class WorldPlan:
     """True if a client deletes the records of a diskless topic."""
     delayed: int
     """Number of delay topics."""
+    undone: int
+    """Number of topics that are deleted and undeleted."""
 
     @property
     def grace(self) -> float:
@@ -207,6 +217,10 @@ class WorldOutcome:
     """Schemas that were registered."""
     delayed: int = 0
     """Delayed records that were delivered."""
+    undeleted: int = 0
+    """Times that a deleted topic came back whole."""
+    not_undeleted: int = 0
+    """Times that the cluster named a partition whose records faults had taken."""
 
 
 def plan(
@@ -218,11 +232,12 @@ def plan(
     kinds: Collection[FaultKind] | None = None,
     diskless: bool = False,
     queues: bool = False,
+    undelete: bool = False,
 ) -> WorldPlan:
     """`seconds`: on average over many seeds; or, where the `pace` is told, of this one. `only`: the numbers of the
     faults that are to happen. `kinds`: those that may be drawn; None: any. `diskless`: the world has diskless topics,
     and in some patient ones the store is away for ten minutes. `queues`: the world has a share group with an order by
-    key, and a delay topic."""
+    key, and a delay topic. `undelete`: the world has a topic that is deleted and undeleted."""
     rng = random.Random(f"plan {seed}")
     drawn = draw(rng)
     if pace is None:
@@ -291,6 +306,7 @@ def plan(
         schemas=random.Random(f"schemas {seed}").random() < _SCHEMAS,
         deleting=diskless and own.random() < _DELETING,
         delayed=int(random.Random(f"delays {seed}").random() < _DELAYED or queues),
+        undone=int(undelete),
     )
 
 
@@ -420,6 +436,11 @@ class _Course:
             SimulatedDelays(self._runtime, self._names, plan.pause, self._topic_settings, self._wrong_ms)
             for _ in range(plan.delayed)
         ]
+        may_lose = any(fault.kind in _TAKES_KEPT_LOGS for fault in plan.faults)
+        self._undone = [
+            UndoneTopic(self._runtime, self._cluster, self._names, plan.pause, self._topic_settings, may_lose=may_lose)
+            for _ in range(plan.undone)
+        ]
         self._groups: list[SimulatedGroup | SimulatedStreams] = [
             SimulatedGroup(self._runtime, self._names, plan.partitions, self._group_times, invariants.behind)
             for _ in range(plan.grouped)
@@ -437,7 +458,7 @@ class _Course:
         clients = (*self._producers, *self._readers, *self._committers, *self._groups)
         tasks += [asyncio.create_task(client.run()) for client in clients]
         while_disturbed = (*self._fleeting, *self._leader_acks, *self._transfers, *self._share_groups, *self._schemas)
-        while_disturbed += (*self._deletions, *self._delays)
+        while_disturbed += (*self._deletions, *self._delays, *self._undone)
         passing = [asyncio.create_task(work) for work in (self._disturb(), *(each.run() for each in while_disturbed))]
         try:
             await _unless_one_ends([*tasks, *passing], asyncio.sleep(plan.seconds))
@@ -460,6 +481,8 @@ class _Course:
             self._outcome.transactions = sum(each.commits for each in self._transfers)
             self._outcome.schemas = sum(each.registered for each in self._schemas)
             self._outcome.topics = sum(topic.lives for topic in self._fleeting)
+            self._outcome.undeleted = sum(topic.undeleted for topic in self._undone)
+            self._outcome.not_undeleted = sum(topic.refused for topic in self._undone)
             self._outcome.sent_elsewhere = sum(reader.sent_elsewhere for reader in self._readers)
             self._outcome.read = sum(len(ledger.values) for ledger in self._ledgers)
             self._outcome.commits = sum(committer.acknowledged + 1 for committer in self._committers)
@@ -570,6 +593,7 @@ class _Course:
             *self._schemas,
             *self._deletions,
             *self._delays,
+            *self._undone,
         ):
             await topic.settle()
         self._outcome.delayed = sum(each.delivered for each in self._delays)

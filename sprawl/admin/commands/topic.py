@@ -25,14 +25,24 @@ from sprawl.admin.options import (
 )
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
-from sprawl.admin.times import age_text, utc
+from sprawl.admin.times import age_text, lasted, utc
 from sprawl.operations.dead_letters import letters_at, plan_redrive, read_letters, redrive
 from sprawl.operations.errors import PARTIAL, USAGE
 from sprawl.operations.listings import list_topics
 from sprawl.operations.partitions import set_replicas
 from sprawl.operations.record_reading import StartPosition
 from sprawl.operations.tiered import describe_with_places
-from sprawl.operations.topics import NewTopic, add_partitions, create_topic, delete_topics, plan_delete, trim
+from sprawl.operations.topics import (
+    DELETED_TOPICS,
+    NewTopic,
+    add_partitions,
+    create_topic,
+    delete_topics,
+    plan_delete,
+    plan_purge,
+    purge_topics,
+    trim,
+)
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -46,8 +56,11 @@ app = typer.Typer()
 
 @app.command("list")
 def topic_list(
-    where: Target,
+    where: NodeTarget,
     internal: Annotated[bool, typer.Option("--internal", help="Include internal topics.")] = False,
+    deleted: Annotated[
+        bool, typer.Option("--deleted", help="List deleted topics, with their size and the time left to undelete them.")
+    ] = False,
     output: OutputOption = None,
     watch: Watch = None,
 ) -> None:
@@ -55,7 +68,26 @@ def topic_list(
 
     Example: `sprawl-admin topic list`
     """
-    listed(where, lambda session: list_topics(session, internal=internal), output, watch)
+
+    async def work(session: Session) -> list[dict[str, Any]]:
+        if not deleted:
+            return await list_topics(session, internal=internal)
+        rows: list[dict[str, Any]] = await session.http("GET", DELETED_TOPICS)
+        return [_deleted_for_people(row) for row in rows] if for_people(output) else rows
+
+    listed(where, work, output, watch)
+
+
+def _deleted_for_people(row: dict[str, Any]) -> dict[str, Any]:
+    return {
+        "name": row["name"],
+        "id": row["id"],
+        "deleted": utc(row["deleted"]),
+        "left": lasted(row["left_ms"]),
+        "disk_bytes": row["disk_bytes"],
+        "tier_bytes": row["tier_bytes"],
+        "problem": row["problem"] or "-",
+    }
 
 
 @app.command("create")
@@ -93,8 +125,12 @@ def topic_describe(where: Target, name: Topic, output: OutputOption = None) -> N
 
 @app.command("delete")
 def topic_delete(
-    where: Target,
+    where: NodeTarget,
     names: Annotated[list[str], typer.Argument(autocompletion=completion.topics)],
+    purge: Annotated[
+        bool,
+        typer.Option("--purge", help="Keep nothing for `topic undelete`. Also takes deleted topics."),
+    ] = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -103,11 +139,39 @@ def topic_delete(
     Example: `sprawl-admin topic delete orders --yes`
     """
     if not yes:
-        show_rows(run(where, lambda session: plan_delete(session, names)), output)
+        plan = plan_purge if purge else plan_delete
+        show_rows(run(where, lambda session: plan(session, names)), output)
         typer.echo("nothing was deleted; --yes does it", err=True)
         return
-    run(where, lambda session: delete_topics(session, names))
-    report(f"deleted {', '.join(names)}", [{"name": name} for name in names], output)
+    if purge:
+        planned = run(where, lambda session: plan_purge(session, names))
+        run(where, lambda session: purge_topics(session, planned))
+    else:
+        run(where, lambda session: delete_topics(session, names))
+    report(f"{'purged' if purge else 'deleted'} {', '.join(names)}", [{"name": name} for name in names], output)
+
+
+@app.command("undelete")
+def topic_undelete(
+    where: NodeTarget,
+    name: Annotated[str, typer.Argument(help="The topic's name, or its id from `topic list --deleted`.")],
+    new_name: Annotated[str, typer.Option("--as", help="Bring it back under this name.", metavar="NAME")] = "",
+    yes: Yes = False,
+    output: OutputOption = None,
+) -> None:
+    """Bring back a deleted topic with its records, settings and the offsets of groups. Without `--yes`, only check.
+
+    Example: `sprawl-admin topic undelete orders --as orders-old --yes`
+    """
+    body = {"plan": not yes, **({"name": new_name} if new_name else {})}
+    topic = ask(where, "POST", f"{DELETED_TOPICS}/{quote(name, safe='')}/undelete", body)
+    warnings = topic["warnings"]
+    if for_people(output):
+        topic = {key: topic[key] for key in ("name", "id", "partitions")} | {"deleted": utc(topic["deleted"])}
+    show_one(topic, output)
+    for warning in warnings:
+        typer.echo(f"warning: {warning}", err=True)
+    typer.echo(f"{topic['name']} is back" if yes else "nothing was changed; --yes does it", err=True)
 
 
 @app.command("alter")

@@ -44,6 +44,7 @@ from sprawl.groups.share.records import (
 )
 from sprawl.groups.state_records import GroupEpoch, TargetEpoch
 from sprawl.groups.subscribed_topics import ids_of, ids_of_many
+from sprawl.quorum.deleted_topics import is_live_or_kept
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -285,8 +286,10 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         self._write_states(replace(self.state.states, deleting=self.state.states.deleting - topic_ids), image)
 
     def forget_deleted_topics(self, image: MetadataImage) -> None:
-        """Forgets the states of topics that were deleted. The share coordinator removes its part by itself."""
-        stored, known = self.state.states, image.topics_by_id
+        """Forgets the states of topics that are gone for good. The share coordinator removes its part by itself."""
+        stored = self.state.states
+        topic_ids = {partition[0] for partition in stored.initializing | stored.initialized} | stored.deleting
+        known = {topic_id for topic_id in topic_ids if is_live_or_kept(image, topic_id)}
         updated = replace(
             stored,
             initializing=frozenset(partition for partition in stored.initializing if partition[0] in known),

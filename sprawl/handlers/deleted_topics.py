@@ -1,0 +1,287 @@
+"""Lists, undeletes and purges deleted topics on the active controller, and gives them up when their time is over.
+
+An undeletion has three steps, so that no node frees a log that it has confirmed:
+
+1. Mark the topic as returning in the metadata.
+2. Ask all active nodes for their kept logs. A node answers once it knows the mark.
+3. Commit the topic, if the mark is still that of this attempt. Otherwise remove the mark.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+from uuid import UUID
+
+import msgspec
+
+from sprawl.config.http_settings import MaskedField
+from sprawl.quorum.controller import Controller
+from sprawl.quorum.deleted_topics import (
+    DeletedTopic,
+    all_notes,
+    deleted_topics,
+    end_note,
+    find_deleted,
+    give_up_all,
+    mark_returning,
+)
+from sprawl.quorum.features import without_undelete
+from sprawl.quorum.image import MetadataImage
+from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.quorum.records import MetadataRecord
+from sprawl.quorum.topic_changes import Ground
+from sprawl.quorum.undeletion import TABLE_MODE, Holdings, check_may_return, longest_logs, missing_partitions, undelete
+from sprawl.routing.events import Audit
+from sprawl.runtime import Runtime
+from sprawl.runtime.turns import in_turns
+from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access, topic
+from sprawl.storage.kept_logs import KeptLog
+from sprawl.wire.client import ClientError
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+log = logging.getLogger(__name__)
+
+LIST_DELETED: Final = "deleted-topics"
+UNDELETE_TOPIC: Final = "undelete-topic"
+PURGE_TOPIC: Final = "purge-topic"
+_MOST_KEPT: Final = 10_000
+"""Deleted topics in the metadata. With more, the oldest go before their time."""
+_TEND_SECONDS: Final = 2.0
+_DESCRIBED_AT_ONCE: Final = 16
+
+KeptLogsOf = Callable[[int, int, UUID | None], Awaitable[Any]]
+"""Asks a node, once it has applied a metadata offset, for its kept logs of one topic or of all. Raises `ApiError`,
+`ClientError`, `TimeoutError`."""
+
+
+class DeletedTopicOrders:
+    def __init__(
+        self,
+        quorum: MetadataQuorum,
+        controller: Controller,
+        runtime: Runtime,
+        authorizer: Authorizer,
+        audit: Audit,
+        kept_logs_of: KeptLogsOf,
+        tier_bytes: Callable[[UUID, int], int],
+    ) -> None:
+        """`tier_bytes` returns the size of a partition's segments in the cloud tier."""
+        self._quorum = quorum
+        self._controller = controller
+        self._runtime = runtime
+        self._authorizer = authorizer
+        self._audit = audit
+        self._kept_logs_of = kept_logs_of
+        self._tier_bytes = tier_bytes
+        self._attempts: set[str] = set()
+        """Undeletions that run on this node."""
+        self._idle_notes: object = None
+        """The notes that `_tend` has gone through last, unless one had a mark."""
+        self._earliest_ms = 0
+        """Time of the earliest deletion in them."""
+
+    async def describe(self, requester: Requester, _: Mapping[str, Any]) -> dict[str, Any]:
+        """Returns the deleted topics that the requester may see, the newest first, and the silent nodes."""
+        image = self._quorum.image
+        visible = [deleted async for deleted in in_turns(deleted_topics(image)) if self._sees(requester, deleted)]
+        if not visible:
+            return {"topics": [], "silent": []}
+        logs = await self._ask_nodes(image, None)
+        rows = [
+            self._row(image, deleted, _holdings(logs, deleted.id))
+            async for deleted in in_turns(reversed(visible), _DESCRIBED_AT_ONCE)
+        ]
+        return {"topics": rows, "silent": sorted(image.brokers.keys() - logs.keys())}
+
+    def _row(self, image: MetadataImage, deleted: DeletedTopic, holdings: Holdings) -> dict[str, Any]:
+        kept_until = deleted.deleted_ms + self._controller.ground().broker.sprawl_deleted_topic_retention_ms
+        tiered = range(deleted.partition_count) if deleted.tiered else ()
+        return {
+            "name": deleted.name,
+            "id": str(deleted.id),
+            "partitions": deleted.partition_count,
+            "deleted": deleted.deleted_ms,
+            "left_ms": 0 if deleted.obstacle else max(0, kept_until - self._runtime.clock.agreed_ms()),
+            "disk_bytes": sum(kept.size_bytes for logs in holdings.values() for kept in logs.values()),
+            "tier_bytes": sum(self._tier_bytes(deleted.id, index) for index in tiered),
+            "problem": deleted.obstacle or missing_partitions(image, deleted, holdings),
+        }
+
+    async def undelete(self, requester: Requester, fields: Mapping[str, Any]) -> dict[str, Any]:
+        """Brings back the `topic` with this name or id, under its own name or a `new_name`. Raises `ApiError`."""
+        deleted = await self._find(requester, str(fields["topic"]))
+        name = str(fields.get("new_name") or deleted.name)
+        self._check_may_undelete(requester, deleted, name)
+        image = self._quorum.image
+        check_may_return(image, deleted, name)
+        if fields.get("plan"):
+            holdings = _holdings(await self._ask_nodes(image, deleted.id), deleted.id)
+            undelete(image, deleted, name, holdings)
+        else:
+            holdings = await self._bring_back(deleted.id, name)
+            log.info("topic %s: undeleted as %s", deleted.name, name)
+            self._audit.done(
+                requester, "topics-undeleted", [name if name == deleted.name else f"{deleted.name} as {name}"]
+            )
+        row = {"name": name, "id": str(deleted.id), "partitions": deleted.partition_count}
+        return {**row, "deleted": deleted.deleted_ms, "warnings": _warnings(deleted, name, holdings)}
+
+    def _check_may_undelete(self, requester: Requester, deleted: DeletedTopic, name: str) -> None:
+        check_access(self._authorizer, requester, Operation.READ, topic(deleted.name))
+        if not self._authorizer.authorize(requester, Operation.CREATE, CLUSTER, quiet=True):
+            check_access(self._authorizer, requester, Operation.CREATE, topic(name))
+        masks = map(MaskedField.parse, self._controller.ground().broker.sprawl_masked_fields)
+        if any(mask.is_in(deleted.name) and not mask.is_in(name) for mask in masks):
+            check_access(self._authorizer, requester, Operation.ALTER, topic(deleted.name))  # the name lifts the mask
+
+    async def _bring_back(self, topic_id: UUID, name: str) -> Holdings:
+        """Raises `ApiError`."""
+        attempt = self._runtime.token_bytes(8).hex()
+        self._attempts.add(attempt)
+        try:
+            marked = await self._controller.commit(partial(_mark, topic_id, attempt))
+            holdings = _holdings(await self._ask_nodes(marked, topic_id), topic_id)
+
+            def decide(ground: Ground) -> list[MetadataRecord]:
+                deleted = find_deleted(ground.image, topic_id)
+                if deleted is None or deleted.returning != attempt:
+                    raise _changed_meanwhile()
+                unchanged = {node: logs for node, logs in holdings.items() if _is_same_run(marked, ground.image, node)}
+                return undelete(ground.image, deleted, name, unchanged)
+
+            await self._controller.commit(decide)
+            return holdings
+        finally:
+            self._attempts.discard(attempt)  # `run` removes the mark of a failed attempt
+
+    async def purge(self, requester: Requester, fields: Mapping[str, Any]) -> None:
+        """Gives up the `topic` with this name or id. Raises `ApiError`."""
+        deleted = await self._find(requester, str(fields["topic"]))
+        if not self._authorizer.authorize(requester, Operation.DELETE, CLUSTER, quiet=True):
+            check_access(self._authorizer, requester, Operation.DELETE, topic(deleted.name))
+        await self._controller.commit(partial(_purge, deleted.id))
+        self._audit.done(requester, "topics-purged", [deleted.name])
+
+    async def _find(self, requester: Requester, name_or_id: str) -> DeletedTopic:
+        """Raises `ApiError`."""
+        matches = [
+            deleted
+            async for deleted in in_turns(deleted_topics(self._quorum.image))
+            if name_or_id in (deleted.name, str(deleted.id)) and self._sees(requester, deleted)
+        ]
+        if not matches:
+            raise ApiError(
+                ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+                f"No deleted topic '{name_or_id}' is kept, or {requester.principal} may not describe it: see "
+                "`topic list --deleted`.",
+            )
+        if len(matches) > 1:
+            raise ApiError(
+                ErrorCode.INVALID_REQUEST,
+                f"{len(matches)} deleted topics are named '{name_or_id}': name one by its id from "
+                "`topic list --deleted`.",
+            )
+        return matches[0]
+
+    def _sees(self, requester: Requester, deleted: DeletedTopic) -> bool:
+        return self._authorizer.authorize(requester, Operation.DESCRIBE, topic(deleted.name), quiet=True)
+
+    async def _ask_nodes(self, image: MetadataImage, topic_id: UUID | None) -> dict[int, dict[UUID, list[KeptLog]]]:
+        """Returns the kept logs by node and topic, without nodes that did not answer."""
+        logs: dict[int, dict[UUID, list[KeptLog]]] = {}
+
+        async def ask(node: int) -> None:
+            try:
+                answer = await self._kept_logs_of(node, image.offset, topic_id)
+            except (ApiError, ClientError, TimeoutError) as problem:
+                log.warning("node %d does not tell its logs of deleted topics: %s", node, str(problem) or repr(problem))
+                return
+            by_topic = logs[node] = defaultdict(list)
+            for kept in msgspec.convert(answer, list[KeptLog]):
+                by_topic[kept.topic_id].append(kept)
+
+        await asyncio.gather(*(ask(broker.id) for broker in image.brokers.values() if broker.active))
+        return logs
+
+    async def run(self) -> None:
+        """Ends with the node."""
+        while True:
+            await self._quorum.until(lambda image: any(deleted_topics(image)))
+            await sleep(_TEND_SECONDS)
+            try:
+                if self._quorum.in_charge:
+                    await self._tend()
+            except ApiError as problem:
+                log.warning("deleted topics not given up yet, retrying: %s", problem)
+
+    async def _tend(self) -> None:
+        """Purges topics whose time is over, and removes the marks of failed attempts. Raises `ApiError`."""
+        image = self._quorum.proposed
+        if (older := without_undelete(image.brokers.values())) and give_up_all(image, older[0]):
+            await self._controller.commit(lambda ground: give_up_all(ground.image, older[0]))
+        oldest_ms = self._runtime.clock.expiry_ms() - self._controller.ground().broker.sprawl_deleted_topic_retention_ms
+        if all_notes(image) is self._idle_notes and oldest_ms < self._earliest_ms:
+            return
+        all_deleted = [deleted async for deleted in in_turns(deleted_topics(image))]
+        self._earliest_ms = min((deleted.deleted_ms for deleted in all_deleted), default=0)
+        async for number, deleted in in_turns(enumerate(all_deleted)):
+            if find_deleted(self._quorum.proposed, deleted.id) != deleted or deleted.returning in self._attempts:
+                continue
+            if deleted.returning:
+                await self._controller.commit(partial(_mark, deleted.id, None))
+            elif deleted.deleted_ms <= oldest_ms or number < len(all_deleted) - _MOST_KEPT:
+                await self._controller.commit(partial(_purge, deleted.id))
+                log.info("topic %s: can no longer be undeleted", deleted.name)
+        self._idle_notes = None if any(deleted.returning for deleted in all_deleted) else all_notes(image)
+
+
+def _holdings(logs: Mapping[int, Mapping[UUID, Sequence[KeptLog]]], topic_id: UUID) -> Holdings:
+    return {node: {kept.partition: kept for kept in by_topic.get(topic_id, ())} for node, by_topic in logs.items()}
+
+
+def _mark(topic_id: UUID, attempt: str | None, ground: Ground) -> list[MetadataRecord]:
+    if find_deleted(ground.image, topic_id) is None:
+        raise _changed_meanwhile()
+    return mark_returning(topic_id, attempt)
+
+
+def _purge(topic_id: UUID, ground: Ground) -> list[MetadataRecord]:
+    deleted = find_deleted(ground.image, topic_id)
+    if deleted is None:
+        raise _changed_meanwhile()
+    return end_note(deleted)
+
+
+def _changed_meanwhile() -> ApiError:
+    message = "Another request has undeleted or purged the topic, or is doing so: see `topic list --deleted`."
+    return ApiError(ErrorCode.REASSIGNMENT_IN_PROGRESS, message)
+
+
+def _is_same_run(before: MetadataImage, now: MetadataImage, node: int) -> bool:
+    """Returns False if the node is not active, or has restarted, perhaps with another disk."""
+    broker = now.brokers.get(node)
+    return broker is not None and broker.active and broker.epoch == before.brokers[node].epoch
+
+
+def _warnings(deleted: DeletedTopic, name: str, holdings: Holdings) -> list[str]:
+    """Returns what the operator has to do after the undeletion."""
+    warnings = []
+    if (mode := deleted.settings().get(TABLE_MODE, "off")) != "off":
+        warnings.append(f"the topic's table does not come back: set {TABLE_MODE}={mode} to write its records to one")
+    with_transactions = [
+        str(index)
+        for index, partition in enumerate(deleted.partitions())
+        if any(kept.open_transaction is not None for kept in longest_logs(index, partition, holdings).values())
+    ]
+    if with_transactions:
+        warnings.append(
+            f"a transaction was open in partition {', '.join(with_transactions)} at the deletion, and read_committed "
+            f"consumers stop at it: `sprawl-admin txn hanging {name} --idle 0` finds it for `txn abort --hanging`"
+        )
+    return warnings

@@ -1,0 +1,285 @@
+"""A topic that is deleted and undeleted again and again, sometimes while another topic has its name.
+
+In: a cluster. Out: a `HistoryError` if an acknowledged record or the offset of a group does not come back, or if the
+cluster says that records are missing although no fault could take them. The topic is used by its id only, because a
+late request may delete or undelete it at any time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import Any, Final, TypeVar
+from uuid import UUID
+
+from sprawl.handlers.deleted_topics import UNDELETE_TOPIC
+from sprawl.handlers.forwarder import ask_controller
+from sprawl.security.access import ANONYMOUS
+from sprawl.wire.client import ClientError, KafkaClient
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import (
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
+    DeleteTopicState,
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    FindCoordinatorRequest,
+    FindCoordinatorResponse,
+    MetadataRequest,
+    MetadataRequestTopic,
+    MetadataResponse,
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchRequestTopics,
+    OffsetFetchResponse,
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
+from sprawl_protocol.records import Record, build_batch, headers, records_of
+from tools.history.ledger import HistoryError
+from tools.simulate.clients import PAUSE, ClientLinks, create
+from tools.simulate.cluster import SimulatedCluster
+from tools.simulated_runtime import NodeDownError, SimulatedRuntime
+
+T = TypeVar("T")
+
+_GROUP: Final = "undone"
+_MOST_RECORDS: Final = 12
+_MOST_SECONDS_DELETED: Final = (0.0, 1.0, 5.0, 25.0)
+"""The longest is more than the tier waits before it deletes the segments of a topic that is gone."""
+_COMPACTED: Final = {"cleanup.policy": "compact", "segment.ms": "1000", "min.cleanable.dirty.ratio": "0.01"}
+_FILLER: Final = b"filler"
+"""Key of records that compaction removes. All others have a key of their own."""
+_FOREIGN_OFFSET: Final = 10**9
+
+
+class _RecordsMissingError(Exception):
+    """The cluster has refused the undeletion for good, and has named the partition."""
+
+
+class UndoneTopic:
+    def __init__(
+        self,
+        runtime: SimulatedRuntime,
+        cluster: SimulatedCluster,
+        names: list[str],
+        pause: float,
+        settings: Mapping[str, str],
+        *,
+        may_lose: bool,
+    ) -> None:
+        """`pause`: seconds between two records. `may_lose`: the world has faults that take the logs of a node."""
+        self._runtime = runtime
+        self._cluster = cluster
+        self._links = ClientLinks(runtime, names)
+        self._pause = pause
+        self._settings = settings
+        self._may_lose = may_lose
+        self._number = 0
+        """Makes names, values and offsets unique."""
+        self._id: UUID | None = None
+        self._name = ""
+        self._acknowledged: dict[int, bytes] = {}
+        self._group_offset = -1
+        self._unanswered: set[int] = set()
+        """Commits that may take effect at any time."""
+        self.undeleted = 0
+        self.refused = 0
+
+    async def run(self) -> None:
+        while True:
+            await self._begin()
+            with suppress(_RecordsMissingError):
+                while True:
+                    await self._write_and_commit()
+                    await self._delete_for_a_while()
+                    await self._check()
+                    self.undeleted += 1
+
+    async def settle(self) -> None:
+        """Raises `HistoryError`."""
+        with suppress(_RecordsMissingError):
+            if self._id is not None:
+                await self._check()
+
+    def _next(self) -> int:
+        self._number += 1
+        return self._number
+
+    async def _begin(self) -> None:
+        self._id = None
+        self._name = f"undone-{self._next()}"
+        self._acknowledged = {}
+        self._group_offset = -1
+        compacted = self._runtime.rng.random() < 0.5 and "diskless.enable" not in self._settings
+        settings = {**self._settings, **(_COMPACTED if compacted else {})}
+        await create(self._links, partitions=1, replicas=3, min_isr=2, topic=self._name, settings=settings)
+        self._id = await self._retry(self._id_of_name)
+
+    async def _write_and_commit(self) -> None:
+        for _ in range(1 + self._runtime.rng.randrange(_MOST_RECORDS)):
+            await self._retry(self._write)
+            await asyncio.sleep(self._pause * self._runtime.rng.random())
+        self._group_offset = await self._retry(self._commit_next)
+
+    async def _delete_for_a_while(self) -> None:
+        rng = self._runtime.rng
+        await self._retry(lambda: self._delete(self._id))
+        if rng.random() < 0.5:
+            await create(self._links, partitions=1, replicas=3, min_isr=2, topic=self._name)
+            with suppress(ClientError, OSError):
+                namesake = await self._id_of_name()
+                if namesake not in (None, self._id):
+                    await self._commit(namesake, _FOREIGN_OFFSET)
+                    if rng.random() < 0.5:
+                        await self._delete(namesake)
+        await asyncio.sleep(rng.choice(_MOST_SECONDS_DELETED) * rng.random())
+
+    async def _check(self) -> None:
+        """Undeletes the topic, and compares its records and the group's offset."""
+        records: dict[int, bytes] = {}
+        while max(records, default=-1) < max(self._acknowledged, default=-1):
+            records |= await self._retry(lambda: self._read(max(records, default=-1) + 1))
+        for offset, value in self._acknowledged.items():
+            if records.get(offset) != value:
+                raise HistoryError(f"{self._name}: offset {offset} had {value!r}, and has {records.get(offset)!r}")
+        offset = await self._retry(self._committed)
+        if offset != self._group_offset and offset not in self._unanswered:
+            raise HistoryError(f"{self._name}: the group was at {self._group_offset}, and is at {offset}")
+
+    async def _retry(self, attempt: Callable[[], Awaitable[T | None]]) -> T:
+        while True:
+            with suppress(ClientError, OSError):
+                if (result := await attempt()) is not None:
+                    return result
+            await asyncio.sleep(PAUSE)
+
+    # Single attempts. None: try again.
+
+    async def _metadata(self, topic: MetadataRequestTopic) -> MetadataResponse:
+        request = MetadataRequest(topics=[topic], allow_auto_topic_creation=False)
+        return await (await self._links.any()).request(request, version=12, expect=MetadataResponse)
+
+    async def _id_of_name(self) -> UUID | None:
+        (topic,) = (await self._metadata(MetadataRequestTopic(name=self._name))).topics
+        return None if topic.error_code else topic.topic_id
+
+    async def _leader(self) -> KafkaClient | None:
+        """Undeletes the topic if it is missing."""
+        assert self._id is not None
+        answer = await self._metadata(MetadataRequestTopic(name=None, topic_id=self._id))
+        (topic,) = answer.topics
+        if topic.error_code == ErrorCode.UNKNOWN_TOPIC_ID:
+            await self._undelete()
+        if topic.error_code or not topic.name:
+            return None
+        self._name = topic.name
+        hosts = [broker.host for broker in answer.brokers if broker.node_id == topic.partitions[0].leader_id]
+        return await self._links.to(hosts[0]) if hosts else None
+
+    async def _undelete(self) -> None:
+        try:
+            try:
+                await self._order(topic=str(self._id))
+            except ApiError as refusal:
+                if refusal.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                    raise
+                await self._order(topic=str(self._id), new_name=f"undone-{self._next()}")
+        except NodeDownError:
+            return
+        except ApiError as refusal:
+            if refusal.code is ErrorCode.REPLICA_NOT_AVAILABLE and "does not answer" not in refusal.message:
+                if not self._may_lose:
+                    raise HistoryError(f"no fault takes logs, but: {refusal.message}") from None
+                self._id = None
+                self.refused += 1
+                raise _RecordsMissingError from None
+
+    async def _order(self, **fields: Any) -> None:
+        member = self._runtime.rng.choice(list(self._cluster.members.values()))
+        services = member.node.services if member.up and member.node is not None else None
+        if services is not None:
+            controller = services.metadata.controller_client
+            async with asyncio.timeout(10):
+                await member.machine.run(ask_controller(controller, ANONYMOUS, "client", UNDELETE_TOPIC, **fields))
+
+    async def _delete(self, topic_id: UUID | None) -> bool | None:
+        assert topic_id is not None
+        request = DeleteTopicsRequest(topics=[DeleteTopicState(name=None, topic_id=topic_id)], timeout_ms=2000)
+        answer = await (await self._links.any()).request(request, version=6, expect=DeleteTopicsResponse)
+        return answer.responses[0].error_code in (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_ID) or None
+
+    async def _write(self) -> bool | None:
+        leader = await self._leader()
+        if leader is None or self._id is None:
+            return None
+        value, now_ms = b"%d" % self._next(), self._runtime.clock.wall_ms()
+        batch = build_batch([Record(0, now_ms, _FILLER, bytes(200)), Record(1, now_ms, value, value)])
+        data = TopicProduceData(topic_id=self._id, partition_data=[PartitionProduceData(index=0, records=bytes(batch))])
+        request = ProduceRequest(acks=-1, timeout_ms=1000, topic_data=[data])
+        result = (await leader.request(request, version=13, expect=ProduceResponse)).responses[0].partition_responses[0]
+        if result.error_code:
+            return None
+        if self._acknowledged.setdefault(result.base_offset + 1, value) != value:
+            raise HistoryError(f"{self._name}: offset {result.base_offset + 1} was given out twice")
+        return True
+
+    async def _read(self, offset: int) -> dict[int, bytes] | None:
+        leader = await self._leader()
+        if leader is None or self._id is None:
+            return None
+        wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
+        request = FetchRequest(
+            max_wait_ms=500, min_bytes=1, topics=[FetchTopic(topic_id=self._id, partitions=[wanted])]
+        )
+        data = (await leader.request(request, version=13, expect=FetchResponse)).responses[0].partitions[0]
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            raise HistoryError(f"{self._name}: offset {offset} is missing")
+        batches = b"" if data.error_code else bytes(data.records or b"")
+        records = (record for position, _ in headers(batches) for record in records_of(batches, position))
+        return {record.offset: bytes(record.value or b"") for record in records if record.offset >= offset} or None
+
+    async def _coordinator(self) -> KafkaClient | None:
+        request = FindCoordinatorRequest(key_type=0, coordinator_keys=[_GROUP])
+        (node,) = (await (await self._links.any()).request(request, expect=FindCoordinatorResponse)).coordinators
+        return None if node.error_code else await self._links.to(node.host)
+
+    async def _commit_next(self) -> int | None:
+        await self._leader()
+        offset = self._next()
+        self._unanswered.add(offset)
+        if not await self._commit(self._id, offset):
+            return None
+        self._unanswered.remove(offset)
+        return offset
+
+    async def _commit(self, topic_id: UUID | None, offset: int) -> bool:
+        coordinator = await self._coordinator()
+        if coordinator is None or topic_id is None:
+            return False
+        partitions = [OffsetCommitRequestPartition(partition_index=0, committed_offset=offset)]
+        topics = [OffsetCommitRequestTopic(topic_id=topic_id, partitions=partitions)]
+        request = OffsetCommitRequest(group_id=_GROUP, topics=topics)
+        answer = await coordinator.request(request, version=10, expect=OffsetCommitResponse)
+        return not answer.topics[0].partitions[0].error_code
+
+    async def _committed(self) -> int | None:
+        await self._leader()
+        coordinator = await self._coordinator()
+        if coordinator is None or self._id is None:
+            return None
+        topics = [OffsetFetchRequestTopics(topic_id=self._id, partition_indexes=[0])]
+        request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=_GROUP, topics=topics)])
+        (group,) = (await coordinator.request(request, version=10, expect=OffsetFetchResponse)).groups
+        if group.error_code or group.topics[0].partitions[0].error_code:
+            return None
+        return group.topics[0].partitions[0].committed_offset
