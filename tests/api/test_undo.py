@@ -23,7 +23,9 @@ class SessionWithApi(Session):
         self.api = api
 
     async def http(self, method, path):
-        return await self.api.get(path)
+        status, answer = await self.api.ask(method, path)
+        assert status < 300, answer
+        return answer
 
     async def offsets(self, group):
         commits = await committed(self, await self.coordinator(group), [group])

@@ -53,6 +53,7 @@ SETTINGS = {
     "sprawl.tier.url": "s3://shared/prefix",
     "sprawl.tier.delete.grace.ms": "3000",
     "sprawl.tier.orphan.grace.ms": "10000",
+    "sprawl.deleted.topic.retention.ms": "0",
     "log.retention.check.interval.ms": "500",
     "remote.log.manager.task.interval.ms": "200",
     "broker.heartbeat.interval.ms": "200",

@@ -216,6 +216,8 @@ def _report(outcomes: list[WorldOutcome], took: float) -> None:
         f"{sum(outcome.transactions for outcome in outcomes)} transactions committed, "
         f"{sum(outcome.schemas for outcome in outcomes)} schemas registered, "
         f"{sum(outcome.delayed for outcome in outcomes)} delayed records delivered, "
+        f"{sum(outcome.undeleted for outcome in outcomes)} topics undeleted and "
+        f"{sum(outcome.not_undeleted for outcome in outcomes)} refused, "
         f"{sum(outcome.compared for outcome in outcomes)} batches compared",
         highlight=False,
     )

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
@@ -148,7 +149,7 @@ class UndoneTopic:
         """Undeletes the topic, and compares its records and the group's offset."""
         records: dict[int, bytes] = {}
         while max(records, default=-1) < max(self._acknowledged, default=-1):
-            records |= await self._retry(lambda: self._read(max(records, default=-1) + 1))
+            records |= await self._retry(partial(self._read, max(records, default=-1) + 1))
         for offset, value in self._acknowledged.items():
             if records.get(offset) != value:
                 raise HistoryError(f"{self._name}: offset {offset} had {value!r}, and has {records.get(offset)!r}")

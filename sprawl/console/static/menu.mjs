@@ -13,6 +13,7 @@ import { Overview } from "./views/overview.mjs";
 import { Schemas, Subject } from "./views/schemas.mjs";
 import { SqlPage } from "./views/sql.mjs";
 import { Topic } from "./views/topic.mjs";
+import { DeletedTopics } from "./views/deleted_topics.mjs";
 import { Topics } from "./views/topics.mjs";
 
 /** `key` opens a view after `g`. `icon` is a path in a square of 20. */
@@ -43,6 +44,7 @@ const VIEWS = {
   alerts: [Alerts],
   topics: [Topics, Topic],
   unhealthy: [Topics],
+  "deleted-topics": [DeletedTopics],
   help: [Help, Help],
   brokers: [Brokers, Broker],
 };
@@ -52,5 +54,5 @@ export function routed(at) {
   if (!at.length) return { menu: "overview", view: Overview, key: "overview" };
   const [list, one] = Object.hasOwn(VIEWS, at[0]) ? VIEWS[at[0]] : [];
   const view = at.length === 1 ? list : one;
-  return view ? { menu: at[0] === "unhealthy" ? "topics" : at[0], view, key: at[0] === "help" ? "help" : at.slice(0, 2).join("/") } : null;
+  return view ? { menu: ["unhealthy", "deleted-topics"].includes(at[0]) ? "topics" : at[0], view, key: at[0] === "help" ? "help" : at.slice(0, 2).join("/") } : null;
 }

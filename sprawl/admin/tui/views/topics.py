@@ -151,7 +151,7 @@ async def _delete(access: ClusterAccess, row: Row, answer: str) -> Plan:
         f"Delete topic {row.key}?",
         [
             f"{lost['partitions']} partitions with {lost['records']:,} records{unknown} are deleted, in every tier.",
-            "This cannot be undone.",
+            "Sprawl can undo this as long as `topic list --deleted` shows the topic.",
         ],
         f"topic delete {row.key} --yes",
         lambda access: delete_topics(access.session, [row.key]),

@@ -253,7 +253,7 @@ export function Topic({ at: [, name, tab = "messages"] }) {
     ${dialog === "replicas" && html`<${Replicas} topic=${topic} close=${close} changed=${live.refresh} />`}
     ${dialog === "delete" &&
     html`<${DeleteDialog} what="topic" name=${name} act=${remove} close=${close}>
-      All ${plural(topic.partitions, "partition")} of <${Name}>${name}<//> and all their records will be deleted. They cannot
-      be restored.
+      All ${plural(topic.partitions, "partition")} of <${Name}>${name}<//> and all their records will be deleted. As long as
+      the topic is listed under Deleted topics, it can be brought back.
     <//>`}`;
 }

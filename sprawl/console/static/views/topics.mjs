@@ -112,6 +112,7 @@ export function Topics({ at: [kind] }) {
   const ordering = useOrder("Topics");
   const { rows, ended, error, need, reload, silent } = usePages(search.trim(), only, ordering[0]);
   return html`<${Heading} title="Topics">
+      <a class="button" href="#/deleted-topics">Deleted topics</a>
       <button class="primary" ...${may.create} onClick=${() => setCreating(true)}>Create a topic</button>
     <//>
     <div class="bar-of-tools">

@@ -1,0 +1,55 @@
+// Lists deleted topics whose records are still kept, and brings them back.
+
+import { ask, at } from "../api.mjs";
+import { Field, FormDialog } from "../dialogs.mjs";
+import { html, useState } from "../html.mjs";
+import { useLive } from "../live.mjs";
+import { Empty, Heading, Loaded, Name, Panel, Under } from "../parts.mjs";
+import { useRights } from "../rights.mjs";
+import { Table } from "../table.mjs";
+import { ago, bytes, duration, plural, time, visible } from "../text.mjs";
+
+function Undelete({ topic, close }) {
+  const [name, setName] = useState(topic.name);
+  const [warnings, setWarnings] = useState(null);
+  const undelete = async () => {
+    const path = at`/v1/deleted-topics/${topic.id}/undelete`;
+    const wanted = { name: name.trim() };
+    if (warnings === null) {
+      const plan = await ask("POST", path, { ...wanted, plan: true });
+      if (plan.warnings.length) return setWarnings(plan.warnings);
+    }
+    await ask("POST", path, wanted);
+    location.hash = at`#/topics/${wanted.name}`;
+  };
+  const verb = warnings ? "Undelete all the same" : "Undelete";
+  return html`<${FormDialog} key=${verb} title=${`Undelete topic ${visible(topic.name)}?`} verb=${verb} act=${undelete} close=${close} ready=${name.trim() !== ""} stays>
+    <p>Its ${plural(topic.partitions, "partition")} come back with their records, settings and the offsets of groups.</p>
+    <${Field} label="Name" note="Choose another one if a new topic has the former name">
+      <input value=${name} onInput=${(event) => setName(event.target.value)} autocomplete="off" spellcheck="false" />
+    <//>
+    ${warnings?.map((warning) => html`<p class="stale" role="status">Mind that ${visible(warning)}.</p>`)}
+  <//>`;
+}
+
+export function DeletedTopics() {
+  const live = useLive("/v1/deleted-topics", 15);
+  const [chosen, setChosen] = useState(null);
+  const may = useRights();
+  const columns = [
+    { title: "Topic", kind: "lead", of: (row) => html`<${Name}>${row.name}<//>${row.problem && html`<${Under}>${visible(row.problem)}<//>`}` },
+    { title: "Deleted", kind: "wide", of: (row) => html`<span title=${time(row.deleted)}>${ago(row.deleted)}</span>` },
+    { title: "On disks", kind: "number", of: (row) => bytes(row.disk_bytes) },
+    { title: "In the tier", kind: "number wide", of: (row) => bytes(row.tier_bytes) },
+    { title: "Time left", kind: "number", of: (row) => duration(row.left_ms / 1000) },
+    { title: "Action", of: (row) => html`<button ...${row.problem ? { disabled: true } : may.create} onClick=${() => setChosen(row)}>Undelete</button>` },
+  ];
+  return html`<${Heading} title="Deleted topics" back=${["#/topics", "Topics"]} />
+    <${Loaded} live=${live} what="deleted topics">
+      ${(rows) =>
+        rows.length
+          ? html`<${Panel}><${Table} columns=${columns} rows=${rows} label="Deleted topics" keyOf=${(row) => row.id} /><//>`
+          : html`<${Empty} title="No deleted topics">A deleted topic is listed here for sprawl.deleted.topic.retention.ms.<//>`}
+    <//>
+    ${chosen && html`<${Undelete} topic=${chosen} close=${() => setChosen(null)} />`}`;
+}

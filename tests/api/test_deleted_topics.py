@@ -1,0 +1,150 @@
+"""A deleted topic comes back whole, or the answer says why not."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from sprawl.operations.groups import share_offsets
+from sprawl.operations.seeking import seek
+from sprawl.operations.topics import NewTopic, create_topic, plan_purge, purge_topics
+from sprawl.quorum.image import ConfigKind
+from tests.api.asked import RESTRICTED, asked
+from tests.api.test_undo import SessionWithApi
+
+DELETED = "/v1/deleted-topics"
+
+
+async def undelete(api, topic, **body):
+    return await api.ask("POST", f"{DELETED}/{topic}/undelete", body)
+
+
+async def next_offsets(api, topic):
+    return [row["next_offset"] for row in await api.get(f"/v1/topics/{topic}/partitions")]
+
+
+def kept_directories(tmp_path):
+    return list((tmp_path / "data").glob("*-kept-delete"))
+
+
+async def until(holds):
+    async with asyncio.timeout(60):
+        while not await holds():
+            await asyncio.sleep(0.05)
+
+
+@pytest.mark.parametrize("name", ["orders", "x" * 249])
+async def test_topic_comes_back_after_a_restart_with_records_settings_and_offsets(tmp_path: Path, name) -> None:
+    async with asked(tmp_path) as api:
+        session = SessionWithApi(api)
+        await create_topic(session, NewTopic(name, 2, settings={"retention.ms": "-1"}))
+        await api.world.produce(name, 7)
+        await api.world.produce(name, 2, partition=1)
+        await api.world.coordinated("billing")
+        await api.world.commit("billing", name, 3)
+        await api.world.delete(name)
+        assert (await api.ask("GET", f"/v1/topics/{name}"))[0] == 404
+        assert await session.offsets("billing") == {}
+    async with asked(tmp_path) as api:
+        session = SessionWithApi(api)
+        (row,) = await api.get(DELETED)
+        assert (row["name"], row["partitions"], row["problem"]) == (name, 2, "")
+        assert row["disk_bytes"] > 0
+        assert 0 < row["left_ms"] <= 86_400_000
+        assert (await undelete(api, name, plan=True))[0] == 200
+        assert (await api.ask("GET", f"/v1/topics/{name}"))[0] == 404
+        status, topic = await undelete(api, name)
+        assert (status, topic["id"], topic["warnings"]) == (200, row["id"], [])
+        assert await next_offsets(api, name) == [7, 2]
+        assert api.world.built[0].image().config(ConfigKind.TOPIC, name) == {"retention.ms": "-1"}
+        assert await session.patiently(lambda: session.offsets("billing")) == {(name, 0): 3}
+        assert await api.get(DELETED) == []
+        await api.world.produce(name, 1)
+        assert await next_offsets(api, name) == [8, 2]
+
+
+async def test_topic_comes_back_beside_a_new_one_of_its_name(tmp_path: Path) -> None:
+    async with asked(tmp_path, share_coordinator_state_topic_num_partitions="1") as api:
+        session = SessionWithApi(api)
+        await api.world.coordinated("billing")
+        await api.world.create("orders")
+        await api.world.produce("orders", 7)
+        await api.world.commit("billing", "orders", 5)
+        start = [{"topic": "orders", "partition": 0, "target": 4}]
+        await session.patiently(lambda: seek(session, "mails", start, share=True))
+        await api.world.delete("orders")
+        await api.world.create("orders")
+        await api.world.produce("orders", 2)
+        assert await session.offsets("billing") == {}
+        await api.world.commit("billing", "orders", 1)
+        assert (await undelete(api, "orders"))[0] == 409
+        assert (await undelete(api, "orders", name="__transaction_state"))[0] == 400
+        assert (await undelete(api, "orders", name="../up"))[0] == 400
+        assert (await undelete(api, "orders", name="orders-old"))[0] == 200
+        assert (await next_offsets(api, "orders"), await next_offsets(api, "orders-old")) == ([2], [7])
+        assert await session.offsets("billing") == {("orders", 0): 1, ("orders-old", 0): 5}
+        starts = (await share_offsets(session, await session.coordinator("mails"), ["mails"]))["mails"]
+        assert {part: start.start_offset for part, start in starts.items()} == {("orders-old", 0): 4}
+
+
+async def test_purge_of_a_live_topic_spares_earlier_ones_of_its_name(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        session = SessionWithApi(api)
+        for count in (1, 2, 3):
+            await api.world.create("orders")
+            await api.world.produce("orders", count)
+            if count < 3:
+                await api.world.delete("orders")
+        await purge_topics(session, await plan_purge(session, ["orders"]))
+        _, first = await api.get(DELETED)
+        status, problem = await undelete(api, "orders")
+        assert (status, "by its id" in problem["detail"]) == (400, True)
+        assert (await undelete(api, first["id"], name="first"))[0] == 200
+        assert await next_offsets(api, "first") == [1]
+        await purge_topics(session, await plan_purge(session, ["orders"]))
+        assert (await undelete(api, "orders"))[0] == 404
+        await until(lambda: asyncio.to_thread(lambda: not kept_directories(tmp_path)))
+
+
+async def test_topic_is_given_up_when_its_time_is_over(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        await api.world.create("orders")
+        await api.world.delete("orders")
+        assert kept_directories(tmp_path)
+        controller = api.world.built[0].metadata.controller
+        await controller.set_config(ConfigKind.BROKER, "", "sprawl.deleted.topic.retention.ms", "0")
+        await until(lambda: asyncio.to_thread(lambda: not kept_directories(tmp_path)))
+        await api.world.create("other")
+        await api.world.delete("other")
+        assert await api.get(DELETED) == []
+
+
+async def test_delay_topic_is_refused_by_name(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        await api.world.create("orders")
+        await create_topic(SessionWithApi(api), NewTopic("later", settings={"sprawl.deliver.to": "orders"}))
+        await api.world.delete("later")
+        status, problem = await undelete(api, "later")
+        assert (status, problem["detail"]) == (422, "Topic 'later' cannot be undeleted: delay topics are not kept.")
+        assert not kept_directories(tmp_path)
+
+
+async def test_undeleting_takes_rights_on_both_names(tmp_path: Path) -> None:
+    async with asked(tmp_path, sprawl_masked_fields="orders:value.card", **RESTRICTED) as api:
+        await api.world.create("orders")
+        await api.world.delete("orders")
+        rule = {"resource_type": "cluster", "resource": "kafka-cluster", "pattern": "literal", "host": "*"}
+        rule |= {"permission": "allow", "principal": "User:ANONYMOUS", "operation": "alter"}
+        assert (await api.ask("POST", "/v1/acls", rule))[0] == 201
+        await api.allow("User:other", "orders", "read")
+        await api.allow("User:other", "copy", "create")
+        assert await api.get(DELETED) == []
+        assert (await undelete(api, "orders", name="copy"))[0] == 404
+        for name, right in (("orders", "describe"), ("orders", "read"), ("copy", "create")):
+            await api.allow("User:ANONYMOUS", name, right)
+            assert (await undelete(api, "orders", name="copy"))[0] == 403
+        assert (await api.ask("DELETE", f"{DELETED}/orders"))[0] == 403
+        await api.allow("User:ANONYMOUS", "orders", "alter")
+        assert (await undelete(api, "orders", name="copy"))[0] == 200
