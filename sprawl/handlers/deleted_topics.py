@@ -281,7 +281,8 @@ def _warnings(deleted: DeletedTopic, name: str, holdings: Holdings) -> list[str]
     ]
     if with_transactions:
         warnings.append(
-            f"a transaction was open in partition {', '.join(with_transactions)} at the deletion, and read_committed "
-            f"consumers stop at it: `sprawl-admin txn hanging {name} --idle 0` finds it for `txn abort --hanging`"
+            f"a transaction was open in partition {', '.join(with_transactions)} at the deletion, and its outcome is "
+            "not known. read_committed consumers stop at it, and its producer's next commit would include it. Before "
+            f"that producer runs again, use `sprawl-admin txn hanging {name} --idle 0` and `txn abort --hanging`"
         )
     return warnings

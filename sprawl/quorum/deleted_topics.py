@@ -25,6 +25,8 @@ from sprawl.quorum.image import NO_SETTINGS, ConfigKind, MetadataImage, TopicIma
 from sprawl.quorum.records import ConfigRecord, MetadataRecord
 
 _KIND: Final = ConfigKind.BROKER_LOGGER
+_RESOURCE: Final = "deleted topic "
+"""Begins the names of resources. Links store facts under their own names, which have no spaces."""
 _NAME: Final = "name"
 _DELETED_MS: Final = "deleted.ms"
 _PARTITION_COUNT: Final = "partition.count"
@@ -95,18 +97,21 @@ def all_notes(image: MetadataImage) -> object:
 
 def deleted_topics(image: MetadataImage) -> Iterator[DeletedTopic]:
     """Yields the topics in the order of their deletion."""
-    return (DeletedTopic(UUID(key), note) for key, note in image.configs.get(_KIND, {}).items())
+    for resource, note in image.configs.get(_KIND, {}).items():
+        if resource.startswith(_RESOURCE):
+            yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE)), note)
 
 
 def ended_notes(before: MetadataImage, after: MetadataImage) -> Iterator[DeletedTopic]:
     """Yields the topics that were purged or undeleted between two images."""
     if all_notes(before) is not all_notes(after):
-        for key in sorted(before.configs.get(_KIND, {}).keys() - after.configs.get(_KIND, {}).keys()):
-            yield DeletedTopic(UUID(key), before.config(_KIND, key))
+        for resource in sorted(before.configs.get(_KIND, {}).keys() - after.configs.get(_KIND, {}).keys()):
+            if resource.startswith(_RESOURCE):
+                yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE)), before.config(_KIND, resource))
 
 
 def find_deleted(image: MetadataImage, topic_id: UUID) -> DeletedTopic | None:
-    note = image.config(_KIND, topic_id.hex)
+    note = image.config(_KIND, _RESOURCE + topic_id.hex)
     return DeletedTopic(topic_id, note) if note else None
 
 
@@ -176,4 +181,4 @@ def give_up_all(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
 
 
 def _record(topic_id: UUID, key: str, value: str | None) -> ConfigRecord:
-    return ConfigRecord(resource_type=_KIND, resource_name=topic_id.hex, name=key, value=value)
+    return ConfigRecord(resource_type=_KIND, resource_name=_RESOURCE + topic_id.hex, name=key, value=value)

@@ -43,7 +43,7 @@ class ConfigKind(IntEnum):
     TOPIC = 2
     BROKER = 4
     BROKER_LOGGER = 8
-    """Levels of loggers are not stored. The metadata has the notes of deleted topics here (`deleted_topics.py`)."""
+    """Levels of loggers are not stored. The metadata has notes of deleted topics and facts of links here."""
     CLIENT_METRICS = 16
     GROUP = 32
     LINK = 64

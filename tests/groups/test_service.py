@@ -36,6 +36,9 @@ class FakeImage:
         self.topics = {each.name: each for each in topics}
         self.topics_by_id = {each.id: each for each in topics}
         self.brokers = {ME: object()}
+        self.configs = {}
+
+    config = MetadataImage.config
 
     def changed_topics(self, before: FakeImage) -> set[str]:
         return {name for name in self.topics | before.topics if self.topics.get(name) is not before.topics.get(name)}
