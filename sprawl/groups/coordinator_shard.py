@@ -241,6 +241,7 @@ class GroupCoordinatorShard:
 
         def build() -> list[KeyValue]:
             self._check_commit(group_id, committer, offsets, missing, transactional=False)
+            records.extend(self._shard.displaced_by(group_id, offsets, self._image()))
             if committer.seeks:
                 records.extend(self._shard.before_seek(group_id, offsets))
             # A deletion also drops a pending offset. Without it, an open transaction would later undo this commit.

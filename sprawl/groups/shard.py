@@ -34,7 +34,7 @@ from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.share.records import ShareEpochRecord, ShareGroupRecord
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams.records import StreamsEpochRecord, StreamsGroupRecord
-from sprawl.quorum.deleted_topics import find_kept
+from sprawl.quorum.deleted_topics import find_kept, is_live_or_kept
 from sprawl.quorum.image import MetadataImage
 from sprawl.routing.keyed_log import KeyValue
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
@@ -396,6 +396,17 @@ class Shard:
                     place = SavedPlace(SaveReason.TOPIC_DELETED, topic_id, tombstone.partition)
                     records.append(SavedOffsetRecord(group_id, place, committed))
         return records
+
+    def displaced_by(
+        self, group_id: str, offsets: Mapping[TopicNamePartition, CommittedOffset], image: MetadataImage
+    ) -> Iterator[GroupsRecord]:
+        """Yields records that save offsets of a former topic, before a commit for its successor replaces them."""
+        present = self.offsets(group_id)
+        for at, new in offsets.items():
+            former = present.get(at.topic, at.partition)
+            if former is not None and former.topic_id != new.topic_id and is_live_or_kept(image, former.topic_id):
+                place = SavedPlace(SaveReason.TOPIC_DELETED, former.topic_id, at.partition)
+                yield SavedOffsetRecord(group_id, place, former)
 
     def moves_of(self, group_id: str, image: MetadataImage, now: Instant, most: int) -> list[GroupsRecord]:
         """Returns records that bring about `most` offsets in line with deleted, undeleted and purged topics.

@@ -148,3 +148,22 @@ async def test_undeleting_takes_rights_on_both_names(tmp_path: Path) -> None:
         assert (await api.ask("DELETE", f"{DELETED}/orders"))[0] == 403
         await api.allow("User:ANONYMOUS", "orders", "alter")
         assert (await undelete(api, "orders", name="copy"))[0] == 200
+
+
+async def test_offsets_survive_a_coordinator_that_missed_the_deletion(tmp_path: Path, monkeypatch) -> None:
+    async def miss(*_) -> None:
+        pass
+
+    async with asked(tmp_path) as api:
+        session = SessionWithApi(api)
+        monkeypatch.setattr(api.world.built[0].groups.service.coordinator, "forget_topics", miss)
+        await api.world.coordinated("billing")
+        await api.world.create("orders")
+        await api.world.commit("billing", "orders", 5)
+        await api.world.commit("audit", "orders", 6)
+        await api.world.delete("orders")
+        await api.world.create("orders")
+        await api.world.commit("billing", "orders", 1)
+        assert (await undelete(api, "orders", name="old"))[0] == 200
+        assert await session.offsets("billing") == {("orders", 0): 1, ("old", 0): 5}
+        assert await session.offsets("audit") == {("old", 0): 6}

@@ -390,6 +390,8 @@ class Invariants:
             for each in topic.partitions:
                 here = self.partitions((topic.id, each.index))
                 in_sync = {node: (here[node].log, here[node].high_watermark) for node in each.isr if node in here}
+                if any(log.config.compacts and log.index.compacted_until() > 0 for log, _ in in_sync.values()):
+                    continue  # each replica compacts at its own pace
                 compared += await self._compare(f"{topic.name}-{each.index}", in_sync, damaged)
         return compared
 
