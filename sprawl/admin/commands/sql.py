@@ -1,4 +1,4 @@
-"""`sprawl-admin sql QUERY`: asks topics with SQL."""
+"""`sprawl-admin sql QUERY`: queries topics with SQL."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def sql(
     ] = None,
     output: OutputOption = None,
 ) -> None:
-    """Ask topics with a query in SQL. Topics are its tables, and the fields of their values are the columns.
+    """Query topics with SQL. Topics are its tables, and the fields of their values are the columns.
 
     `kafka.timestamp`, `kafka.offset`, `kafka.partition`, `kafka.key` and `kafka.headers` have the rest of a record.
     `latest(TOPIC)` has the newest record of each key. Exit code 8: partitions are missing in the answer.
