@@ -35,6 +35,8 @@ class TableDeletions:
         self._delete = delete
         self._known: dict[UUID, str] = {}
         """Topics by id."""
+        self._wanted: Collection[UUID] = ()
+        """Live topics with a table. A deleted one may be among them again, after an undeletion."""
         self._cluster = ""
         self._offset = -1
         """Offset of the metadata that had all these topics. Older metadata may lack some that exist."""
@@ -59,6 +61,7 @@ class TableDeletions:
         elif image.offset < self._offset:
             return
         self._cluster = image.cluster_id
+        self._wanted = frozenset(tables)
         gone = {number: topic for number, topic in self._known.items() if number not in image.topics_by_id}
         for number, topic in gone.items():
             if number not in self._running:
@@ -73,6 +76,9 @@ class TableDeletions:
     async def _run(self, number: UUID, topic: str, pause: float) -> None:
         while True:
             await sleep(pause)
+            if number in self._wanted:
+                del self._running[number]
+                return
             try:
                 await self._delete(topic, number)
                 break

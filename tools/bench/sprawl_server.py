@@ -28,7 +28,8 @@ class SprawlServer(Server):
         command += ["--listeners", f"PLAINTEXT://{self.bootstrap}", "--http", f"127.0.0.1:{self.http_port}"]
         if self._nodes > 1:
             command += ["--nodes", str(self._nodes)]
-        for name, value in self.settings.items():
+        # Deleted topics of earlier runs would fill the disk, and be synced during the next run.
+        for name, value in {"sprawl.deleted.topic.retention.ms": "0", **self.settings}.items():
             command += ["--set", f"{name}={value}"]
         return command
 

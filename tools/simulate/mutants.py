@@ -668,6 +668,14 @@ MUTANTS: Final = (
         kinds=(FaultKind.KILL, FaultKind.ELECT, FaultKind.RESTORE),
         world=_DISKLESS,
     ),
+    Mutant(
+        "undeleted-replica-begins-empty",
+        "sprawl.storage.manager:LogManager.open",
+        "if partition in self._kept.get(topic_id, ()):",
+        "if False:",
+        kinds=(FaultKind.KILL,),
+        world={**_TRANSACTIONS, "transactional": 0, "undone": 1, "diskless": False},
+    ),
 )
 
 
