@@ -23,6 +23,7 @@ from unittest.mock import patch
 import typer
 
 from sprawl.objects.store import ObjectStore
+from sprawl.quorum import metadata_log
 from sprawl.quorum.settings import JOURNALS
 from sprawl.runtime import Runtime
 from sprawl.tables import lake_table, table_metadata
@@ -123,6 +124,7 @@ def _small_limits() -> Iterator[None]:
         LowLimits(last_epoch=32_766, snapshot_bytes=1000).applied(),
         patch.multiple(condensing, LEAST_RECORDS=20, _FOR_EACH=0),
         patch.multiple(table_metadata, _FEWEST_SNAPSHOTS=5),
+        patch.object(metadata_log, "_ACKNOWLEDGED_MOST_BYTES", 1000),
         patch.object(lake_table, "_KEPT_VERSIONS", 3),
     ):
         yield
