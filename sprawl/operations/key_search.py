@@ -43,6 +43,7 @@ _WAIT_MS: Final = 500
 _EMPTY_ANSWERS: Final = 60
 """Fetches in a row that may bring nothing while a leader gets the records from the cloud tier."""
 _PARTITIONS_AT_ONCE: Final = 4
+_KEY_VERSIONS: Final = 100
 _FNV_OFFSET: Final = 0x811C9DC5
 _FNV_PRIME: Final = 0x01000193
 
@@ -57,12 +58,17 @@ def usual_partitions(key: bytes, count: int) -> list[int]:
 
 
 async def key_forms(schemas: RecordSchemas | None, topic: str, key: bytes) -> list[bytes]:
-    """Returns the key itself, and as the newest schema of the topic's keys encodes it, if there is one that fits."""
+    """Returns the key itself, and its encoding by each version of the topic's key schema that it fits.
+
+    An encoded key contains its schema's id, so each version gives other bytes.
+    """
+    forms = [key]
     if schemas is not None:
-        with suppress(SchemaError):
-            line = await schemas.encode(topic, RecordLine(key, None), {RecordPart.KEY: SchemaName(f"{topic}-key")})
-            return [key, line.key or key]
-    return [key]
+        for schema_id in await schemas.version_ids(f"{topic}-key", _KEY_VERSIONS):
+            with suppress(SchemaError):
+                line = await schemas.encode(topic, RecordLine(key, None), {RecordPart.KEY: SchemaName(schema_id)})
+                forms.append(line.key or key)
+    return forms
 
 
 @dataclass(slots=True)

@@ -12,7 +12,7 @@ from sprawl.operations.dead_letters import schema_topic
 from sprawl.operations.record_lines import Content, LineError, RecordLine
 from sprawl.runtime import Runtime
 from sprawl.schemas.compiled import CompiledSchemas, Decoded, SchemaCodec, SchemaDecoder, SchemaEncoder
-from sprawl.schemas.errors import NotFramed, RegistryError, SchemaError
+from sprawl.schemas.errors import NotFramed, RegistryError, SchemaError, UnknownSchema
 from sprawl.schemas.exact_json import bytes_to_json, exact_number
 from sprawl.schemas.framing import RecordPart, SchemaId, SchemaName
 from sprawl.schemas.registry import RegistryAddress, Schema, SchemaRegistry
@@ -49,6 +49,17 @@ class RecordSchemas:
             registered = await self._registry.by_subject(subject)
             return registered, await self._schemas.references(registered)
         return None
+
+    async def version_ids(self, subject: str, limit: int) -> list[int]:
+        """Returns the schema ids of a subject's last `limit` versions, as far as the registry tells them."""
+        versions = []
+        with suppress(SchemaError):
+            newest = await self._registry.by_subject(subject)
+            versions.append(newest)
+            for version in range((newest.version or 1) - 1, 0, -1)[: limit - 1]:
+                with suppress(UnknownSchema):  # the version was deleted
+                    versions.append(await self._registry.by_subject(subject, version))
+        return [schema.id for schema in versions if schema.id is not None]
 
     async def fields(self, topic: str, name: SchemaName | None) -> Sequence[SchemaField]:
         """Returns the fields of a value by the named schema. Without a name, the topic's newest JSON Schema counts.

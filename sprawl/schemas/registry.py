@@ -57,6 +57,8 @@ class Schema:
     references: tuple[Reference, ...]
     id: int | None
     """None: the registry was asked by id, and does not repeat it."""
+    version: int | None = None
+    """None: the registry was not asked by subject."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -220,7 +222,9 @@ def _schema(found: Mapping[str, Any]) -> Schema:
     """Raises `KeyError`, `TypeError`, `ValueError` for what is no schema."""
     references = references_of(found.get("references"))
     number = found.get("id")
-    return Schema(found.get("schemaType") or "AVRO", str(found["schema"]), references, number and int(number))
+    version = found.get("version")
+    kind = found.get("schemaType") or "AVRO"
+    return Schema(kind, str(found["schema"]), references, number and int(number), version and int(version))
 
 
 def _reason(problem: Exception) -> str:

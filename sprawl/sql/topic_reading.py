@@ -16,6 +16,7 @@ from sprawl.config.topics import TopicConfig
 from sprawl.operations.key_search import usual_partitions
 from sprawl.runtime import Clock
 from sprawl.schemas.compiled import CompiledSchemas
+from sprawl.schemas.errors import RegistryError
 from sprawl.sql.conversation import Conversation
 from sprawl.sql.messages import (
     AddFile,
@@ -46,6 +47,8 @@ if TYPE_CHECKING:
     from sprawl.tables.topic_table import TopicTable
 
 _FILE: Final = "file://"
+_ENCODED_KEY: Final = "00"
+"""First byte of a key with a schema id, in hex."""
 _SAMPLE: Final = 100
 """Records that tell how many others have a place in the memory."""
 _FIRST_RECORDS: Final = 100_000
@@ -117,6 +120,7 @@ class TopicReading:
         report.rows = replace(rows, invalid=rows.invalid + self._invalid_in_table)
         report.table_rows = None if report.table_rows is None else report.table_rows - rows.left_out
         report.is_by_key = bool(wanted.keys)
+        report.has_key_schema = await self._misses_encoded_keys(wanted.keys)
         report.left_out += records.left + rows.left_out
         report.since_ms = records.since_ms if records.left else wanted.since_ms
         report.missing_partitions = sorted(records.missing)
@@ -142,6 +146,15 @@ class TopicReading:
         while records.left and self._next_count(count) and self._clock.monotonic() < deadline:
             await records.older_of(partitions, count, self._take)
             count = min(2 * count, 5 * _FIRST_RECORDS)
+
+    async def _misses_encoded_keys(self, keys: Sequence[str]) -> bool:
+        if self._report.records or all(key.startswith(_ENCODED_KEY) for key in keys):
+            return False
+        try:
+            await self._sources.schemas.newest(f"{self._topic}-key", at_present=True)
+        except RegistryError:  # no key schema is known
+            return False
+        return True
 
     async def _open(self, config: TopicConfig, wanted: WantedRecords) -> Mapping[int, int]:
         """Returns the offsets at which the files of the topic's table end."""

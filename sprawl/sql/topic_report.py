@@ -21,6 +21,8 @@ class QueriedTopic:
     """Number of records that were read directly."""
     is_by_key: bool = False
     """Only the records with the keys of the query were read."""
+    has_key_schema: bool = False
+    """The query compares keys with text, although a schema encodes the topic's keys."""
     left_out: int = 0
     """Number of older ones that were not read. Offsets without a record count, too."""
     since_ms: int | None = None
@@ -68,6 +70,8 @@ class QueriedTopic:
             yield f"partitions {partitions} are missing, because their leaders do not answer"
         if self.left_out:
             yield f"{_counted(self.left_out, 'older one')} {'was' if self.left_out == 1 else 'were'} left out"
+        if self.has_key_schema:
+            yield "keys with a schema are encoded bytes, which equal no text: `topic get` finds them"
         if self.unread_table:
             yield f"rows that only its table has are left out, because {self.unread_table}"
         if self.rows.invalid:

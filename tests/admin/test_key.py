@@ -71,6 +71,30 @@ def test_a_key_with_a_schema_is_typed_as_json(cluster: Cluster) -> None:
     assert ask(cluster, "get", "users", '{"id":7}').stdout == "Ada\n"
 
 
+def test_a_key_is_found_in_each_version_of_its_schema(cluster: Cluster) -> None:
+    cluster.create_topic("shops", partitions=3)
+    fields = [{"name": "id", "type": "long"}, {"name": "region", "type": "string", "default": ""}]
+    with SchemaRegistryClient({"url": cluster.schema_registry_url}) as registry:
+        for count, value in ((1, "old"), (2, "new")):
+            schema = {"type": "record", "name": "Key", "fields": fields[:count]}
+            registry.register_schema("shops-key", Schema(json.dumps(schema)))
+            ask(cluster, "produce", "shops", "--key", '{"id": 7}', "--key-schema", "topic", "--value", value)
+    assert ask(cluster, "get", "shops", '{"id": 7}', "--history", "--format", "value").stdout == "new\nold\n"
+    assert ask(cluster, "get", "shops", '{"id": 7, "region": "north"}').exit_code == NOT_FOUND
+
+
+def test_a_missing_key_names_its_other_forms(cluster: Cluster) -> None:
+    cluster.create_topic("counts")
+    producer = Producer({"bootstrap.servers": cluster.bootstrap_servers})
+    producer.produce("counts", b"v", key=(42).to_bytes(4))
+    producer.flush()
+    producer.close()
+    assert "AAAAKg== (int) or AAAAAAAAACo= (long)" in ask(cluster, "get", "counts", "42").stderr
+    assert ask(cluster, "get", "counts", "--base64", "AAAAKg==").stdout == "v\n"
+    assert "with AAAAAIAAAAA= (long)" in ask(cluster, "get", "counts", str(2**31)).stderr
+    assert "same spaces" in ask(cluster, "get", "counts", '{"id":1}').stderr
+
+
 def test_a_key_without_one_of_its_partitions_ends_with_8() -> None:
     with Cluster(3, in_memory=True) as three:
         three.create_topic("orders", partitions=3, replication_factor=1)

@@ -7,6 +7,8 @@ from typing import Any
 
 import pytest
 
+from sprawl.schemas.compiled import CompiledSchemas
+from sprawl.schemas.errors import UnknownSchema
 from tests.api.asked import RESTRICTED, Asked, asked
 
 
@@ -100,6 +102,20 @@ async def test_a_key_is_found_beyond_the_limit_of_records(tmp_path: Path) -> Non
         query = "SELECT n FROM customers WHERE kafka.key = 'Björn'"
         _, answer = await api.ask("POST", "/v1/sql", {"query": query, "records": 200})
         assert (answer["rows"], answer["notes"]) == ([[1]], ["customers: all 1 record with the key."])
+
+
+async def test_text_compared_with_encoded_keys_gets_a_warning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def newest(_, subject, at_present=False):
+        if subject != "encoded-key":
+            raise UnknownSchema(subject)
+        return 1
+
+    monkeypatch.setattr(CompiledSchemas, "newest", newest)
+    async with asked(tmp_path) as api:
+        for topic in ("plain", "encoded"):
+            await api.world.create(topic)
+            _, answer = await api.ask("POST", "/v1/sql", {"query": f"FROM {topic} WHERE kafka.key = 'c77'"})
+            assert ("keys with a schema" in answer["notes"][0]) == (topic == "encoded")
 
 
 async def test_dead_letters_in_a_table_hide_what_their_origin_hides(tmp_path: Path) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from base64 import b64encode
 from typing import Annotated, Final
 
 import typer
@@ -71,7 +73,22 @@ def topic_get(
     if result.unavailable:
         raise typer.Exit(PARTIAL)
     if not result.records:
-        fail(f"{topic} has no record with the key {visible(key)}.", NOT_FOUND)
+        fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else _hint(key)}", NOT_FOUND)
     if not lines:
         deleted = utc(result.records[0][1].timestamp)
         fail(f"the key {visible(key)} was deleted at {deleted}; --history shows its older records.", NOT_FOUND)
+
+
+def _hint(key: str) -> str:
+    """Names other bytes that a producer may have written for the key."""
+    if re.fullmatch(r"-?[0-9]{1,18}", key):
+        number = int(key)
+        forms = [
+            f"{b64encode(number.to_bytes(size, signed=True)).decode()} ({name})"
+            for name, size in (("int", 4), ("long", 8))
+            if -(256**size) <= 2 * number < 256**size
+        ]
+        return f" If keys are binary numbers, use --base64 with {' or '.join(forms)}."
+    if key.startswith(("{", "[")):
+        return " JSON without a schema must have the same spaces and order as the record's key."
+    return ""
