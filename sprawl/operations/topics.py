@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
-from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
+from sprawl.operations.configs import setting_of
+from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.listings import list_topics
 from sprawl.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
 from sprawl_protocol.errors import ErrorCode
@@ -20,6 +21,7 @@ from sprawl_protocol.messages import (
     CreatePartitionsTopic,
     CreateTopicsRequest,
     CreateTopicsResponse,
+    DeletableTopicResult,
     DeleteRecordsPartition,
     DeleteRecordsRequest,
     DeleteRecordsResponse,
@@ -30,6 +32,7 @@ from sprawl_protocol.messages import (
 )
 
 DELETED_TOPICS: Final = "/v1/deleted-topics"
+_PROTECTION: Final = "sprawl.delete.protection"
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +70,7 @@ async def create_topic(cluster: ClusterQueries, topic: NewTopic, *, only_check: 
 async def plan_delete(cluster: ClusterQueries, names: Sequence[str]) -> list[dict[str, Any]]:
     """Returns the records that a deletion would lose. Those of partitions without a leader are not known."""
     leaders = await leaders_of(cluster, names)
+    await _check_unprotected(cluster, names)
     led = sorted(part for part, leader in leaders.items() if leader >= 0)
     starts, ends = await offsets_at(cluster, led, EARLIEST), await offsets_at(cluster, led, LATEST)
     rows: list[dict[str, Any]] = [
@@ -85,8 +89,32 @@ async def plan_delete(cluster: ClusterQueries, names: Sequence[str]) -> list[dic
 
 async def delete_topics(cluster: ClusterQueries, names: Sequence[str]) -> None:
     """Deletes all topics that can be deleted. Raises `ClusterRefusedError` naming the others."""
-    answer = await _delete(cluster, names)
-    must_all_succeed((response.name or "?", response) for response in answer.responses)
+    _must_all_be_deleted((await _delete(cluster, names)).responses)
+
+
+def _must_all_be_deleted(responses: Sequence[DeletableTopicResult]) -> None:
+    """Raises `ClusterRefusedError`, which also names the topics that are gone."""
+    try:
+        must_all_succeed((response.name or "?", response) for response in responses)
+    except ClusterRefusedError as refusal:
+        if deleted := [response.name or "?" for response in responses if not response.error_code]:
+            message = f"deleted {', '.join(deleted)}, but not {refusal}"
+            raise ClusterRefusedError(message, refusal.exit_code, kinds=refusal.kinds) from None
+        raise
+
+
+async def _check_unprotected(cluster: ClusterQueries, names: Sequence[str]) -> None:
+    """Refuses a plan that the broker would refuse to carry out. Raises `ClusterRefusedError`."""
+    for name in names:
+        try:
+            protection = await setting_of(cluster, "topic", name, _PROTECTION)
+        except ClusterRefusedError as refusal:
+            if refusal.exit_code != DENIED:
+                raise
+            continue  # a user may have the right to delete a topic, but not to read its settings
+        if protection is not None and protection.strip().lower() == "true":
+            reason = f"the topic is protected from deletion: set {_PROTECTION}=false first"
+            raise ClusterRefusedError.of(name, ErrorCode.POLICY_VIOLATION, reason)
 
 
 async def plan_purge(cluster: HttpQueries, names: Sequence[str]) -> list[dict[str, Any]]:
@@ -99,6 +127,7 @@ async def plan_purge(cluster: HttpQueries, names: Sequence[str]) -> list[dict[st
     rows = []
     for name in dict.fromkeys(names):
         if name in live:
+            await _check_unprotected(cluster, [name])
             rows.append({"name": name, "id": None, "partitions": live[name]["partitions"], "state": "live"})
         elif matches := [row for row in deleted if name in (row["name"], row["id"])]:
             rows += [{key: row[key] for key in ("name", "id", "partitions")} | {"state": "deleted"} for row in matches]
@@ -115,7 +144,7 @@ async def purge_topics(cluster: HttpQueries, plan: Sequence[Mapping[str, Any]]) 
     for row in await cluster.http("GET", DELETED_TOPICS):
         if row["id"] in ids:
             await cluster.http("DELETE", f"{DELETED_TOPICS}/{row['id']}")
-    must_all_succeed((response.name or "?", response) for response in responses)
+    _must_all_be_deleted(responses)
 
 
 async def _delete(cluster: ClusterQueries, names: Sequence[str]) -> DeleteTopicsResponse:
@@ -149,6 +178,8 @@ async def trim(
     leaders = {part: leader for part, leader in known.items() if partition in (None, part[1])}
     if not leaders:
         raise ClusterRefusedError(f"{topic} has no partition {partition}", NOT_FOUND)
+    if not execute:
+        await _check_unprotected(cluster, [topic])
     led = [part for part, leader in leaders.items() if leader >= 0 or len(leaders) == 1]
     starts, ends = await offsets_at(cluster, led, EARLIEST), await offsets_at(cluster, led, LATEST)
     rows: list[dict[str, Any]] = []

@@ -140,7 +140,7 @@ async def test_deleting_topics_names_each_topic_that_failed() -> None:
         DeletableTopicResult(name="a"),
         DeletableTopicResult(name="b", error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, error_message=None),
     ]
-    with pytest.raises(ClusterRefusedError, match="^b: UNKNOWN_TOPIC_OR_PARTITION$"):
+    with pytest.raises(ClusterRefusedError, match="^deleted a, but not b: UNKNOWN_TOPIC_OR_PARTITION$"):
         await delete_topics(Session(DeleteTopicsResponse(responses=results)), ["a", "b"])  # type: ignore[arg-type]
 
 

@@ -16,6 +16,9 @@ from sprawl.operations.offsets import EARLIEST, offsets_at
 from sprawl.operations.topics import plan_delete, trim
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
+    DescribeConfigsRequest,
+    DescribeConfigsResponse,
+    DescribeConfigsResult,
     DescribedGroup,
     DescribeGroupsRequest,
     DescribeGroupsResponse,
@@ -53,6 +56,8 @@ class HalfLed:
             case MetadataRequest():
                 assert message.topics is not None
                 return MetadataResponse(topics=[topic(each.name or "") for each in message.topics])
+            case DescribeConfigsRequest():
+                return DescribeConfigsResponse(results=[DescribeConfigsResult()])
             case DescribeGroupsRequest():
                 return DescribeGroupsResponse(groups=[DescribedGroup(group_id="billing", group_state="Empty")])
             case OffsetFetchRequest():

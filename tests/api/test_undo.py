@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from sprawl.admin.session import Session, Target
-from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError
+from sprawl.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError
 from sprawl.operations.groups import committed, delete_groups
 from sprawl.operations.offsets import LATEST
 from sprawl.operations.seeking import Aim, plan_seek, seek, undo_seek
-from sprawl.operations.topics import NewTopic, create_topic, delete_topics, trim
+from sprawl.operations.topics import NewTopic, create_topic, delete_topics, plan_delete, plan_purge, trim
 from sprawl.quorum.image import ConfigKind
 from sprawl_protocol.errors import ErrorCode
 from tests.api.asked import Asked, asked
@@ -46,6 +46,28 @@ async def test_protected_topic_keeps_its_records(tmp_path: Path) -> None:
         controller = api.world.built[0].metadata.controller
         await controller.set_config(ConfigKind.TOPIC, "orders", "sprawl.delete.protection", "false")
         await delete_topics(session, ["orders"])
+
+
+async def test_plans_refuse_a_protected_topic(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        session = SessionWithApi(api)
+        await create_topic(session, NewTopic("orders", settings={"sprawl.delete.protection": "TRUE"}))
+        await api.world.produce("orders", 7)
+        for plan in (plan_delete, plan_purge):
+            with pytest.raises(ClusterRefusedError, match="protected from deletion"):
+                await plan(session, ["orders"])
+        with pytest.raises(ClusterRefusedError, match="protected from deletion"):
+            await trim(session, "orders", None, None, execute=False)
+
+
+async def test_partial_deletion_names_the_deleted_topics(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        session = SessionWithApi(api)
+        await create_topic(session, NewTopic("orders", settings={"sprawl.delete.protection": "true"}))
+        await create_topic(session, NewTopic("clicks"))
+        with pytest.raises(ClusterRefusedError, match="deleted clicks, but not orders: POLICY_VIOLATION") as refusal:
+            await delete_topics(session, ["clicks", "orders"])
+        assert refusal.value.exit_code == PARTIAL
 
 
 async def test_seek_is_undone_after_later_commits_and_a_restart(tmp_path: Path) -> None:
