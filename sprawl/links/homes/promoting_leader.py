@@ -65,6 +65,7 @@ class PromotingLeader:
         try:
             async with asyncio.timeout(HOLD_SECONDS):
                 end = await self._catch_up(key, mirror)
+            async with asyncio.timeout(HOLD_SECONDS):
                 await self._forwarder.latest_answered(partition)
             await self._check(mirror, question, end)
             if question.hold:
