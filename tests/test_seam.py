@@ -76,6 +76,10 @@ SHELL |= {
 """The process around a node: command line, environment, signals, its own memory and CPU time; several of them."""
 SHELL |= {"sprawl/sql/locked_database.py", "sprawl/sql/memory_share.py", "sprawl/sql/opened_topic.py"}
 """The process that answers SQL queries."""
+SHELL |= {"sprawl/objects/azure_blobs.py", "sprawl/objects/gcs.py", "sprawl/objects/urls.py"}
+"""Real object stores, with the variables and threads of their libraries. A simulation has a store of its own."""
+SHELL |= {"sprawl/links/client_file.py"}
+"""Reads the files of a user's Kafka client, before there is a Runtime."""
 
 
 def violations(source: str, path: str) -> list[str]:
