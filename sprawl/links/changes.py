@@ -13,6 +13,7 @@ from uuid import UUID
 from sprawl.config.delays import target_of
 from sprawl.config.topics import TOPIC_DEFINITIONS
 from sprawl.links.epoch_shift import EpochShift
+from sprawl.links.facts import remember_earlier_topics
 from sprawl.links.producer_ids import RANGE, first_producer_id, has_older_ids
 from sprawl.links.settings import LinkSettings, check_link_name
 from sprawl.quorum.features import LINKS, UNIQUE_PRODUCERS_SINCE, without_links
@@ -109,6 +110,9 @@ def promote_topic(
     if not mirror.may_become(state) or len(image.topics[topic].partitions) != len(ends):
         raise _changed_meanwhile(topic)
     records = _store(image, topic, LinkedTopic(state, mirror.link, ends=tuple(ends)))
+    if not lost and not _has_promoted(image, mirror.link):
+        unlinked = [local.id for name, local in image.topics.items() if not linked_topic(image, name).link]
+        records += remember_earlier_topics(image, mirror.link, unlinked)
     if BEGUN in own:
         records.append(_setting(ConfigKind.TOPIC, topic, BEGUN, None))
     if follows_retention(own):
@@ -116,6 +120,12 @@ def promote_topic(
     present = image.topics[topic]
     least = {(present.id, partition.index): partition.leader_epoch + 1 for partition in present.partitions}
     return records + raise_epochs(image, least)
+
+
+def _has_promoted(image: MetadataImage, link: str) -> bool:
+    """Returns True if a topic of the link is promoted. Failovers do not count."""
+    topics = (LinkedTopic.of(own) for own in image.configs.get(ConfigKind.TOPIC, {}).values() if PROMOTED in own)
+    return any(topic.link == link and topic.state is MirrorState.PROMOTED for topic in topics)
 
 
 def return_topic(image: MetadataImage, topic: str, link: str, source_epochs: Sequence[int]) -> list[MetadataRecord]:

@@ -1,4 +1,4 @@
-"""Stores what a link has learned: the identity of its source, and records that expired before they were copied.
+"""Stores what a link has learned: its source's identity, records that expired uncopied, and topics older than a move.
 
 Pure. Facts are JSON values in the metadata, apart from the link's settings, because version 0.1 refuses a link with a
 setting that it does not know.
@@ -6,7 +6,7 @@ setting that it does not know.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 from uuid import UUID
 
@@ -20,6 +20,9 @@ _KIND: Final = ConfigKind.BROKER_LOGGER
 """The one kind of resource that version 0.1 stores and never reads. Levels of loggers are not in the metadata."""
 _SOURCE: Final = "source"
 _GAP: Final = "gap "
+_EARLIER: Final = "earlier topics "
+_IDS_PER_FACT: Final = 500
+"""Keeps a fact below 32,767 bytes, the longest string of the protocol."""
 
 
 class SourceIdentity(msgspec.Struct, frozen=True):
@@ -79,14 +82,30 @@ def forget_gaps(image: MetadataImage, link: str, topics: Iterable[str] | None = 
     return [_record(link, name, None) for name in image.config(_KIND, link) if name.startswith(prefixes)]
 
 
+def earlier_topics(image: MetadataImage, link: str) -> set[UUID]:
+    """Returns the ids of the topics that this cluster had of its own before the link's first promotion."""
+    stored = [value for name, value in image.config(_KIND, link).items() if name.startswith(_EARLIER)]
+    return {topic_id for value in stored for topic_id in msgspec.json.decode(value, type=list[UUID])}
+
+
+def remember_earlier_topics(image: MetadataImage, link: str, topic_ids: Sequence[UUID]) -> list[MetadataRecord]:
+    """Replaces the stored ids."""
+    facts: dict[str, tuple[UUID, ...] | None] = {
+        name: None for name in image.config(_KIND, link) if name.startswith(_EARLIER)
+    }
+    for first in range(0, len(topic_ids), _IDS_PER_FACT):
+        facts[f"{_EARLIER}{first}"] = tuple(topic_ids[first : first + _IDS_PER_FACT])
+    return [_record(link, name, ids) for name, ids in facts.items()]
+
+
 def forget_facts(image: MetadataImage, link: str) -> list[MetadataRecord]:
-    return forget_source(image, link) + forget_gaps(image, link)
+    return forget_source(image, link) + forget_gaps(image, link) + remember_earlier_topics(image, link, ())
 
 
 def _bootstrap_servers(image: MetadataImage, link: str) -> tuple[str, ...]:
     return tuple(split_list(image.config(ConfigKind.LINK, link).get("bootstrap.servers", "")))
 
 
-def _record(link: str, name: str, fact: msgspec.Struct | None) -> ConfigRecord:
+def _record(link: str, name: str, fact: msgspec.Struct | tuple[UUID, ...] | None) -> ConfigRecord:
     value = None if fact is None else msgspec.json.encode(fact).decode()
     return ConfigRecord(resource_type=_KIND, resource_name=link, name=name, value=value)

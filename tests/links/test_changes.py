@@ -9,7 +9,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.config.broker import BrokerConfig
-from sprawl.links import changes
+from sprawl.links import changes, facts
 from sprawl.links.changes import SourceTopic
 from sprawl.links.producer_ids import first_producer_id, has_older_ids
 from sprawl.links.settings import LinkSettings
@@ -88,6 +88,18 @@ def test_an_existing_topic_is_not_followed(cluster: Cluster) -> None:
     cluster.change(lambda ground: create_topic(ground, WantedTopic("orders", 1, 1), UUID(int=9)))
     with pytest.raises(ApiError, match="exists here"):
         cluster.follow(ORDERS)
+
+
+def test_only_the_first_promotion_notes_the_earlier_topics(cluster: Cluster) -> None:
+    cluster.follow(ORDERS)
+    cluster.follow(replace(ORDERS, name="bills", id=UUID(int=8)))
+    cluster.change(lambda ground: create_topic(ground, WantedTopic("before", 1, 1), UUID(int=9)))
+    cluster.change(lambda ground: changes.promote_topic(ground.image, "orders", [7, 8], {}))
+    cluster.change(lambda ground: create_topic(ground, WantedTopic("after", 1, 1), UUID(int=10)))
+    cluster.change(lambda ground: changes.promote_topic(ground.image, "bills", [7, 8], {}))
+    assert facts.earlier_topics(cluster.image, "old") == {UUID(int=9)}
+    cluster.change(lambda ground: facts.forget_facts(ground.image, "old"))
+    assert not facts.earlier_topics(cluster.image, "old")
 
 
 def test_a_delay_topic_is_not_followed_because_its_copy_would_deliver_nothing(cluster: Cluster) -> None:

@@ -175,6 +175,25 @@ def test_what_only_one_side_has_after_a_promotion_is_named() -> None:
     tell(story)
 
 
+def test_only_topics_that_are_newer_than_the_promotion_lack_a_way_back() -> None:
+    async def story(pair: Pair) -> None:
+        await followed(pair, writes="forward", **{"topics.exclude": "excluded"})
+        for name in ("unrelated", "_schemas"):
+            await create_topic(pair.at_copy, name)
+        await order_until_done(pair.copy, "promote", **NOW)
+        await create_topic(pair.at_copy, "excluded")
+        assert not await mattering(pair)
+        await create_topic(pair.at_copy, "new")
+        await asyncio.sleep(1)
+        (finding,) = await mattering(pair)
+        assert finding.startswith("topic-only-here topic new:")
+        await create_topic(pair.at_source, "unrelated")
+        await asyncio.sleep(1)
+        assert any("(`topic delete unrelated`)" in finding for finding in await mattering(pair))
+
+    tell(story)
+
+
 def test_the_lag_of_an_idle_topic_is_known_after_its_return() -> None:
     async def story(pair: Pair) -> None:
         await followed(pair, writes="forward")

@@ -11,7 +11,7 @@ from sprawl.config.definitions import text_of
 from sprawl.config.delays import DELIVER_TO
 from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.links.changes import is_followed, linked_topic
-from sprawl.links.facts import gaps_of
+from sprawl.links.facts import earlier_topics, gaps_of
 from sprawl.links.settings import FORWARD, LinkSettings, is_service_topic
 from sprawl.links.survey import missing_rights, why_not_copied
 from sprawl.links.topic_settings import SourceSettings, is_allowed, is_in_force, why_unknown
@@ -98,7 +98,10 @@ class TopicComparison:
             return _finding(
                 FindingKind.NOTE, name, f"is not copied: {reason}", "keep the source until all are delivered"
             )
-        return _finding(FindingKind.TOPIC_NOT_COPIED, name, f"is not copied: {reason}", f"change that, or {_EXCLUDE}")
+        remedy = f"remove that cause, or {_EXCLUDE}"
+        if here is not None and not linked_topic(self._image, name).is_mirror:
+            remedy = f"to copy it, delete the topic here, with its records (`topic delete {name}`); or {_EXCLUDE}"
+        return _finding(FindingKind.TOPIC_NOT_COPIED, name, f"is not copied: {reason}", remedy)
 
     def _of_linked(
         self, topic: MetadataResponseTopic, described: SourceSettings | ErrorCode | None
@@ -139,11 +142,23 @@ class TopicComparison:
             text = f"new records of {some_names(promoted)} do not reach the source, so there is no way back"
             yield LinkFinding(FindingKind.NOTE, f"link {self._link}", text, "set writes=forward", tuple(promoted))
         elif promoted:
-            for name in sorted(self._image.topics.keys() - at_source):
-                if not linked_topic(self._image, name).link and is_followed(self._settings, name):
-                    text = "exists only here, so its clients cannot go back"
-                    remedy = f"if they need no way back, {_EXCLUDE}"
-                    yield _finding(FindingKind.TOPIC_ONLY_HERE, name, text, remedy)
+            yield from self._only_here(at_source)
+
+    def _only_here(self, at_source: Collection[str]) -> Iterator[LinkFinding]:
+        """A topic that is older than the first promotion is no part of the move, and gets only a note."""
+        earlier_ids = earlier_topics(self._image, self._link)
+        earlier = []
+        for name in sorted(self._image.topics.keys() - at_source):
+            if linked_topic(self._image, name).link or not is_followed(self._settings, name):
+                continue
+            if self._image.topics[name].id in earlier_ids:
+                earlier.append(name)
+            else:
+                text = "exists only here, so its clients cannot go back"
+                yield _finding(FindingKind.TOPIC_ONLY_HERE, name, text, f"if they need no way back, {_EXCLUDE}")
+        if earlier:
+            text = f"{some_names(earlier)}: only here since before the promotion, and not written back"
+            yield LinkFinding(FindingKind.NOTE, "topics", text, "", tuple(earlier))
 
     def _gaps(self) -> Iterator[LinkFinding]:
         for gap in gaps_of(self._image, self._link):
