@@ -160,7 +160,8 @@ PROMOTED = obj(
         "topic": text(),
         "problem": text("Reason why the change is not possible now; empty: it is, or is done."),
         "note": text("Effect of a planned change; empty: none that matters."),
-    }
+    },
+    {"elsewhere": text("Warning about topics that have no row; the same in all rows.")},
 )
 _ONLY_PLAN: Final = {"plan": boolean("True: only check, and change nothing.")}
 _TOPICS: Final = {"topics": array(text(), "Empty: all topics of the link."), **_ONLY_PLAN}

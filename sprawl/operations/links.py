@@ -164,7 +164,7 @@ def with_findings(
 ) -> list[dict[str, Any]]:
     """Adds findings to the rows of a promotion or a return: obstacles as problems, and warnings as notes.
 
-    Warnings about other topics are in the note of the first row."""
+    Warnings about other topics are in the field `elsewhere`, which is the same in all rows."""
     problems = _for_rows(obstacles, rows)
     warnings = [
         finding
@@ -173,13 +173,14 @@ def with_findings(
     ]
     notes = _for_rows([finding for finding in warnings if finding not in obstacles], rows)
     names = {row["topic"] for row in rows}
-    if rows and (others := [finding for finding in warnings if not _concerned([finding], names)]):
-        notes[rows[0]["topic"]].append(f"elsewhere, {_first_of(others)}")
+    others = [finding for finding in warnings if not _concerned([finding], names)]
+    elsewhere = {"elsewhere": _first_of(others)} if others else {}
     return [
         {
             **row,
             "problem": row["problem"] or "; ".join(problems[row["topic"]]),
             "note": "; ".join(filter(None, (row["note"], *notes[row["topic"]]))),
+            **elsewhere,
         }
         for row in rows
     ]

@@ -90,7 +90,7 @@ def test_a_step_is_refused_only_for_the_topics_that_it_changes() -> None:
 def test_a_forced_step_still_shows_the_findings() -> None:
     rows = [{"topic": "other", "problem": "", "note": "no way back"}]
     (row,) = with_findings(rows, LinkVerification([GAP, NO_RIGHT]), [])
-    assert row["note"] == f"no way back; {NO_RIGHT}; elsewhere, {GAP}"
+    assert (row["note"], row["elsewhere"]) == (f"no way back; {NO_RIGHT}", str(GAP))
     assert with_findings(rows, LinkVerification([NO_RIGHT]), [NO_RIGHT])[0]["problem"] == str(NO_RIGHT)
 
 

@@ -259,13 +259,16 @@ def _change(
     if bool(names) is everything:
         fail("Choose one of --topics and --all.", USAGE)
     rows = ask(where, "POST", f"{_path(name)}/{action}", {"topics": names, **body}, least_seconds=2 * _PATIENCE)
+    warnings = {row.pop("elsewhere") for row in rows if "elsewhere" in row}
     show_rows(rows, output)
+    for warning in warnings:
+        typer.echo(f"warning: {visible(warning)}", err=True)
     if body["plan"]:
         typer.echo("nothing was changed; --yes does it", err=True)
     elif any(row["problem"] for row in rows):
         fail("See the problems of these topics.", PARTIAL)
-    elif for_people(output):
-        typer.echo(f"done; `sprawl-admin link describe {name}` shows the next step")
+    else:
+        typer.echo(f"done; `sprawl-admin link describe {name}` shows the next step", err=not for_people(output))
 
 
 @app.command("refresh")

@@ -82,6 +82,7 @@ function Change({ address, action, topics, close, done }) {
   return html`<${FormDialog} title=${`${verb}?`} verb=${verb} tone=${["refresh", "failover"].includes(action) ? "danger" : ""} act=${act} close=${close} ready=${ready}>
     <p>${effect}</p>
     ${plan.rows && html`<${Table} columns=${PLAN} rows=${plan.rows} label="Plan" />`}
+    ${plan.rows?.[0]?.elsewhere && html`<p class="muted">Warning: ${visible(plan.rows[0].elsewhere)}</p>`}
     ${!request && !plan.rows && html`<p class=${plan.error ? "error" : "muted"}>${plan.error ? visible(plan.error.message) : "Checking…"}</p>`}
   <//>`;
 }
