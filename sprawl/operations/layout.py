@@ -1,6 +1,7 @@
 """Reads the placement of partitions with DescribeTopicPartitions, page by page.
 
-Unlike Metadata, this names the true leaders even with `sprawl.routing=any`.
+Unlike Metadata, this names the true leaders even with `sprawl.routing=any`. Metadata serves for brokers
+without that request, such as Redpanda and Kafka before 3.8.
 """
 
 from __future__ import annotations
@@ -10,11 +11,17 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from uuid import UUID
 
-from sprawl.operations.errors import must_succeed
+from sprawl.operations.errors import ClusterRefusedError, must_succeed
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages.metadata import (
     Cursor,
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse,
+    DescribeTopicPartitionsResponseTopic,
+    MetadataRequest,
+    MetadataRequestTopic,
+    MetadataResponse,
+    MetadataResponseTopic,
     TopicRequest,
 )
 
@@ -38,6 +45,18 @@ class Placed:
 
 async def layout(cluster: ClusterQueries, *topics: str) -> list[Placed]:
     """Returns the partitions of these topics, or of all."""
+    try:
+        return await _from_pages(cluster, topics)
+    except ClusterRefusedError as refusal:
+        if refusal.code is not ErrorCode.UNSUPPORTED_VERSION:
+            raise
+    wanted = [MetadataRequestTopic(name=name) for name in topics] or None
+    answer = await cluster.ask(MetadataRequest(topics=wanted, allow_auto_topic_creation=False), MetadataResponse)
+    placed = [place for topic in answer.topics for place in _partitions_of(topic)]
+    return sorted(placed, key=lambda place: (place.topic, place.partition))
+
+
+async def _from_pages(cluster: ClusterQueries, topics: Sequence[str]) -> list[Placed]:
     placed: list[Placed] = []
     cursor: Cursor | None = None
     while True:
@@ -46,24 +65,28 @@ async def layout(cluster: ClusterQueries, *topics: str) -> list[Placed]:
         )
         answer = await cluster.ask(wanted, DescribeTopicPartitionsResponse)
         for topic in answer.topics:
-            must_succeed(topic.name or "?", topic)
-            placed += [
-                Placed(
-                    topic.name or "",
-                    topic.topic_id,
-                    partition.partition_index,
-                    partition.leader_id,
-                    partition.leader_epoch,
-                    tuple(partition.replica_nodes),
-                    tuple(partition.isr_nodes),
-                    topic.is_internal,
-                )
-                for partition in topic.partitions
-            ]
+            placed += _partitions_of(topic)
         if answer.next_cursor is None:
             return placed
         further = answer.next_cursor
         cursor = Cursor(topic_name=further.topic_name, partition_index=further.partition_index)
+
+
+def _partitions_of(topic: DescribeTopicPartitionsResponseTopic | MetadataResponseTopic) -> list[Placed]:
+    must_succeed(topic.name or "?", topic)
+    return [
+        Placed(
+            topic.name or "",
+            topic.topic_id,
+            partition.partition_index,
+            partition.leader_id,
+            partition.leader_epoch,
+            tuple(partition.replica_nodes),
+            tuple(partition.isr_nodes),
+            topic.is_internal,
+        )
+        for partition in topic.partitions
+    ]
 
 
 def leaders(placed: Iterable[Placed]) -> dict[tuple[str, int], int]:

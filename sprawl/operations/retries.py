@@ -9,6 +9,7 @@ from typing import Final, TypeVar
 
 from sprawl.operations.errors import USAGE, ClusterRefusedError, NoAnswerError
 from sprawl.wire.client import ClientError, ConnectionLostError, UnsupportedError
+from sprawl_protocol.errors import ErrorCode
 
 T = TypeVar("T")
 
@@ -18,7 +19,9 @@ _AGAIN_AFTER: Final = 0.2
 def refusal_of(problem: ClientError) -> ClusterRefusedError:
     """Returns the error of an operation for a request without an answer."""
     if isinstance(problem, UnsupportedError):
-        return ClusterRefusedError(f"not supported by this broker: {problem}", USAGE)
+        return ClusterRefusedError(
+            f"not supported by this broker: {problem}", USAGE, code=ErrorCode.UNSUPPORTED_VERSION
+        )
     return NoAnswerError(str(problem), not_done=problem.not_done, lost=isinstance(problem, ConnectionLostError))
 
 

@@ -17,7 +17,9 @@ from sprawl.admin.http_api import connection_to
 from sprawl.admin.target import Target
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.listings import describe_cluster, describe_topic, list_topics
+from sprawl.operations.retries import refusal_of
 from sprawl.operations.topics import NewTopic, create_topic, delete_topics
+from sprawl.wire.client import UnsupportedError
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
@@ -110,6 +112,22 @@ async def test_a_topic_is_described_with_its_own_settings_only() -> None:
     assert found["settings"] == {"retention.ms": "5"}
     assert [one["id"] for one in found["partitions"]] == [0, 1]
     assert found["partitions"][0]["in_sync"] == [1]
+
+
+async def test_a_topic_is_described_by_metadata_if_the_broker_is_older() -> None:
+    class OlderSession(Session):
+        async def ask(self, message: Request, answer: type[R]) -> R:
+            if answer is DescribeTopicPartitionsResponse:
+                raise refusal_of(UnsupportedError("the broker does not offer DescribeTopicPartitions"))
+            return await super().ask(message, answer)
+
+    settings = DescribeConfigsResponse(results=[DescribeConfigsResult(resource_name="a")])
+    session = OlderSession(MetadataResponse(topics=[topic("a")]), settings)
+    described = await describe_topic(session, "a")  # type: ignore[arg-type]
+    assert [(partition["id"], partition["leader"]) for partition in described["partitions"]] == [(0, 1), (1, 1)]
+    question = session.asked[0]
+    assert isinstance(question, MetadataRequest)
+    assert not question.allow_auto_topic_creation
 
 
 async def test_an_unknown_topic_is_refused_by_name() -> None:
