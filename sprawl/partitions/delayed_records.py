@@ -129,7 +129,8 @@ def headers_start(record: bytes) -> int:
 def _number(name: str, value: Buffer | None) -> int:
     text = bytes(value or b"")
     if not text.isdigit() or len(text) > _DIGITS:
-        raise WrongDelayError(f"{name} must be a number of milliseconds in decimal digits, not {text[:40]!r}")
+        shown = text[:40].decode(errors="replace")
+        raise WrongDelayError(f"{name} must be a number of milliseconds in decimal digits, not {shown!r}")
     return int(text)
 
 

@@ -30,6 +30,7 @@ def test_headers_and_the_topics_delay() -> None:
     ("header", "reason"),
     [
         (("deliverAt", b"soon"), "decimal digits"),
+        (("deliverAfter", b"5s"), "decimal digits, not '5s'"),
         (("deliverAt", b"-1"), "decimal digits"),
         (("deliverAt", None), "decimal digits"),
         (("deliverAt", (NOW + 5000).to_bytes(8, "big")), "decimal digits"),
