@@ -27,7 +27,7 @@ from sprawl.handlers.local_queries import ALERTS, DELIVERIES, LOAD, SEGMENTS, TR
 from sprawl.node.services import APIS, Services
 from sprawl.operations.alerts import merged, unwatched_alert
 from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.loads import load_row
+from sprawl.operations.loads import inactive_row, load_row
 from sprawl.operations.offsets import Partition, known_offsets
 from sprawl.operations.port_probe import is_port_closed
 from sprawl.operations.retries import patiently, refusal_of
@@ -120,6 +120,9 @@ class ClusterClient:
 
     def active_nodes(self) -> list[int]:
         return sorted(self._forwarder.alive())
+
+    def registered_nodes(self) -> list[int]:
+        return sorted(self.services.image().brokers)
 
     def coordinator_of(self, kind: CoordinatorKind, key: str) -> int:
         """Raises `ClusterRefusedError` while there is none."""
@@ -345,7 +348,10 @@ class CallerQueries:
         answers, missing = await self._cluster.by_node(nodes, self._caller, LOAD)
         silent = await self.silent(missing) if missing else []
         self.missed.update(silent)
-        return [load_row(node, answers.get(node), is_silent=node in silent) for node in nodes]
+        return [
+            load_row(node, answers.get(node), is_silent=node in silent) if node in nodes else inactive_row(node)
+            for node in sorted({*nodes, *self._cluster.registered_nodes()})
+        ]
 
     async def is_port_closed(self, host: str, port: int) -> bool:
         return await is_port_closed(self._cluster.runtime.network, host, port)

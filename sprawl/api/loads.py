@@ -40,7 +40,7 @@ NODE_LOAD = obj(
 class LoadRoutes(HttpRoutes):
     @route("GET", "/v1/load", array(NODE_LOAD))
     async def list_loads(self, call: ApiCall) -> list[dict[str, Any]]:
-        """Load of each active node in the last ten seconds: busy time, latencies, batches, and costliest producers."""
+        """Load of each node in the last ten seconds: busy time, latencies, batches, and costliest producers."""
         cluster = self._cluster.of(call.caller)
         loads = await cluster.loads()
         call.silent.update(cluster.missed)

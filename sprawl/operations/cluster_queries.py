@@ -77,7 +77,7 @@ class ClusterQueries(Protocol):
         ...
 
     async def loads(self) -> list[dict[str, Any]] | None:
-        """Returns the load of each active node, as `GET /v1/load` does; None if the cluster has none to tell.
+        """Returns the load of each node, as `GET /v1/load` does; None if the cluster has none to tell.
 
         Raises `ClusterRefusedError`.
         """

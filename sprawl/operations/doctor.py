@@ -17,7 +17,7 @@ from sprawl.operations.acl_reasons import Settings, bypassed_denials, delay_targ
 from sprawl.operations.alerts import cause_and_step
 from sprawl.operations.disks import Disk
 from sprawl.operations.layout import Placed
-from sprawl.operations.loads import load_sentence
+from sprawl.operations.loads import INACTIVE, load_sentence
 from sprawl.security.acl import AclEntry
 
 MOST_LAG: Final = 100_000
@@ -77,7 +77,7 @@ class Facts:
     hung: tuple[int, ...] = ()
     """Fenced brokers whose port is not closed."""
     loads: Sequence[Mapping[str, Any]] = ()
-    """Load of each active node, as `GET /v1/load` returns it."""
+    """Load of each node, as `GET /v1/load` returns it."""
     unknown: Mapping[str, str] = field(default_factory=dict)
     """Checks whose facts could not be had, and why."""
     denied: Collection[str] = ()
@@ -398,6 +398,8 @@ def _loads(facts: Facts) -> Iterator[Finding]:
         node = load["node"]
         if node in facts.silent:
             continue  # `Facts.unknown` has it
+        if load["unknown"] == INACTIVE:
+            continue  # the check of brokers names it
         if load["unknown"]:
             remedy = f"check again, or upgrade broker {node}"
             yield Finding("load", Level.UNKNOWN, str(node), load["unknown"], remedy, PAGES["unknown"])

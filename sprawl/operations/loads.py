@@ -4,26 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict
-from typing import Any
+from typing import Any, Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import USAGE, ClusterRefusedError
-from sprawl.operations.listings import registered_brokers
 from sprawl.reporting.node_load import NodeLoad
+
+INACTIVE: Final = "is not active"
 
 
 async def list_loads(cluster: ClusterQueries) -> list[dict[str, Any]]:
-    """Returns a row for each active node. Raises `ClusterRefusedError`."""
+    """Returns a row for each registered node. Raises `ClusterRefusedError`."""
     loads = await cluster.loads()
     if loads is None:
         raise ClusterRefusedError("no broker serves HTTP, so none tells its load: start one with --http", USAGE)
     return loads
 
 
-async def inactive_loads(cluster: ClusterQueries) -> list[dict[str, Any]]:
-    """Returns a row for each registered node that is not active. Raises `ClusterRefusedError`."""
-    _, brokers = await registered_brokers(cluster)
-    return [_unknown_load(broker.broker_id, "is not active") for broker in brokers if broker.is_fenced]
+def inactive_row(node: int) -> dict[str, Any]:
+    return _unknown_load(node, INACTIVE)
 
 
 def load_row(node: int, answer: Mapping[str, Any] | None, *, is_silent: bool) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from sprawl.admin.session import Session, run
 from sprawl.operations.drain_obstacles import obstacle_of
 from sprawl.operations.errors import NOT_FOUND, REFUSED
 from sprawl.operations.layout import layout
-from sprawl.operations.loads import load_row, load_sentence
+from sprawl.operations.loads import inactive_row, load_row, load_sentence
 from sprawl.reporting.node_load import NodeLoad
 from sprawl.testing import Cluster
 
@@ -99,12 +99,11 @@ def test_a_broker_that_is_not_there_cannot_be_drained(cluster: Cluster) -> None:
 
 
 def test_broker_load_names_a_broker_that_has_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def loads_of_active_nodes(session: Session) -> list[dict[str, Any]]:
-        return [load_row(node, asdict(NodeLoad()), is_silent=False) for node in (1, 3)]
+    async def loads(session: Session) -> list[dict[str, Any]]:
+        return [load_row(1, asdict(NodeLoad()), is_silent=False), inactive_row(2)]
 
-    monkeypatch.setattr(Session, "loads", loads_of_active_nodes)  # test clusters serve no HTTP API
-    with Cluster(3, in_memory=True) as cluster:
-        cluster.node(2).stop()
+    monkeypatch.setattr(Session, "loads", loads)  # test clusters serve no HTTP API
+    with Cluster(1, in_memory=True) as cluster:
         code, said = ask(cluster, "broker", "load", "-o", "table")
     assert code == 0, said
     assert "incomplete: broker 2 is not active" in said

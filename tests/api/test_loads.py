@@ -52,12 +52,15 @@ async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypat
 
 
 class MixedCluster:
-    """Node 1 is current, 2 and 3 are of an earlier version, 3 without --http. Node 4 hangs."""
+    """Node 1 is current, 2 and 3 are of an earlier version, 3 without --http. Node 4 hangs, and 5 is dead."""
 
     runtime = SimpleNamespace(clock=SimpleNamespace(wall_ms=lambda: 0))
 
     def active_nodes(self):
         return [1, 2, 3, 4]
+
+    def registered_nodes(self):
+        return [1, 2, 3, 4, 5]
 
     def silences(self):
         return ()
@@ -77,7 +80,19 @@ async def test_a_node_that_checks_no_alerts_is_named():
 
 
 async def test_an_unknown_load_is_not_zero_and_not_well():
-    _, earlier, _, hanging = await CallerQueries(MixedCluster(), None).loads()
+    _, earlier, _, hanging, _ = await CallerQueries(MixedCluster(), None).loads()
     assert (earlier["busy"], earlier["batches_per_second"], hanging["unknown"]) == (None, None, "does not answer")
     [finding] = [finding for finding in diagnose(replace(facts((), {}), loads=[earlier])) if finding.check == "load"]
     assert (finding.level, finding.title) == (Level.UNKNOWN, "broker 2")
+
+
+async def test_a_dead_node_is_listed_without_figures():
+    *_, dead = await CallerQueries(MixedCluster(), None).loads()
+    assert (dead["node"], dead["unknown"], dead["busy"]) == (5, "is not active", None)
+
+    async def loads():
+        return [dead]
+
+    [row] = (await LoadView().look(SimpleNamespace(session=SimpleNamespace(loads=loads)))).rows
+    assert row.cells[:2] == ("5", None)
+    assert diagnose(replace(facts((), {}), loads=[dead])) == diagnose(facts((), {})), "the check of brokers names it"

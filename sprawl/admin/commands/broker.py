@@ -14,7 +14,7 @@ from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
 from sprawl.operations.brokers import describe_broker, drain, resume, unregister
 from sprawl.operations.listings import list_broker_versions
-from sprawl.operations.loads import client_name, costliest_clients, inactive_loads, list_loads
+from sprawl.operations.loads import client_name, costliest_clients, list_loads
 
 app = typer.Typer()
 Id = Annotated[int, typer.Argument(help="The broker's id.", min=0, autocompletion=completion.brokers)]
@@ -42,8 +42,7 @@ def broker_load(
     """
 
     async def rows(session: Session) -> list[dict[str, Any]]:
-        by_node = {load["node"]: load for load in (*await inactive_loads(session), *await list_loads(session))}
-        loads = [by_node[node] for node in sorted(by_node)]
+        loads = await list_loads(session)
         for load in loads:
             if load["unknown"]:
                 typer.echo(f"incomplete: broker {load['node']} {load['unknown']}", err=True)
