@@ -49,7 +49,7 @@ def test_any_time_of_a_record_is_shown(ms: int | None, expected: str) -> None:
     ("text", "code"), [("2026-01-31T12:00:00.000", 0), ("2026-01-31 12:00", 0), ("2026-01-31", 0), ("soon", USAGE)]
 )
 def test_a_group_is_moved_to_a_time_as_kafka_spells_it(monkeypatch: pytest.MonkeyPatch, text: str, code: int) -> None:
-    def run(*_: object) -> list[dict[str, Any]]:
+    def run(*_: object, once: bool) -> list[dict[str, Any]]:
         return []
 
     monkeypatch.setattr(group, "run", run)
