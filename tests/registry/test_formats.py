@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from google.protobuf import struct_pb2
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.empty_pb2 import Empty
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from sprawl.registry.formats import parse_schema
@@ -179,7 +180,8 @@ def test_clients_find_the_tags_of_a_proto_file_in_its_descriptor() -> None:
     text = 'syntax = "proto3"; message M { string a = 1 [(confluent.field_meta).tags = "PII"]; }'
     schema = parse_schema("PROTOBUF", text, {})
     descriptor = FileDescriptorProto.FromString(base64.b64decode(schema.formatted("serialized")))
-    [option] = UnknownFieldSet(descriptor.message_type[0].field[0].options)
+    options = descriptor.message_type[0].field[0].options.SerializeToString()
+    [option] = UnknownFieldSet(Empty.FromString(options))  # FieldOptions knows it once Confluent's client is imported
     assert (option.field_number, option.data) == (1088, b"\x1a\x03PII")
     assert not schema.equals(parse_schema("PROTOBUF", text.replace("PII", "GDPR"), {}))
 
