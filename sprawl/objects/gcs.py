@@ -226,7 +226,9 @@ class GoogleCloudStorage:
         session = AuthorizedSession(credentials)
         for scheme in ("http://", "https://"):
             session.mount(scheme, requests.adapters.HTTPAdapter(pool_maxsize=_THREADS))
-        return session, storage.Client(project=None, credentials=credentials, _http=session).bucket(self._bucket_name)
+        client = storage.Client(project=None, credentials=credentials, _http=session)
+        client._bucket_metadata_cache = None  # only for traces; its thread repeats requests, even after `close`
+        return session, client.bucket(self._bucket_name)
 
     def _refusal(self, key: str, status: int, message: str) -> StoreError:
         answered = f"{self.url} answered {status} for {key} ({message})"

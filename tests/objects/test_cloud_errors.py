@@ -60,12 +60,12 @@ def answer_of(scheme: str, status: int, reason: str) -> bytes:
 def test_a_refused_put_has_its_kind_and_is_not_repeated_by_the_library(
     real: RealPlace, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, scheme: str, status: int, reason: str, expected
 ) -> None:
-    puts = []
+    requests = []
 
     async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         head = (await reader.readuntil(b"\r\n\r\n")).lower()
-        if not head.startswith(b"get "):
-            puts.append(await reader.readexactly(int(head.partition(b"content-length: ")[2].split()[0])))
+        requests.append(head)
+        await reader.readexactly(int(head.partition(b"content-length: ")[2].split()[0]))
         writer.write(answer_of(scheme, status, reason) if status else b"")
         writer.close()
 
@@ -80,7 +80,7 @@ def test_a_refused_put_has_its_kind_and_is_not_repeated_by_the_library(
                 await backend.close()
 
     real.run(scenario, seconds=60)
-    assert len(puts) == 1 or not status, "only aiohttp repeats a request, once, on a broken connection"
+    assert len(requests) == 1 or not status, "only aiohttp repeats a request, once, on a broken connection"
 
 
 @pytest.mark.parametrize("scheme", ["gs", "az"])
