@@ -48,6 +48,9 @@ _PRIMITIVES: Final = {
 }
 _MOMENTS: Final = {"timestamp": pa.timestamp("us", "UTC"), "local-timestamp": pa.timestamp("us")}
 _MOST_DIGITS: Final = 38
+_EXACT_DECIMAL: Final = "sprawl-exact-decimal"
+"""fastavro rounds decimals that have more digits than the schema says. Its readers serve the whole process, which may
+be a user's tests, so Sprawl's reader has a logical type of its own."""
 
 
 def _read_decimal(data: bytes, schema: Mapping[str, Any] | None, _: object) -> str:
@@ -55,8 +58,11 @@ def _read_decimal(data: bytes, schema: Mapping[str, Any] | None, _: object) -> s
     return show_decimal(int(schema.get("scale", 0)), data)
 
 
-fastavro.read.LOGICAL_READERS.update({f"{kind}-decimal": _read_decimal for kind in ("bytes", "fixed")})
-"""Its own readers round numbers that have more digits than the schema says."""
+fastavro.read.LOGICAL_READERS.update({f"{kind}-{_EXACT_DECIMAL}": _read_decimal for kind in ("bytes", "fixed")})
+
+
+def _with_exact_decimal(schema: dict[str, Any]) -> dict[str, Any]:
+    return {**schema, "logicalType": _EXACT_DECIMAL} if schema.get("logicalType") == "decimal" else schema
 
 
 class AvroValues:
@@ -73,8 +79,8 @@ class AvroValues:
         if types.is_plain and self._is_record:
             named: dict[str, Any] = {}
             for reference in references:
-                fastavro.parse_schema(json.loads(reference), named_schemas=named)
-            self._fast = fastavro.parse_schema(json.loads(text), named_schemas=named)
+                fastavro.parse_schema(json.loads(reference, object_hook=_with_exact_decimal), named_schemas=named)
+            self._fast = fastavro.parse_schema(json.loads(text, object_hook=_with_exact_decimal), named_schemas=named)
 
     def type_of(self, message: str) -> ValueType | None:
         return self._type
