@@ -36,6 +36,8 @@ ELSEWHERE = {
 
 _CLUSTER = "sprawl start --nodes 4 --data-dir nodes --http 127.0.0.1:9644"
 _BILLING = "sprawl-admin group seek billing --topic orders --to-latest --yes"
+_ORDERS = ["sprawl-admin topic create orders", "seq 1 5 | sprawl-admin topic produce orders"]
+_DELETE_ORDERS = "sprawl-admin topic delete orders --yes"
 
 
 def _a_stopped_kafka(topic: str) -> list[str]:
@@ -76,6 +78,10 @@ BEFORE = {
     ("docs/streams-groups.md", ""): ["sprawl start"],
     ("docs/monitoring.md", "sprawl-admin client-metrics"): ["sprawl start"],
     ("docs/transactions.md", ""): ["sprawl start"],
+    ("docs/undo.md", ""): ["sprawl start --http 127.0.0.1:9644", *_ORDERS, _DELETE_ORDERS],
+    ("docs/undo.md", "sprawl-admin topic undelete orders --as"): [_DELETE_ORDERS, *_ORDERS],
+    ("docs/undo.md", "sprawl-admin config alter"): _ORDERS,
+    ("docs/undo.md", "sprawl-admin group seek"): [_BILLING, _BILLING.replace("--to-latest", "--to-earliest")],
     ("docs/operations.md", ""): [
         *_a_stopped_kafka("orders"),
         "cp -r /var/lib/kafka/data old-node",
