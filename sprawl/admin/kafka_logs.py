@@ -21,12 +21,17 @@ import re
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
+from crc32c import crc32c
+
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC
-from sprawl.storage.generation import GENERATION_PREFIX
+from sprawl.storage.generation import GENERATION_BYTES, GENERATION_PREFIX
+from sprawl.storage.segment import file_name
+from sprawl.storage.write_ahead_frames import LapContents, LapName, StoredEntry, read_laps
 from sprawl.storage.write_ahead_replay import DAMAGE_FILE, LAPS_DIRECTORY
 from sprawl_protocol.batches import (
     CONTROL,
@@ -48,6 +53,7 @@ _MAX_DELTA: Final = 2**31 - 1
 _ABORT: Final = b"\x00\x00"
 _COMMIT: Final = b"\x00\x01"
 _MAGIC_AT: Final = 16
+_GENERATIONS: Final = GENERATION_PREFIX + "[0-9a-f]" * 2 * GENERATION_BYTES
 
 
 class KafkaLogError(Exception):
@@ -116,9 +122,33 @@ def _records_elsewhere(path: Path) -> str | None:
     """Returns why the segments of a Sprawl node may lack acknowledged records; None if they have all."""
     if (path / DAMAGE_FILE).exists():
         return f"{path}: {(path / DAMAGE_FILE).read_text().strip()}"
-    if (path.parent / LAPS_DIRECTORY).exists() and any(path.glob(f"{GENERATION_PREFIX}*")):
-        return f"{path}: the newest records may be only in the write-ahead log of its node"
-    return None
+    generations = {bytes.fromhex(file.name.removeprefix(GENERATION_PREFIX)) for file in path.glob(_GENERATIONS)}
+    if not generations:
+        return None
+    contents = _write_ahead_log(path.parent / LAPS_DIRECTORY)
+    entries = [
+        entry for key, own in contents.entries.items() if key[-GENERATION_BYTES:] in generations for entry in own
+    ]
+    if contents.unreadable is None and all(_segment_has(path, entry) for entry in entries):
+        return None
+    return f"{path}: the newest records are only in the write-ahead log of its node"
+
+
+@lru_cache(maxsize=1)
+def _write_ahead_log(directory: Path) -> LapContents:
+    """Reads the files once for all partitions of a node. Raises `OSError`."""
+    laps = [(LapName.parse(file.name), file) for file in sorted(directory.glob("*"))]
+    return read_laps([(name, file.read_bytes()) for name, file in laps if name is not None], None)
+
+
+def _segment_has(path: Path, entry: StoredEntry) -> bool:
+    """Returns True also if retention has deleted the entry's segment."""
+    segment = path / file_name(entry.segment)
+    if not segment.exists():
+        return True
+    with segment.open("rb") as file:
+        file.seek(entry.position)
+        return crc32c(file.read(entry.size)) == entry.checksum
 
 
 def batches(partition: KafkaPartition, examined: Examined) -> Iterator[bytearray]:

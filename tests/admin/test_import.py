@@ -17,6 +17,7 @@ from sprawl.admin import cli, topic_import
 from sprawl.groups.offsets import CommittedOffset
 from sprawl.groups.records import OffsetRecord, encode
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, REFUSED, ClusterRefusedError
+from sprawl.storage.write_ahead_frames import LapName, Synced, pack_frame
 from sprawl.testing import Cluster
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL, pack_batch
 from sprawl_protocol.compression import Codec
@@ -320,7 +321,14 @@ def test_old_message_formats_are_refused(cluster: Cluster, tmp_path: Path) -> No
 def test_log_of_a_crashed_node_is_not_imported_without_its_newest_records(cluster: Cluster, tmp_path: Path) -> None:
     directory = kafka(tmp_path / "crashed-0", s0=batch(0, "a"))
     (tmp_path / "write-ahead").mkdir()
+    entry = (bytes(20) + bytes.fromhex("0123456789abcdef"), 0, len(batch(0, "a")), batch(1, "b"))
+    (tmp_path / "write-ahead" / str(LapName(1, b"saltsalt", 0))).write_bytes(
+        pack_frame(b"saltsalt", Synced(0, 0), [entry])
+    )
+    (tmp_path / "write-ahead" / str(LapName(2, b"pepperrr", 0))).touch()
     (directory / "generation-0123456789abcdef").touch()
     result = ask(cluster, "--kafka-log-dir", str(directory), "--yes")
     assert result.exit_code == REFUSED
     assert "onlyinthewrite-aheadlog" in "".join(result.output.split())
+    (directory / f"{0:020}.log").write_bytes(batch(0, "a") + batch(1, "b"))
+    assert ask(cluster, "--kafka-log-dir", str(directory), "--yes", "--set", "retention.ms=-1").exit_code == 0
