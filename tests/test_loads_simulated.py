@@ -181,6 +181,7 @@ def test_a_node_alone_knows_its_load_after_a_restart_and_brings_it_into_a_cluste
             while alone.machine.runtime.files.exists(f"{DIRECTORY}/loads"):
                 await asyncio.sleep(1)
         load.cancel()
+        await asyncio.sleep(1.1)  # until the segment has the batches of the write-ahead log
         told = minutes_in(cluster, f"{DIRECTORY}/{LOAD_TOPIC}-0/{0:020}.log")
         assert told[: len(before)] == before
         assert len(told) > len(before)

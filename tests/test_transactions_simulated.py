@@ -104,6 +104,7 @@ def test_a_coordinator_dies_between_decision_and_markers(version: int) -> None:
         for partition in range(3):
             await producer.write(partition, b"first")
         dead = await scene.coordinator()
+        assert set((await scene.links.leaders(TOPIC)).values()) != {dead.name}, "choose a seed with other leaders"
         scene.hold_markers = True
         await producer.end(commit=True)
         while not scene.held:
@@ -116,7 +117,7 @@ def test_a_coordinator_dies_between_decision_and_markers(version: int) -> None:
         await producer.end(commit=True)
         await scene.expect(0, b"first", b"second")
 
-    tell(story)
+    tell(story, seed=6)
 
 
 @pytest.mark.parametrize("routing", ["direct", "any"])

@@ -198,7 +198,7 @@ async def test_a_follower_hears_of_records_once_they_can_be_read(tmp_path: Path)
 
 
 async def test_follower_hears_of_records_at_offsets_that_truncated_ones_had(tmp_path: Path) -> None:
-    async with partition(tmp_path) as led:
+    async with partition(tmp_path, replicas=(1, 2)) as led:
         waiter = Mock(appended=True, committed=False)
         led.waiting.for_records(waiter)
         send(led)

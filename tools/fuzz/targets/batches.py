@@ -111,12 +111,8 @@ def _read_produced(data: bytes) -> None:
 
 def _read_imported(data: bytes) -> None:
     check = check_import(with_checksums(data), SimpleNamespace(log=SimpleNamespace(log_end_offset=0)))  # type: ignore[arg-type]
-    try:
-        work = next(check)
-        while True:
-            work = check.send(work())
-    except StopIteration:
-        return
+    if callable(check):
+        check()
 
 
 class _FollowedLog:
