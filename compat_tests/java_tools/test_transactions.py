@@ -11,6 +11,7 @@ from confluent_kafka import Producer
 from compat_tests.brokers import Server
 from compat_tests.conftest import MakeTopic
 from compat_tests.java_tools.tools import Tool, call
+from compat_tests.waiting import until
 
 
 @pytest.mark.feature("transactions")
@@ -43,7 +44,9 @@ def test_a_transaction_is_found_and_aborted(broker: Server, bootstrap: str, topi
 
     described = told("describe", "--transactional-id", group)
     assert f"{topic}-0" in described and "Ongoing" in described
-    logs = [str(each) for each in broker.directory.rglob("__transaction_state-*/*.log") if each.stat().st_size]
+    segments = list(broker.directory.rglob("__transaction_state-*/*.log"))
+    until("a segment has the transaction", lambda: any(topic.encode() in file.read_bytes() for file in segments), 30)
+    logs = [str(file) for file in segments if file.stat().st_size]
     dumped = call("dump-log", "--transaction-log-decoder", "--files", ",".join(logs))
     assert re.search(f"{group}.*Ongoing", dumped), dumped[-2000:]
     assert group not in told("find-hanging", "--broker-id", "1")

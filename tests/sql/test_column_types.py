@@ -12,7 +12,7 @@ from sprawl.sql.conversation import QueryError
 from sprawl.sql.topic_report import QueriedTopic
 from tests.sql.test_topic_reading import Author, answer
 from tests.sql.topics import TimedTopic
-from tests.tables.readers import by_duckdb
+from tests.tables.readers import by_pyiceberg
 from tests.tables.test_renewed_columns import lines
 from tests.tables.writing import written
 
@@ -85,7 +85,7 @@ async def test_times_have_the_unit_of_most_in_their_column(tmp_path: Path) -> No
 async def test_numbers_of_older_rows_become_times_in_their_own_unit(tmp_path: Path) -> None:
     topic, _ = await written(lines({"made": 1769853600}), tmp_path)
     await written([None], tmp_path, topic=topic, columns="made timestamptz")
-    assert by_duckdb(tmp_path / "topics/orders", "SELECT max(year(made)) AS year FROM this") == [{"year": 2026}]
+    assert max(row["made"].year for row in by_pyiceberg(tmp_path / "topics/orders")[0] if row["made"]) == 2026
 
 
 @pytest.mark.parametrize("mode", ["off", "auto"])

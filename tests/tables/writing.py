@@ -50,6 +50,8 @@ class SchemasHere:
         return []
 
     async def newest(self, subject: str, *, at_present: bool) -> int:
+        if subject == "orders-key":
+            raise UnknownSchema(f"subject {subject}: the registry does not have it")
         assert (subject, at_present) == ("orders-value", True), "records may be newer than a schema of some seconds ago"
         if not self._schemas:
             raise UnknownSchema(f"subject {subject}: the registry does not have it")
