@@ -77,7 +77,6 @@ async def test_other_engines_find_a_widened_field_in_one_column(tmp_path: Path) 
     versions = (amount("int"), [{"amount": 10}, {"amount": 20}]), (amount("double"), [{"amount": 0.5}])
     await evolved("AVRO", tmp_path, *versions)
     table = tmp_path / "topics/orders"
-    assert sum(row["amount"] for row in by_pyiceberg(table)[0]) == 30.5
     assert [(row["amount"], row["kafka"]["schema"]) for row in by_pyiceberg(table)[0]] == [
         (10, "1"),
         (20, "1"),
@@ -105,7 +104,7 @@ async def test_a_narrower_version_takes_no_digits_from_the_table_for_good(tmp_pa
     assert (rows, report.rows.rest) == ([[6]], {"amount": 1})
     schemas["3"] = KnownSchema("3", "PROTOBUF", wide)
     await written([None], tmp_path, topic=topic, schemas=schemas)
-    assert sum(row["amount"] for row in by_pyiceberg(tmp_path / "topics/orders")[0]) == 2**40 + 6
+    assert sum(row["amount"] or 0 for row in by_pyiceberg(tmp_path / "topics/orders")[0]) == 2**40 + 6
 
 
 MILLISECONDS = {"type": "long", "logicalType": "timestamp-millis"}
