@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from sprawl.links.verify.findings import FindingKind, LinkFinding, LinkVerification, MoveStep
+from sprawl.links.verify.groups import refusal_finding
 from sprawl.operations.links import obstacles_of, with_findings, with_losses, with_progress
+from sprawl_protocol.errors import ErrorCode
 
 LINK: dict[str, Any] = {
     "name": "old",
@@ -82,9 +84,19 @@ def test_a_step_is_refused_only_for_the_topics_that_it_changes() -> None:
     verification = LinkVerification([GAP], mirrors=["orders", "other"])
     assert obstacles_of(verification, MoveStep.PROMOTE) == [GAP]
     assert not obstacles_of(verification, MoveStep.PROMOTE, ["other"])
-    assert not obstacles_of(LinkVerification([NO_RIGHT], promoted=["orders"]), MoveStep.PROMOTE), "it is repeated"
+    assert not obstacles_of(LinkVerification([GAP], promoted=["orders"]), MoveStep.PROMOTE), "it is repeated"
     assert obstacles_of(LinkVerification([NO_RIGHT], promoted=["orders"]), MoveStep.DELETE) == [NO_RIGHT]
     assert not obstacles_of(LinkVerification([NO_RIGHT], mirrors=["orders"]), MoveStep.DELETE), "no move has begun"
+
+
+def test_only_a_group_that_is_known_to_read_a_topic_stops_its_promotion() -> None:
+    reader = LinkFinding(FindingKind.GROUP_NOT_COPIED, "group shipping", "has no position here", "", ("orders",))
+    verification = LinkVerification([refusal_finding("foreign", ErrorCode.GROUP_AUTHORIZATION_FAILED), reader])
+    verification.mirrors = ["orders", "other"]
+    assert obstacles_of(verification, MoveStep.PROMOTE, ["orders"]) == [reader]
+    assert not obstacles_of(verification, MoveStep.PROMOTE, ["other"])
+    (row,) = with_findings([{"topic": "other", "problem": "", "note": ""}], verification, [])
+    assert row["note"].startswith("group foreign: its positions are not copied")
 
 
 def test_a_forced_step_still_shows_the_findings() -> None:

@@ -88,6 +88,8 @@ WEIGHTS: Final[Mapping[FindingKind, FindingWeight]] = {
     FindingKind.ACLS_DIFFER: FindingWeight(True, _MOVE | _DELETE, alerts=True),
     FindingKind.NOTE: FindingWeight(False),
 }
+_OF_UNREADABLE_GROUP: Final = FindingWeight(True, _MOVE | _DELETE, alerts=True)
+"""A group whose topics are unknown, such as another team's, stops no promotion: the link can still copy it later."""
 
 
 class LinkFinding(msgspec.Struct, frozen=True):
@@ -101,6 +103,8 @@ class LinkFinding(msgspec.Struct, frozen=True):
 
     @property
     def weight(self) -> FindingWeight:
+        if self.kind is FindingKind.GROUP_NOT_COPIED and not self.topics:
+            return _OF_UNREADABLE_GROUP
         return WEIGHTS[self.kind]
 
     def concerns(self, topic: str) -> bool:
