@@ -256,7 +256,7 @@ class ProducerChecks:
     def due(self) -> bool:
         """Returns True if the next batch should be compared with its header, and must be if it `is_new`."""
         self._batches += 1
-        return self._batches <= _FIRST or self._batches % _THEN_EVERY == 0
+        return self.is_new or self._batches % _THEN_EVERY == 0
 
     @property
     def is_new(self) -> bool:
