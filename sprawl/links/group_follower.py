@@ -88,7 +88,7 @@ class GroupServices:
 
 @dataclass(slots=True)
 class _FollowedGroup:
-    """What the latest look has seen of a group."""
+    """The state of a group at the latest look."""
 
     group: SourceGroup
     is_listed: bool = False

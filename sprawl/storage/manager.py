@@ -174,7 +174,7 @@ class LogManager:
         self._background = asyncio.create_task(self._tick_for_ever(), name="storage ticks")
 
     def _find_kept(self) -> None:
-        """Of two logs of a partition, the older one is left from a removal that failed. Raises `OSError`."""
+        """Keeps the newest log of each partition. An older one is left from a failed removal. Raises `OSError`."""
         logs = find_kept_logs(self._files, self.directory)
         for path, kept in sorted(logs.items(), key=lambda item: item[1].end, reverse=True):
             if kept.partition in self.kept(kept.topic_id):

@@ -36,7 +36,7 @@ def assign_shared(
 def _assign_consumers(
     members: Mapping[str, AssignorMember], partitions: Partitions
 ) -> dict[str, frozenset[TopicIdPartition]]:
-    """Where subscriptions differ, each topic is shared by itself."""
+    """Assigns each topic on its own, for members whose subscriptions differ."""
     assigned: dict[str, set[TopicIdPartition]] = {member_id: set() for member_id in members}
     if len({member.topics for member in members.values()}) == 1:
         topics = next(iter(members.values())).topics
