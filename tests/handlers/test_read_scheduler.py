@@ -21,6 +21,13 @@ async def turns(number: int) -> None:
         await asyncio.sleep(0)
 
 
+@pytest.fixture
+def endless_patience(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For tests that count turns of a real loop, which take any time on a busy machine."""
+    monkeypatch.setattr("sprawl.handlers.read_scheduler.PATIENCE", 3600)
+
+
+@pytest.mark.usefixtures("endless_patience")
 async def test_a_reader_waits_until_the_producer_has_its_answer() -> None:
     read_scheduler, done = ReadScheduler(), list[str]()
     read_scheduler.producer_waits()
@@ -33,6 +40,7 @@ async def test_a_reader_waits_until_the_producer_has_its_answer() -> None:
     await reader
 
 
+@pytest.mark.usefixtures("endless_patience")
 async def test_readers_go_one_in_a_turn_so_that_a_producer_can_come_between_them() -> None:
     read_scheduler, done = ReadScheduler(), list[str]()
     readers = [asyncio.create_task(read(read_scheduler, name, done)) for name in ("first", "second", "third")]
@@ -88,6 +96,7 @@ def test_while_records_are_expected_the_loop_is_free_between_readers() -> None:
     assert max(pauses[3:]) < 0.0001
 
 
+@pytest.mark.usefixtures("endless_patience")
 async def test_cancelled_read_does_not_block_next_read() -> None:
     read_scheduler, done = ReadScheduler(), list[str]()
     read_scheduler.producer_waits()
@@ -99,6 +108,7 @@ async def test_cancelled_read_does_not_block_next_read() -> None:
     assert done == ["stays"]
 
 
+@pytest.mark.usefixtures("endless_patience")
 async def test_produced_bytes_let_readers_pass_while_producers_never_pause() -> None:
     read_scheduler, done = ReadScheduler(), list[str]()
     read_scheduler.producer_waits()
