@@ -25,10 +25,10 @@ PLAIN = {"remote.storage.enable": "false"}
 DISKLESS = {"diskless.enable": "true", "internal.segment.bytes": "100000"}
 
 
-async def order(world: TieredWorld, method: str, **fields):
+async def order(world: TieredWorld, method: str, topic: str = TOPIC, **fields):
     member = world.cluster.up[0]
     controller = member.node.services.metadata.controller_client
-    return await member.machine.run(ask_controller(controller, ANONYMOUS, "client", method, topic=TOPIC, **fields))
+    return await member.machine.run(ask_controller(controller, ANONYMOUS, "client", method, topic=topic, **fields))
 
 
 async def fill(world: TieredWorld, replicas: int, settings: dict[str, str]) -> None:

@@ -257,13 +257,15 @@ class GroupCoordinatorShard:
     ) -> None:
         """Adds offsets to a producer's transaction: all or none. Raises `ApiError`."""
         await self._journal.verify(transaction.transactional_id, transaction.producer, transaction.support)
-        records, producer = _records_of(group_id, offsets), transaction.producer
+        records: list[GroupsRecord] = []
 
         def build() -> list[KeyValue]:
             self._check_commit(group_id, committer, offsets, missing, transactional=True)
+            records.extend(self._shard.displaced_by(group_id, offsets, self._image()))  # takes effect at once
+            records.extend(_records_of(group_id, offsets))
             return [encode(record) for record in records]
 
-        await self.in_time(self._put_offsets(group_id, build, records, producer).wait())
+        await self.in_time(self._put_offsets(group_id, build, records, transaction.producer).wait())
 
     def _put_offsets(
         self,
@@ -344,11 +346,14 @@ class GroupCoordinatorShard:
         while self._moves_of(group_id):
             await self._write_found(partial(self._moves_of, group_id))
         saved = self._shard.saved(group_id, SaveReason.TOPIC_DELETED)
-        for topic_id in {place.topic_id for place in saved}:
+        held = self._shard.held_by_transactions(group_id, self._image())
+        for topic_id in {place.topic_id for place in saved} | held:
             deleted = find_kept(self._image(), topic_id)
             if deleted is not None and deleted.returning:  # other nodes may serve the topic already
                 raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, f"topic {deleted.name} is being undeleted")
-        if group_id in self._shard.groups and self._in_line_with is all_notes(self._image()):
+        if held & self._image().topics_by_id.keys():
+            raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "an open transaction has offsets of a renamed topic")
+        if not held and group_id in self._shard.groups and self._in_line_with is all_notes(self._image()):
             self._in_line.add(group_id)
 
     def _moves_of(self, group_id: str) -> list[GroupsRecord]:
@@ -412,7 +417,12 @@ class GroupCoordinatorShard:
             image = self._image()
             offsets = self._shard.offsets(group_id).topics()
             names = {*offsets, *(at.topic for at in self.pending_offsets(group_id))} & topics.keys()
-            gone = {name: topics[name] for name in names if topics[name] not in image.topics_by_id}
+            held = self._shard.held_by_transactions(group_id, image)
+            gone = {
+                name: topics[name]
+                for name in names
+                if topics[name] not in image.topics_by_id and topics[name] not in held
+            }
             kept = {name: topic_id for name, topic_id in gone.items() if find_kept(image, topic_id) is not None}
             tombstones = self._shard.offsets_of_topics(group_id, gone, _STEP_OFFSETS)
             return self._shard.saving_of(group_id, tombstones, kept) + tombstones

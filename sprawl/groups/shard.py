@@ -419,15 +419,17 @@ class Shard:
         return list(chain.from_iterable(moves))
 
     def _to_save(self, group_id: str, image: MetadataImage) -> Iterator[Sequence[GroupsRecord]]:
-        """Finds offsets that have the name of a kept topic, or the former name of an undeleted one."""
+        """Finds misplaced offsets. Leaves partitions with a pending offset alone, because a tombstone would drop it."""
         for at, committed in self.offsets(group_id):
-            live = image.topics_by_id.get(committed.topic_id)
-            if find_kept(image, committed.topic_id) is not None if live is None else live.name != at.topic:
-                pending = self._transactional.latest(group_id, at)
-                if pending is None or pending.topic_id == committed.topic_id:  # a tombstone would drop it
-                    place = SavedPlace(SaveReason.TOPIC_DELETED, committed.topic_id, at.partition)
-                    tombstone = OffsetRecord(group_id, at.topic, at.partition, None)
-                    yield SavedOffsetRecord(group_id, place, committed), tombstone
+            if _is_misplaced(image, at, committed) and at not in self.pending_offsets(group_id):
+                place = SavedPlace(SaveReason.TOPIC_DELETED, committed.topic_id, at.partition)
+                tombstone = OffsetRecord(group_id, at.topic, at.partition, None)
+                yield SavedOffsetRecord(group_id, place, committed), tombstone
+
+    def held_by_transactions(self, group_id: str, image: MetadataImage) -> set[UUID]:
+        """Returns the kept and renamed topics whose offsets cannot move yet, because an open transaction has some."""
+        pending = ((at, self._transactional.latest(group_id, at)) for at in self.pending_offsets(group_id))
+        return {offset.topic_id for at, offset in pending if offset is not None and _is_misplaced(image, at, offset)}
 
     def _to_restore(self, group_id: str, image: MetadataImage, now: Instant) -> Iterator[Sequence[GroupsRecord]]:
         """Finds saved offsets whose topics are back, or gone for good."""
@@ -487,6 +489,12 @@ class Shard:
             committed = self._saved.get(group_id, {}).get(place)
             if committed is not None:
                 yield SavedOffsetRecord(group_id, place, committed)
+
+
+def _is_misplaced(image: MetadataImage, at: TopicNamePartition, offset: CommittedOffset) -> bool:
+    """Returns whether an offset has the name of a kept topic, or the former name of an undeleted one."""
+    live = image.topics_by_id.get(offset.topic_id)
+    return find_kept(image, offset.topic_id) is not None if live is None else live.name != at.topic
 
 
 def _tombstones(group: AnyGroup) -> Iterable[GroupsRecord]:

@@ -36,7 +36,7 @@ from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.quorum.records import MetadataRecord
 from sprawl.quorum.topic_changes import Ground
-from sprawl.quorum.undeletion import TABLE_MODE, Holdings, check_may_return, longest_logs, missing_partitions, undelete
+from sprawl.quorum.undeletion import TABLE_MODE, Holdings, check_may_return, missing_partitions, undelete
 from sprawl.routing.events import Audit
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
@@ -124,13 +124,13 @@ class DeletedTopicOrders:
             holdings = _holdings(await self._ask_nodes(image, deleted.id), deleted.id)
             undelete(image, deleted, name, holdings)
         else:
-            holdings = await self._bring_back(deleted.id, name)
+            await self._bring_back(deleted.id, name)
             log.info("topic %s: undeleted as %s", deleted.name, name)
             self._audit.done(
                 requester, "topics-undeleted", [name if name == deleted.name else f"{deleted.name} as {name}"]
             )
         row = {"name": name, "id": str(deleted.id), "partitions": deleted.partition_count}
-        return {**row, "deleted": deleted.deleted_ms, "warnings": _warnings(deleted, name, holdings)}
+        return {**row, "deleted": deleted.deleted_ms, "warnings": _warnings(deleted)}
 
     def _check_may_undelete(self, requester: Requester, deleted: DeletedTopic, name: str) -> None:
         check_access(self._authorizer, requester, Operation.READ, topic(deleted.name))
@@ -140,7 +140,7 @@ class DeletedTopicOrders:
         if any(mask.is_in(deleted.name) and not mask.is_in(name) for mask in masks):
             check_access(self._authorizer, requester, Operation.ALTER, topic(deleted.name))  # the name lifts the mask
 
-    async def _bring_back(self, topic_id: UUID, name: str) -> Holdings:
+    async def _bring_back(self, topic_id: UUID, name: str) -> None:
         """Raises `ApiError`."""
         attempt = self._runtime.token_bytes(8).hex()
         self._attempts.add(attempt)
@@ -156,7 +156,6 @@ class DeletedTopicOrders:
                 return undelete(ground.image, deleted, name, unchanged)
 
             await self._controller.commit(decide)
-            return holdings
         finally:
             self._attempts.discard(attempt)  # `run` removes the mark of a failed attempt
 
@@ -269,20 +268,9 @@ def _is_same_run(before: MetadataImage, now: MetadataImage, node: int) -> bool:
     return broker is not None and broker.active and broker.epoch == before.brokers[node].epoch
 
 
-def _warnings(deleted: DeletedTopic, name: str, holdings: Holdings) -> list[str]:
+def _warnings(deleted: DeletedTopic) -> list[str]:
     """Returns what the operator has to do after the undeletion."""
-    warnings = []
-    if (mode := deleted.settings().get(TABLE_MODE, "off")) != "off":
-        warnings.append(f"the topic's table does not come back: set {TABLE_MODE}={mode} to write its records to one")
-    with_transactions = [
-        str(index)
-        for index, partition in enumerate(deleted.partitions())
-        if any(kept.open_transaction is not None for kept in longest_logs(index, partition, holdings).values())
-    ]
-    if with_transactions:
-        warnings.append(
-            f"a transaction was open in partition {', '.join(with_transactions)} at the deletion, and its outcome is "
-            "not known. read_committed consumers stop at it, and its producer's next commit would include it. Before "
-            f"that producer runs again, use `sprawl-admin txn hanging {name} --idle 0` and `txn abort --hanging`"
-        )
-    return warnings
+    mode = deleted.settings().get(TABLE_MODE, "off")
+    if mode == "off":
+        return []
+    return [f"the topic's table does not come back: set {TABLE_MODE}={mode} to write its records to one"]

@@ -30,6 +30,7 @@ from sprawl.security.access import CLUSTER, Authorizer, Operation, check_access,
 from sprawl.security.reserved_names import check_group_for_applications, check_transactional_id
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionFilter, unknown_states
 from sprawl.transactions.metadata import ProducerIdentity, TransactionPartition, TransactionProtocol, indexes_by_topic
+from sprawl.transactions.topic_ids import by_name, from_wire, present_name
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext
 from sprawl_protocol.api import ApiKey
@@ -41,7 +42,6 @@ from sprawl_protocol.messages import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
     AddPartitionsToTxnResult,
-    AddPartitionsToTxnTopic,
     AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
     DescribeTransactionsRequest,
@@ -100,53 +100,77 @@ class TransactionHandlers(ApiHandlers):
         self, context: RequestContext, request: AddPartitionsToTxnRequest
     ) -> AddPartitionsToTxnResponse:
         if context.api_version < _FROM_NODES_SINCE:
-            asked = AddPartitionsToTxnTransaction(
+            addition = AddPartitionsToTxnTransaction(
                 transactional_id=request.v3_and_below_transactional_id,
                 producer_id=request.v3_and_below_producer_id,
                 producer_epoch=request.v3_and_below_producer_epoch,
                 topics=request.v3_and_below_topics,
             )
-            outcome = await self._add_for_client(context, asked)
-            return AddPartitionsToTxnResponse(results_by_topic_v3_and_below=_results(outcome))
+            outcome = await self._add_for_client(context, addition)
+            results = _results((partition.topic, partition.partition, code) for partition, code in outcome.items())
+            return AddPartitionsToTxnResponse(results_by_topic_v3_and_below=results)
         if context.peer is None and not self._authorizer.authorize(context, Operation.CLUSTER_ACTION, CLUSTER):
             return AddPartitionsToTxnResponse(error_code=int(ErrorCode.CLUSTER_AUTHORIZATION_FAILED))
         alone = len(request.transactions) == 1  # otherwise all would wait for the slowest
-        outcomes = await asyncio.gather(*(self._add_for_node(each, may_wait=alone) for each in request.transactions))
-        return AddPartitionsToTxnResponse(
-            results_by_transaction=[
-                AddPartitionsToTxnResult(transactional_id=each.transactional_id, topic_results=_results(outcome))
-                for each, outcome in zip(request.transactions, outcomes, strict=True)
-            ]
+        results = await asyncio.gather(
+            *(self._add_for_node(addition, may_wait=alone) for addition in request.transactions)
         )
+        return AddPartitionsToTxnResponse(results_by_transaction=list(results))
 
-    async def _add_for_client(self, context: RequestContext, asked: AddPartitionsToTxnTransaction) -> Outcome:
-        partitions = _partitions(asked.topics)
+    async def _add_for_client(self, context: RequestContext, addition: AddPartitionsToTxnTransaction) -> Outcome:
+        image = self._image()
+        partitions = frozenset(by_name(image, name, index) for name, index in _listed(addition))
         try:
-            check_transactional_id(self._authorizer, context, asked.transactional_id)
+            check_transactional_id(self._authorizer, context, addition.transactional_id)
         except ApiError as refusal:
             return dict.fromkeys(partitions, refusal.code)
         writable = {
             name
-            for name in {each.topic for each in partitions}
+            for name in {partition.topic for partition in partitions}
             if name not in INTERNAL_TOPICS and self._authorizer.authorize(context, Operation.WRITE, topic(name))
         }
-        refused = {each: ErrorCode.TOPIC_AUTHORIZATION_FAILED for each in partitions if each.topic not in writable}
-        outcome = await self._add(asked, partitions, refused, TransactionProtocol.V1)
-        return {each: _known_to(context.api_version, code) for each, code in outcome.items()}
+        forbidden = (partition for partition in partitions if partition.topic not in writable)
+        refused = dict.fromkeys(forbidden, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+        outcome = await self._add(addition, partitions, refused, TransactionProtocol.V1)
+        return {partition: _known_to(context.api_version, code) for partition, code in outcome.items()}
 
-    async def _add_for_node(self, asked: AddPartitionsToTxnTransaction, *, may_wait: bool) -> Outcome:
-        partitions = _partitions(asked.topics)
-        if not asked.verify_only:
-            return await self._add(asked, partitions, {}, TransactionProtocol.V2, may_wait=may_wait)
+    async def _add_for_node(
+        self, addition: AddPartitionsToTxnTransaction, *, may_wait: bool
+    ) -> AddPartitionsToTxnResult:
+        listed = {place: self._with_id(from_wire(*place)) for place in _listed(addition)}
+        partitions = frozenset(listed.values())
+        if addition.verify_only:
+            outcome = await self._verify(addition, partitions)
+        else:
+            outcome = await self._add(addition, partitions, {}, TransactionProtocol.V2, may_wait=may_wait)
+        results = _results((name, index, outcome[partition]) for (name, index), partition in listed.items())
+        return AddPartitionsToTxnResult(transactional_id=addition.transactional_id, topic_results=results)
+
+    def _with_id(self, partition: TransactionPartition) -> TransactionPartition:
+        return (
+            by_name(self._image(), partition.topic, partition.partition) if partition.topic_id == NO_ID else partition
+        )
+
+    async def _verify(
+        self, addition: AddPartitionsToTxnTransaction, partitions: frozenset[TransactionPartition]
+    ) -> Outcome:
+        """Adds a partition if the client has added its name, which stood for another topic then."""
         try:
-            missing = self._coordinator.missing(asked.transactional_id, _identity(asked), partitions)
+            missing = self._coordinator.missing(addition.transactional_id, _identity(addition), partitions)
+            added = self._coordinator.describe(addition.transactional_id).partitions if missing else ()
         except ApiError as refusal:
             return dict.fromkeys(partitions, refusal.code)
-        return {each: ErrorCode.TRANSACTION_ABORTABLE if each in missing else ErrorCode.NONE for each in partitions}
+        outcome = dict.fromkeys(partitions, ErrorCode.NONE) | dict.fromkeys(missing, ErrorCode.TRANSACTION_ABORTABLE)
+        names = {(partition.topic, partition.partition) for partition in added}
+        if namesakes := frozenset(
+            partition for partition in missing if (partition.topic, partition.partition) in names
+        ):
+            outcome |= await self._add(addition, namesakes, {}, TransactionProtocol.V1, may_wait=False)
+        return outcome
 
     async def _add(
         self,
-        asked: AddPartitionsToTxnTransaction,
+        addition: AddPartitionsToTxnTransaction,
         partitions: frozenset[TransactionPartition],
         refused: dict[TransactionPartition, ErrorCode],
         protocol: TransactionProtocol,
@@ -154,16 +178,15 @@ class TransactionHandlers(ApiHandlers):
         may_wait: bool = True,
     ) -> Outcome:
         """Adds all partitions or none."""
-        topics = self._image().topics
-        for each in partitions - refused.keys():
-            found = topics.get(each.topic)
-            if found is None or not 0 <= each.partition < len(found.partitions):
-                refused[each] = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        image = self._image()
+        for partition in partitions - refused.keys():
+            if image.partition(partition.topic_id, partition.partition) is None:
+                refused[partition] = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         if refused:
-            return {each: refused.get(each, ErrorCode.OPERATION_NOT_ATTEMPTED) for each in partitions}
+            return dict.fromkeys(partitions, ErrorCode.OPERATION_NOT_ATTEMPTED) | refused
         try:
             await self._coordinator.add_partitions(
-                asked.transactional_id, _identity(asked), partitions, protocol, may_wait=may_wait
+                addition.transactional_id, _identity(addition), partitions, protocol, may_wait=may_wait
             )
         except ApiError as refusal:
             return dict.fromkeys(partitions, refusal.code)
@@ -177,7 +200,8 @@ class TransactionHandlers(ApiHandlers):
             check_transactional_id(self._authorizer, context, request.transactional_id)
             check_access(self._authorizer, context, Operation.READ, group(request.group_id))
             check_group_for_applications(request.group_id)
-            partition = TransactionPartition(OFFSETS_TOPIC, await self._offsets.partition_for(request.group_id))
+            index = await self._offsets.partition_for(request.group_id)
+            partition = by_name(self._image(), OFFSETS_TOPIC, index)
             identity = ProducerIdentity(request.producer_id, request.producer_epoch)
             await self._coordinator.add_partitions(
                 request.transactional_id, identity, frozenset({partition}), TransactionProtocol.V1
@@ -210,23 +234,24 @@ class TransactionHandlers(ApiHandlers):
         self, context: RequestContext, request: DescribeTransactionsRequest
     ) -> DescribeTransactionsResponse:
         return DescribeTransactionsResponse(
-            transaction_states=[self._described(context, each) for each in request.transactional_ids]
+            transaction_states=[self._described(context, name) for name in request.transactional_ids]
         )
 
     def _described(self, context: RequestContext, transactional_id: str) -> TransactionState:
         try:
             check_access(self._authorizer, context, Operation.DESCRIBE, transaction(transactional_id))
-            found = self._coordinator.describe(transactional_id)
+            metadata = self._coordinator.describe(transactional_id)
         except ApiError as refusal:
             return TransactionState(transactional_id=transactional_id, error_code=int(refusal.code))
-        topics = indexes_by_topic(sorted(found.partitions))
+        named = {(present_name(self._image(), partition), partition.partition) for partition in metadata.partitions}
+        topics = indexes_by_topic(sorted(named))
         return TransactionState(
             transactional_id=transactional_id,
-            transaction_state=found.status.label,
-            transaction_timeout_ms=found.timeout_ms,
-            transaction_start_time_ms=found.started_ms,
-            producer_id=found.producer_id,
-            producer_epoch=found.epoch,
+            transaction_state=metadata.status.label,
+            transaction_timeout_ms=metadata.timeout_ms,
+            transaction_start_time_ms=metadata.started_ms,
+            producer_id=metadata.producer_id,
+            producer_epoch=metadata.epoch,
             topics=[
                 TopicPartition(topic=name, partitions=indexes)
                 for name, indexes in topics.items()
@@ -258,20 +283,20 @@ class TransactionHandlers(ApiHandlers):
         )
 
 
-def _partitions(topics: Iterable[AddPartitionsToTxnTopic]) -> frozenset[TransactionPartition]:
-    return frozenset(TransactionPartition(each.name, index) for each in topics for index in each.partitions)
+def _listed(addition: AddPartitionsToTxnTransaction) -> list[tuple[str, int]]:
+    return [(listed.name, index) for listed in addition.topics for index in listed.partitions]
 
 
-def _identity(asked: AddPartitionsToTxnTransaction) -> ProducerIdentity:
-    return ProducerIdentity(asked.producer_id, asked.producer_epoch)
+def _identity(addition: AddPartitionsToTxnTransaction) -> ProducerIdentity:
+    return ProducerIdentity(addition.producer_id, addition.producer_epoch)
 
 
-def _results(outcome: Outcome) -> list[AddPartitionsToTxnTopicResult]:
+def _results(codes: Iterable[tuple[str, int, ErrorCode]]) -> list[AddPartitionsToTxnTopicResult]:
     topics: dict[str, list[AddPartitionsToTxnPartitionResult]] = {}
-    for (name, index), code in outcome.items():
+    for name, index, code in codes:
         result = AddPartitionsToTxnPartitionResult(partition_index=index, partition_error_code=int(code))
         topics.setdefault(name, []).append(result)
-    return [AddPartitionsToTxnTopicResult(name=name, results_by_partition=found) for name, found in topics.items()]
+    return [AddPartitionsToTxnTopicResult(name=name, results_by_partition=results) for name, results in topics.items()]
 
 
 def _known_to(version: int, code: ErrorCode) -> ErrorCode:
@@ -297,9 +322,9 @@ class LeadersOfMarkers:
             for marker in request.markers:
                 ended = WritableTxnMarkerResult(producer_id=marker.producer_id)
                 response.markers.append(ended)
-                for each in marker.topics:
-                    results = [await ask(context, marker, each.name, index) for index in each.partition_indexes]
-                    ended.topics.append(TopicErrorCodes(name=each.name, partitions=results))
+                for listed in marker.topics:
+                    results = [await ask(context, marker, listed.name, index) for index in listed.partition_indexes]
+                    ended.topics.append(TopicErrorCodes(name=listed.name, partitions=results))
             return response
 
         async def ask(context: RequestContext, marker: WritableTxnMarker, topic: str, index: int) -> PartitionErrorCode:
@@ -354,38 +379,36 @@ class TransactionMarkerHandlers(ApiHandlers):
         for marker in request.markers:
             ended = WritableTxnMarkerResult(producer_id=marker.producer_id)
             response.markers.append(ended)
-            for each in marker.topics:
-                results = [PartitionErrorCode(partition_index=index) for index in each.partition_indexes]
-                ended.topics.append(TopicErrorCodes(name=each.name, partitions=results))
+            for listed in marker.topics:
+                results = [PartitionErrorCode(partition_index=index) for index in listed.partition_indexes]
+                ended.topics.append(TopicErrorCodes(name=listed.name, partitions=results))
                 for result in results:
                     if len(commits) % _APPENDED_AT_ONCE == _APPENDED_AT_ONCE - 1:
                         await sleep(0)
                     try:
-                        commits.append((result, self._append(each.name, result.partition_index, marker)))
+                        commits.append((result, self._append(from_wire(listed.name, result.partition_index), marker)))
                     except ApiError as refusal:
                         result.error_code = int(refusal.code)
         await _replicated(commits)
         return response
 
-    def _append(self, topic: str, index: int, marker: WritableTxnMarker) -> Commit:
+    def _append(self, partition: TransactionPartition, marker: WritableTxnMarker) -> Commit:
         """Raises `ApiError`."""
-        if topic == OFFSETS_TOPIC:
+        name, index, topic_id = partition
+        if name == OFFSETS_TOPIC:
             producer = TransactionalProducer(marker.producer_id, marker.producer_epoch)
             end = TransactionEnd(
                 producer, marker.coordinator_epoch, marker.transaction_result, marker.transaction_version
             )
             return self._groups.end_transaction(index, end)
-        return (
-            self._router.leader(topic, index)
-            .append_marker(
-                marker.producer_id,
-                marker.producer_epoch,
-                marker.coordinator_epoch,
-                commit=marker.transaction_result,
-                transaction_version=marker.transaction_version,
-            )
-            .commit
-        )
+        leader = self._router.leader(name, index) if topic_id == NO_ID else self._router.leader_by_id(topic_id, index)
+        return leader.append_marker(
+            marker.producer_id,
+            marker.producer_epoch,
+            marker.coordinator_epoch,
+            commit=marker.transaction_result,
+            transaction_version=marker.transaction_version,
+        ).commit
 
 
 async def _replicated(commits: list[tuple[PartitionErrorCode, Commit]]) -> None:

@@ -34,7 +34,7 @@ class TransactionsFeature(NodeFeature):
             node.ask_coordinator,
             lambda: records.lifecycle.surely_active,
         )
-        self._verifier = CoordinatorClient(self.service.topic.leader_of, node.ask_coordinator)
+        self._verifier = CoordinatorClient(self.service.topic.leader_of, node.ask_coordinator, node.image)
         self.guard = TransactionGuard(self._verifier, node.present, clock)
 
     def handlers(self, groups: GroupService) -> Iterable[ApiHandlers]:
@@ -52,7 +52,7 @@ class TransactionsFeature(NodeFeature):
         )
 
     async def start(self) -> None:
-        self._node.quorum.subscribe(self.service.topic.image_changed)
+        self._node.quorum.subscribe(self.service.image_changed)
         self.service.topic.start()
 
     async def stop(self) -> None:

@@ -43,6 +43,8 @@ class Partition:
         """Requests that wait for records, or until theirs are safe."""
         self.verifications = Verifications()
         """Producers that wait for their first transactional append here."""
+        self._led_from = 0
+        """End offset of the log when this node began to lead in the present epoch."""
         self.appends = self.records_in = self.bytes_in = 0
         """Appends of producers since this object was made."""
         self.reads = self.bytes_out = 0
@@ -84,6 +86,7 @@ class Partition:
         """Leads from now on, or goes on leading, as the metadata image says."""
         if not self.replica.leads_in(image.leader_epoch):
             self.verifications = Verifications()
+            self._led_from = self.log.log_end_offset
             diskless, others = self.config.diskless_enable, len(image.replicas) > 1
             # The same leader may begin a diskless partition anew, also in its first epoch.
             if (image.leader_epoch and (others or diskless)) or (diskless and self.log.log_end_offset):
@@ -181,7 +184,7 @@ class Partition:
     def _check_verified(self, header: BatchHeader) -> None:
         """Raises `ApiError` if the batch would open a transaction of which the coordinator does not know."""
         producers = self.log.producers
-        if producers.in_transaction(header.producer_id, header.producer_epoch):
+        if self._continues_transaction(header):
             return
         try:
             self.verifications.check(header, known=header.producer_id in producers)
@@ -198,9 +201,15 @@ class Partition:
         producers, producer_id, epoch = self.log.producers, header.producer_id, header.producer_epoch
         if producer_id in producers and producers[producer_id].epoch > epoch:
             return False
-        return not producers.in_transaction(producer_id, epoch) and not self.verifications.is_verified(
-            producer_id, epoch
-        )
+        return not self._continues_transaction(header) and not self.verifications.is_verified(producer_id, epoch)
+
+    def _continues_transaction(self, header: BatchHeader) -> bool:
+        """Returns False for the first batch in a leader epoch, because the open transaction may have ended while the
+        topic was deleted."""
+        if not self.log.producers.in_transaction(header.producer_id, header.producer_epoch):
+            return False
+        batches = self.log.producers[header.producer_id].batches
+        return not batches or batches[-1].last_offset >= self._led_from
 
     def append_marker(
         self, producer_id: int, producer_epoch: int, coordinator_epoch: int, *, commit: bool, transaction_version: int

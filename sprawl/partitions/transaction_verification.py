@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, Protocol
+from uuid import UUID
 
 from sprawl.config.transactions import TransactionConfig
 from sprawl.partitions.rejected_batches import earlier, is_later
@@ -29,7 +30,8 @@ from sprawl_protocol.records import BatchHeader
 if TYPE_CHECKING:
     from sprawl.partitions.partition import Partition
 
-TopicPartition = tuple[str, int]
+TopicPartition = tuple[str, int, UUID]
+"""Name of the topic, number of the partition, and id of the topic."""
 
 _MOST: Final = 10_000
 """Producers of one partition that may wait for their first append."""
@@ -172,7 +174,7 @@ class TransactionGuard:
         header = wanted[0][3]
         refused: Mapping[TopicPartition, ErrorCode] = {}
         if support is TransactionSupport.ADDED or self._settings().transaction_partition_verification_enable:
-            partitions = [(partition.topic, partition.index) for partition, *_ in wanted]
+            partitions = [(partition.topic, partition.index, partition.topic_id) for partition, *_ in wanted]
             refused = await self._ask(transactional_id, header, partitions, add=support is TransactionSupport.ADDED)
         for partition, verifications, verification, header in wanted:
             if partition.verifications is not verifications:
@@ -182,7 +184,7 @@ class TransactionGuard:
                     f"{partition}: a new leader epoch began before the transaction coordinator answered: retry",
                 )
                 continue
-            code = refused.get((partition.topic, partition.index), ErrorCode.NONE)
+            code = refused.get((partition.topic, partition.index, partition.topic_id), ErrorCode.NONE)
             verification.verified = code is ErrorCode.NONE
             verification.refusal = None if verification.verified else _refusal(code, support, partition)
 

@@ -52,7 +52,7 @@ def missing_partitions(image: MetadataImage, deleted: DeletedTopic, holdings: Ho
     missing = [
         (index, partition)
         for index, partition in enumerate(deleted.partitions())
-        if not longest_logs(index, partition, holdings)
+        if not _longest_logs(index, partition, holdings)
     ]
     described = [
         f"partition {index}: {_why_missing(partition, holdings)}" for index, partition in missing[:_NAMED_MOST]
@@ -70,7 +70,7 @@ def _why_missing(partition: DeletedPartition, holdings: Holdings) -> str:
     return ", ".join(reasons) or "no replica had all records"
 
 
-def longest_logs(index: int, partition: DeletedPartition, holdings: Holdings) -> dict[int, KeptLog]:
+def _longest_logs(index: int, partition: DeletedPartition, holdings: Holdings) -> dict[int, KeptLog]:
     """Returns the complete replicas with the newest records, by node, in the order of preference.
 
     A shorter one may have lost unsynced records in a power failure.
@@ -104,7 +104,7 @@ def undelete(image: MetadataImage, deleted: DeletedTopic, name: str, holdings: H
             in_sync = tuple(node for node in replicas if node in hosts)
         else:
             replicas = former.replicas
-            in_sync = tuple(longest_logs(index, former, holdings))
+            in_sync = tuple(_longest_logs(index, former, holdings))
         partition = PartitionImage(
             index=index,
             leader=in_sync[0],

@@ -28,8 +28,6 @@ class KeptLog(msgspec.Struct, frozen=True):
     last_epoch: int
     end_offset: int
     size_bytes: int
-    open_transaction: int | None
-    """First offset of the oldest transaction without a marker."""
 
     @property
     def end(self) -> tuple[int, int]:

@@ -335,12 +335,7 @@ class LogManager:
             await log.make_stable()
             await log.generation.void()
             log.checkpoint()
-            log.transactions_replicated(log.log_end_offset)
-            stable = log.last_stable_offset(log.log_end_offset)
-            open_transaction = stable if stable < log.log_end_offset else None
-            kept = KeptLog(
-                log.topic_id, log.partition, log.last_epoch, log.log_end_offset, log.size_bytes, open_transaction
-            )
+            kept = KeptLog(log.topic_id, log.partition, log.last_epoch, log.log_end_offset, log.size_bytes)
             await self._in_thread(lambda: write_note(self._files, log.directory, kept))
         except (ApiError, OSError) as problem:
             log_.warning("%s: this replica of the deleted topic is not kept: %s", log, problem)

@@ -4,6 +4,7 @@ Read `metadata.py` first: the states of a transactional id and their transitions
 requests, without I/O or clock. `records.py` encodes the states as records of `__transaction_state`.
 
 `shard.py` holds the transactional ids of one partition, and writes decisions to its journal. `markers.py` sends
-markers to partition leaders after a decision. `coordinator.py` is the interface that request handlers call.
-`verifier.py` is the other side: it asks coordinators for the partition leaders of this node.
+markers to partition leaders after a decision. `owed_markers.py` keeps those of deleted topics, which
+`topic_ids.py` tells from their namesakes. `coordinator.py` is the interface that request handlers call. `verifier.py`
+is the other side: it asks coordinators for the partition leaders of this node.
 """

@@ -11,12 +11,22 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from dataclasses import dataclass
 from itertools import zip_longest
 from typing import Final
+from uuid import UUID
 
+from sprawl.quorum.deleted_topics import all_notes, find_kept
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.voters import NOBODY
 from sprawl.runtime.pauses import pause_after
-from sprawl.transactions.metadata import ProducerIdentity, TransactionPartition, TransactionProtocol, indexes_by_topic
+from sprawl.transactions.metadata import (
+    ProducerIdentity,
+    TransactionMetadata,
+    TransactionPartition,
+    TransactionProtocol,
+    TransactionStatus,
+    indexes_by_topic,
+)
 from sprawl.transactions.node_batches import NodeBatches
+from sprawl.transactions.topic_ids import WireName, wire_names, with_namesakes
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -49,10 +59,30 @@ class PendingMarkers:
     """The partitions that have no marker yet."""
     all_written: Callable[[], None]
     """Is called once no partition remains, unless the markers are cancelled."""
+    owe: Callable[[UUID], None] | None = None
+    """Is called with a deleted topic that can come back. None: its markers wait for the topic."""
     attempts: int = 0
     """Number of times that markers had to be sent again."""
     settled: bool = False
     """True if no marker is to be sent any more."""
+
+    @classmethod
+    def of(
+        cls,
+        transactional_id: str,
+        decision: TransactionMetadata,
+        coordinator_epoch: int,
+        all_written: Callable[[], None],
+    ) -> PendingMarkers:
+        return cls(
+            transactional_id,
+            decision.identity,
+            commit=decision.status is TransactionStatus.PREPARE_COMMIT,
+            protocol=decision.protocol,
+            coordinator_epoch=coordinator_epoch,
+            remaining=set(decision.partitions),
+            all_written=all_written,
+        )
 
     def cancel(self) -> None:
         """This node no longer coordinates the transaction. The next coordinator sends all markers again."""
@@ -70,7 +100,7 @@ LeaderMarkers = tuple[PendingMarkers, Collection[TransactionPartition]]
 """The markers of a transaction for one leader, with the partitions that it leads."""
 
 
-def request_of(batch: Sequence[LeaderMarkers]) -> WriteTxnMarkersRequest:
+def request_of(batch: Sequence[LeaderMarkers], wire_name: WireName) -> WriteTxnMarkersRequest:
     return WriteTxnMarkersRequest(
         markers=[
             WritableTxnMarker(
@@ -79,7 +109,9 @@ def request_of(batch: Sequence[LeaderMarkers]) -> WriteTxnMarkersRequest:
                 transaction_result=markers.commit,
                 topics=[
                     TopicPartitionIndexes(name=name, partition_indexes=indexes)
-                    for name, indexes in indexes_by_topic(partitions).items()
+                    for name, indexes in indexes_by_topic(
+                        (wire_name(partition), partition.partition) for partition in partitions
+                    ).items()
                 ],
                 coordinator_epoch=markers.coordinator_epoch,
                 transaction_version=int(markers.protocol),
@@ -90,16 +122,22 @@ def request_of(batch: Sequence[LeaderMarkers]) -> WriteTxnMarkersRequest:
 
 
 def answers_of(
-    batch: Sequence[LeaderMarkers], response: WriteTxnMarkersResponse
+    batch: Sequence[LeaderMarkers], response: WriteTxnMarkersResponse, wire_name: WireName
 ) -> Iterator[tuple[PendingMarkers, dict[TransactionPartition, ErrorCode]]]:
     """Yields the answer for each partition. A partition that the response leaves out has UNKNOWN_SERVER_ERROR."""
     for (markers, partitions), result in zip_longest(batch, response.markers[: len(batch)]):
         codes = {
-            TransactionPartition(topic.name, partition.partition_index): ErrorCode(partition.error_code)
+            (topic.name, partition.partition_index): ErrorCode(partition.error_code)
             for topic in (() if result is None else result.topics)
             for partition in topic.partitions
         }
-        yield markers, {partition: codes.get(partition, ErrorCode.UNKNOWN_SERVER_ERROR) for partition in partitions}
+        yield (
+            markers,
+            {
+                partition: codes.get((wire_name(partition), partition.partition), ErrorCode.UNKNOWN_SERVER_ERROR)
+                for partition in partitions
+            },
+        )
 
 
 def needs_no_marker(answer: ErrorCode) -> bool:
@@ -126,7 +164,8 @@ class MarkerSender:
     """Sends markers of decided transactions to the leaders of their partitions, until each partition has one.
 
     The markers for one leader travel together, and a dead leader delays only its own partitions. A marker that was not
-    written is sent again, to the leader that the partition then has. Partitions of deleted topics need no marker.
+    written is sent again, to the leader that the partition then has. Partitions of topics that are gone for
+    good need no marker.
     """
 
     def __init__(self, image: Callable[[], MetadataImage], ask: AskLeader, retry_ms: int) -> None:
@@ -134,11 +173,23 @@ class MarkerSender:
         self._ask = ask
         self._retry_ms = retry_ms
         self._batches = NodeBatches("markers", self._send_batch, _TRANSACTIONS_PER_REQUEST)
+        self._waiting: list[LeaderMarkers] = []
+        """Markers for deleted topics that can come back."""
         self._stopped = False
 
     async def stop(self) -> None:
         self._stopped = True
         await self._batches.stop()
+
+    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
+        if old is None or all_notes(old) is not all_notes(new):
+            waiting, self._waiting = self._waiting, []
+            for markers, partitions in waiting:
+                asyncio.get_running_loop().call_soon(self._route, markers, partitions)
+
+    def targets(self, partitions: Iterable[TransactionPartition]) -> set[TransactionPartition]:
+        """Returns the partitions that get markers, if a transaction has added these."""
+        return with_namesakes(self._image(), partitions)
 
     def send(self, markers: PendingMarkers) -> None:
         """Returns at once. `markers` reports when all are written."""
@@ -147,21 +198,29 @@ class MarkerSender:
     def _route(self, markers: PendingMarkers, partitions: Iterable[TransactionPartition]) -> None:
         if self._stopped or markers.settled:
             return
-        topics = self._image().topics
+        image = self._image()
         deleted: list[TransactionPartition] = []
+        kept: list[TransactionPartition] = []
         by_leader: dict[int, list[TransactionPartition]] = {}
         for partition in partitions:
-            topic = topics.get(partition.topic)
-            if topic is None or partition.partition >= len(topic.partitions):
+            live = image.partition(partition.topic_id, partition.partition)
+            if live is not None:
+                by_leader.setdefault(live.leader, []).append(partition)
+            elif find_kept(image, partition.topic_id) is not None:
+                kept.append(partition)
+            else:
                 log.info("%s: %s was deleted and needs no marker", markers.transactional_id, partition)
                 deleted.append(partition)
-                continue
-            by_leader.setdefault(topic.partitions[partition.partition].leader, []).append(partition)
         for leader, led in by_leader.items():
             if leader == NOBODY:
                 self._route_later(markers, led, "no leader")
             else:
                 self._batches.put(leader, (markers, led))
+        if markers.owe is not None:
+            for topic_id in sorted({partition.topic_id for partition in kept}):
+                markers.owe(topic_id)
+        elif kept:
+            self._waiting.append((markers, kept))
         markers.written(deleted)
 
     def _route_later(self, markers: PendingMarkers, partitions: Iterable[TransactionPartition], reason: str) -> None:
@@ -181,13 +240,14 @@ class MarkerSender:
         batch = [item for item in items if not item[0].settled]
         if not batch:
             return
+        wire_name = wire_names(self._image())
         try:
-            response = await self._ask(node_id, request_of(batch), lane)
+            response = await self._ask(node_id, request_of(batch, wire_name), lane)
         except (ClientError, ApiError) as problem:
             for markers, partitions in batch:
                 self._route_later(markers, partitions, f"node {node_id}: {problem}")
             return
-        for markers, answers in answers_of(batch, response):
+        for markers, answers in answers_of(batch, response, wire_name):
             refused = {partition: answer for partition, answer in answers.items() if not needs_no_marker(answer)}
             if refused:
                 self._route_later(markers, tuple(refused), next(iter(refused.values())).name)

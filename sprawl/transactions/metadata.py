@@ -16,6 +16,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple
+from uuid import UUID
+
+from sprawl_protocol.primitives import NO_ID
 
 NO_PRODUCER_ID: Final = -1
 NO_EPOCH: Final = -1
@@ -73,7 +76,10 @@ class TransactionProtocol(IntEnum):
 
 class TransactionPartition(NamedTuple):
     topic: str
+    """The name that the topic had when the partition was added."""
     partition: int
+    topic_id: UUID = NO_ID
+    """Missing in records of Kafka and of versions before 0.2.0."""
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.partition}"

@@ -6,8 +6,9 @@ read. Keys and values begin with a two-byte version; the version of a key also t
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
+from uuid import UUID
 
 from sprawl.transactions.metadata import (
     LAST_EPOCH,
@@ -17,19 +18,28 @@ from sprawl.transactions.metadata import (
     TransactionPartition,
     TransactionProtocol,
     TransactionStatus,
-    indexes_by_topic,
 )
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.message import StoredRecord, Struct, array, field, int8, int16, int32, int64, string
+from sprawl_protocol.message import StoredRecord, Struct, array, field, int8, int16, int32, int64, string, uuid
+from sprawl_protocol.primitives import NO_ID
 
 
 class TransactionLogKey(StoredRecord, versions="0", flexible="none"):
     transactional_id: str = field(string, default="")
 
 
+class OwedMarkersKey(StoredRecord, versions="1000", flexible="none"):
+    """Sprawl's own kind of record. Its value is the `TransactionLogValue` of a decided transaction."""
+
+    transactional_id: str = field(string, default="")
+    topic_id: UUID = field(uuid, default=NO_ID)
+
+
 class TransactionLogPartitions(Struct):
     topic: str = field(string, default="")
     partition_ids: list[int] = field(array(int32), default_factory=list)
+    topic_id: UUID = field(uuid, "1+", default=NO_ID, tagged="1+", tag=100, ignorable=True)
+    """Sprawl's own field, which other readers skip."""
 
 
 class TransactionLogValue(StoredRecord, versions="0-1", flexible="1+"):
@@ -52,15 +62,22 @@ class TransactionLogValue(StoredRecord, versions="0-1", flexible="1+"):
 class TransactionRecord:
     transactional_id: str
     metadata: TransactionMetadata | None
-    """None deletes the transactional id."""
+    """None deletes the record."""
+    owed_to: UUID | None = None
+    """Id of a deleted topic, if the record is not the present state, but a decision whose markers that topic lacks."""
 
 
 _KEY_VERSION: Final = 0
+_OWED_KEY_VERSION: Final = 1000
 _VALUE_WRITTEN: Final = 1
 
 
 def encode(record: TransactionRecord) -> tuple[bytes, bytes | None]:
-    key = TransactionLogKey(transactional_id=record.transactional_id).stored(_KEY_VERSION)
+    if record.owed_to is None:
+        key = TransactionLogKey(transactional_id=record.transactional_id).stored(_KEY_VERSION)
+    else:
+        owed = OwedMarkersKey(transactional_id=record.transactional_id, topic_id=record.owed_to)
+        key = owed.stored(_OWED_KEY_VERSION)
     if record.metadata is None:
         return key, None
     return key, _value_of(record.metadata).stored(_VALUE_WRITTEN)
@@ -68,18 +85,25 @@ def encode(record: TransactionRecord) -> tuple[bytes, bytes | None]:
 
 def decode(key: bytes, value: bytes | None) -> TransactionRecord | None:
     """Returns None for unknown kinds of records. Raises `ProtocolError` for damaged records of known kinds."""
-    if StoredRecord.version_of(key) != _KEY_VERSION:
+    kind = StoredRecord.version_of(key)
+    if kind == _KEY_VERSION:
+        tombstone = TransactionRecord(TransactionLogKey.restore(key).transactional_id, None)
+    elif kind == _OWED_KEY_VERSION:
+        owed = OwedMarkersKey.restore(key)
+        tombstone = TransactionRecord(owed.transactional_id, None, owed.topic_id)
+    else:
         return None
-    transactional_id = TransactionLogKey.restore(key).transactional_id
     if value is None:
-        return TransactionRecord(transactional_id, None)
+        return tombstone
     if not TransactionLogValue.MIN_VERSION <= StoredRecord.version_of(value) <= TransactionLogValue.MAX_VERSION:
         return None
-    return TransactionRecord(transactional_id, _metadata_of(TransactionLogValue.restore(value)))
+    return replace(tombstone, metadata=_metadata_of(TransactionLogValue.restore(value)))
 
 
 def _value_of(metadata: TransactionMetadata) -> TransactionLogValue:
-    topics = indexes_by_topic(sorted(metadata.partitions))
+    topics: dict[tuple[str, UUID], list[int]] = {}
+    for name, index, topic_id in sorted(metadata.partitions):
+        topics.setdefault((name, topic_id), []).append(index)
     is_empty = metadata.status is TransactionStatus.EMPTY
     return TransactionLogValue(
         producer_id=metadata.producer_id,
@@ -90,7 +114,10 @@ def _value_of(metadata: TransactionMetadata) -> TransactionLogValue:
         transaction_status=int(metadata.status),
         transaction_partitions=None
         if is_empty
-        else [TransactionLogPartitions(topic=topic, partition_ids=indexes) for topic, indexes in topics.items()],
+        else [
+            TransactionLogPartitions(topic=name, partition_ids=indexes, topic_id=topic_id)
+            for (name, topic_id), indexes in topics.items()
+        ],
         transaction_last_update_timestamp_ms=metadata.updated_ms,
         transaction_start_timestamp_ms=metadata.started_ms,
         client_transaction_version=int(metadata.protocol),
@@ -113,7 +140,7 @@ def _metadata_of(value: TransactionLogValue) -> TransactionMetadata:
         updated_ms=value.transaction_last_update_timestamp_ms,
         started_ms=value.transaction_start_timestamp_ms,
         partitions=frozenset(
-            TransactionPartition(partition.topic, index)
+            TransactionPartition(partition.topic, index, partition.topic_id)
             for partition in value.transaction_partitions or ()
             for index in partition.partition_ids
         ),

@@ -13,6 +13,7 @@ from typing import Final
 from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.coordinators.led_partitions import Sweep
 from sprawl.coordinators.topic import CoordinatorNode, CoordinatorTopic
+from sprawl.quorum.image import MetadataImage
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.runtime import Clock
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionSettings
@@ -46,6 +47,10 @@ class TransactionService:
 
         self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, sweeps_of(settings))
         self.coordinator: Final = TransactionCoordinator(self.topic.led, settings, clock.agreed_ms, surely_leading)
+
+    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
+        self.topic.image_changed(old, new)
+        self._sender.image_changed(old, new)
 
     async def stop(self) -> None:
         """Stops all tasks. Waiting requests get NOT_COORDINATOR."""

@@ -15,6 +15,7 @@ from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from sprawl.coordinators.journal import CoordinatorJournal, settle
@@ -29,6 +30,7 @@ from sprawl.transactions.metadata import (
     TransactionProtocol,
     TransactionStatus,
 )
+from sprawl.transactions.owed_markers import OwedMarkers
 from sprawl.transactions.records import TransactionRecord, decode, encode
 from sprawl.transactions.state_machine import TransactionStateMachine
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
@@ -72,6 +74,7 @@ class TransactionShard:
         """Set for transactions whose successors wait for their completion."""
         self._retries: dict[str, asyncio.TimerHandle] = {}
         """Transactions with all markers whose completion could not be written."""
+        self._owed = OwedMarkers(journal, sender, retry_seconds)
         self._ended = False
 
     # Lifecycle
@@ -86,6 +89,9 @@ class TransactionShard:
             return False
         if decoded is None:
             return False
+        if decoded.owed_to is not None:
+            self._owed.replay(decoded.transactional_id, decoded.owed_to, decoded.metadata)
+            return True
         if decoded.metadata is None:
             self._machines.pop(decoded.transactional_id, None)
         else:
@@ -97,6 +103,7 @@ class TransactionShard:
         return True
 
     async def loaded(self) -> None:
+        await self._owed.loaded()
         async for transactional_id in in_turns(tuple(self._open)):
             self._follow_up(transactional_id, self._machines[transactional_id].metadata)
 
@@ -107,9 +114,11 @@ class TransactionShard:
         for transactional_id, machine in tuple(self._machines.items()):
             if machine.metadata is not None and self._machines.get(transactional_id) is machine:
                 yield encode(TransactionRecord(transactional_id, machine.metadata))
+        yield from self._owed.records()
 
     def end(self, error: ApiError) -> None:
         self._ended = True
+        self._owed.end()
         for markers in self._markers.values():
             markers.cancel()
         for timer in self._retries.values():
@@ -152,6 +161,7 @@ class TransactionShard:
         if may_wait:
             await self._until_complete(transactional_id)
         machine = self._known(transactional_id)
+        self._owed.check_none_for(transactional_id, partitions)
         metadata = machine.add_partitions(identity, partitions, protocol, self._now_ms())
         if metadata is not None:
             await self._write(transactional_id, machine, metadata)
@@ -272,20 +282,21 @@ class TransactionShard:
             return
         self._open.discard(transactional_id)
         if metadata is not None and metadata.is_decided:
-            markers = self._markers[transactional_id] = PendingMarkers(
-                transactional_id,
-                metadata.identity,
-                commit=metadata.status is TransactionStatus.PREPARE_COMMIT,
-                protocol=metadata.protocol,
-                coordinator_epoch=self._journal.epoch,
-                remaining=set(metadata.partitions),
-                all_written=lambda: self._complete(transactional_id),
-            )
-            self._sender.send(markers)
+            self._send_markers(transactional_id, metadata)
             return
         completion = self._completions.pop(transactional_id, None)
         if completion is not None:
             completion.set_result(None)
+
+    def _send_markers(self, transactional_id: str, metadata: TransactionMetadata) -> None:
+        targets = self._sender.targets(metadata.partitions)
+        not_owed = frozenset(partition for partition in targets if not self._owed.covers(transactional_id, partition))
+        decision = replace(metadata, partitions=not_owed)
+        complete = partial(self._complete, transactional_id)
+        markers = PendingMarkers.of(transactional_id, decision, self._journal.epoch, complete)
+        markers.owe = partial(self._owed.owe, markers, decision)
+        self._markers[transactional_id] = markers
+        self._sender.send(markers)
 
     async def _until_complete(self, transactional_id: str) -> None:
         """Waits for a moment if the last transaction is decided, but not all of its markers are written."""

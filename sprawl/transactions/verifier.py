@@ -9,10 +9,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
+from uuid import UUID
 
+from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.voters import NOBODY
-from sprawl.transactions.metadata import indexes_by_topic
+from sprawl.transactions.metadata import TransactionPartition, indexes_by_topic
 from sprawl.transactions.node_batches import NodeBatches
+from sprawl.transactions.topic_ids import wire_names
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -24,8 +27,8 @@ from sprawl_protocol.messages import (
 
 _PER_REQUEST: Final = 200
 
-TopicPartition = tuple[str, int]
-Question = tuple[AddPartitionsToTxnTransaction, asyncio.Future[Mapping[TopicPartition, ErrorCode]]]
+TopicPartition = tuple[str, int, UUID]
+Question = tuple[AddPartitionsToTxnTransaction, asyncio.Future[Mapping[tuple[str, int], ErrorCode]]]
 
 
 AskCoordinator = Callable[[int, AddPartitionsToTxnRequest, str], Awaitable[AddPartitionsToTxnResponse]]
@@ -38,10 +41,13 @@ Raises `ClientError`, `ApiError`.
 class CoordinatorClient:
     """Implements `TransactionVerifier` of `sprawl.partitions.transaction_verification`."""
 
-    def __init__(self, coordinator_of: Callable[[str], int | None], ask: AskCoordinator) -> None:
+    def __init__(
+        self, coordinator_of: Callable[[str], int | None], ask: AskCoordinator, image: Callable[[], MetadataImage]
+    ) -> None:
         """`coordinator_of` returns the node that coordinates a transactional id, if there is one."""
         self._coordinator_of = coordinator_of
         self._ask = ask
+        self._image = image
         self._batches: NodeBatches[Question] = NodeBatches("verification", self._send_batch, _PER_REQUEST)
 
     async def stop(self) -> None:
@@ -62,7 +68,9 @@ class CoordinatorClient:
             raise ApiError(
                 ErrorCode.COORDINATOR_NOT_AVAILABLE, f"transactional id {transactional_id!r} has no coordinator now"
             )
-        topics = indexes_by_topic(partitions)
+        wire_name = wire_names(self._image())
+        on_wire = {partition: (wire_name(TransactionPartition(*partition)), partition[1]) for partition in partitions}
+        topics = indexes_by_topic(on_wire.values())
         transaction = AddPartitionsToTxnTransaction(
             transactional_id=transactional_id,
             producer_id=producer_id,
@@ -70,9 +78,10 @@ class CoordinatorClient:
             verify_only=not add,
             topics=[AddPartitionsToTxnTopic(name=name, partitions=indexes) for name, indexes in topics.items()],
         )
-        answer: asyncio.Future[Mapping[TopicPartition, ErrorCode]] = asyncio.get_running_loop().create_future()
+        answer: asyncio.Future[Mapping[tuple[str, int], ErrorCode]] = asyncio.get_running_loop().create_future()
         self._batches.put(node_id, (transaction, answer))
-        return await answer
+        refused = await answer
+        return {partition: refused[sent] for partition, sent in on_wire.items() if sent in refused}
 
     async def _send_batch(self, node_id: int, lane: str, questions: list[Question]) -> None:
         waiting = [question for question in questions if not question[1].done()]
@@ -93,9 +102,9 @@ class CoordinatorClient:
             if not answer.done():
                 answer.set_result(
                     {
-                        (topic.name, each.partition_index): ErrorCode(each.partition_error_code)
+                        (topic.name, partition.partition_index): ErrorCode(partition.partition_error_code)
                         for topic in result.topic_results
-                        for each in topic.results_by_partition
-                        if each.partition_error_code
+                        for partition in topic.results_by_partition
+                        if partition.partition_error_code
                     }
                 )

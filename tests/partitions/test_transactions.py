@@ -24,7 +24,6 @@ from sprawl_protocol.records import BatchHeader, Record, build_batch, headers, r
 from tests.partitions.test_partition import image, partition, send
 
 ADDED, VERIFIED = TransactionSupport.ADDED, TransactionSupport.VERIFIED
-HERE: TopicPartition = ("orders", 0)
 
 
 class Coordinator:

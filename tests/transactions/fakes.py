@@ -21,6 +21,7 @@ from sprawl.transactions.metadata import (
 )
 from sprawl.transactions.service import sweeps_of
 from sprawl.transactions.shard import TransactionShard
+from sprawl.transactions.topic_ids import by_name, from_wire
 from sprawl.wire.client import NotConnectedError
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
@@ -45,7 +46,9 @@ def topic_of(name: str, *leaders: int) -> TopicImage:
 
 
 def image_of(*topics: TopicImage) -> MetadataImage:
-    return MetadataImage("cluster", topics={each.name: each for each in topics})
+    return MetadataImage(
+        "cluster", topics={topic.name: topic for topic in topics}, topics_by_id={topic.id: topic for topic in topics}
+    )
 
 
 @dataclass
@@ -75,7 +78,7 @@ class FakeLeaders:
         for each in marker.topics:
             results = []
             for index in each.partition_indexes:
-                partition = TransactionPartition(each.name, index)
+                partition = TransactionPartition(from_wire(each.name, index).topic, index)
                 refusals = self.refusals.get(partition)
                 code = refusals.pop(0) if refusals else ErrorCode.NONE
                 if code is ErrorCode.NONE:
@@ -139,7 +142,7 @@ class TransactionCoordinating:
     async def add(
         self, identity: ProducerIdentity, *indexes: int, protocol: TransactionProtocol = V1, transactional_id: str = ID
     ) -> None:
-        partitions = frozenset(TransactionPartition("t", index) for index in indexes)
+        partitions = frozenset(by_name(self.image, "t", index) for index in indexes)
         await self.coordinator.add_partitions(transactional_id, identity, partitions, protocol)
 
     async def end(

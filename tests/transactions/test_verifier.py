@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from uuid import UUID
 
 import pytest
 
@@ -17,9 +18,10 @@ from sprawl_protocol.messages import (
     AddPartitionsToTxnTopicResult,
 )
 from tests.groups.fakes import on_virtual_time
+from tests.transactions.fakes import image_of
 
 COORDINATORS = {"one": 1, "two": 2, "three": 2, "none": -1}
-T0, T1 = ("t", 0), ("t", 1)
+T0, T1 = ("t", 0, UUID(int=1)), ("t", 1, UUID(int=1))
 
 
 class Coordinators:
@@ -63,7 +65,7 @@ class Coordinators:
 @on_virtual_time
 async def test_each_question_gets_its_own_answer() -> None:
     coordinators = Coordinators()
-    client = CoordinatorClient(COORDINATORS.get, coordinators)
+    client = CoordinatorClient(COORDINATORS.get, coordinators, image_of)
     answers = await asyncio.gather(
         *(client.verify(name, 7, 0, [T0, T1], add=name == "two") for name in ("one", "two", "three") for _ in range(10))
     )
@@ -78,7 +80,7 @@ async def test_each_question_gets_its_own_answer() -> None:
 @on_virtual_time
 async def test_a_coordinator_that_cannot_answer_is_an_error() -> None:
     coordinators = Coordinators()
-    client = CoordinatorClient(COORDINATORS.get, coordinators)
+    client = CoordinatorClient(COORDINATORS.get, coordinators, image_of)
 
     async def code(name: str) -> ErrorCode:
         with pytest.raises(ApiError) as refusal:

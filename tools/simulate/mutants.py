@@ -676,6 +676,22 @@ MUTANTS: Final = (
         kinds=(FaultKind.KILL,),
         world={**_TRANSACTIONS, "transactional": 0, "undone": 1, "diskless": False},
     ),
+    Mutant(
+        "deleted-topic-loses-its-markers",
+        "sprawl.transactions.markers:MarkerSender._route",
+        "kept.append(partition)",
+        "deleted.append(partition)",
+        kinds=(FaultKind.KILL,),
+        world={**_TRANSACTIONS, "transactional": 0, "undone": 1},
+    ),
+    Mutant(
+        "next-coordinator-forgets-owed-markers",
+        "sprawl.transactions.owed_markers:OwedMarkers.replay",
+        "if decision is None:",
+        "if True:",
+        kinds=(FaultKind.KILL,),
+        world={**_TRANSACTIONS, "transactional": 0, "undone": 1},
+    ),
 )
 
 

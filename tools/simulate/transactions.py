@@ -73,14 +73,16 @@ class TransactionWriter:
         version: int = 1,
         timeout_ms: int = 60_000,
         topic: str = TOPIC,
+        keyed: bool = False,
     ) -> None:
-        """`version` of the transaction protocol: 1 or 2."""
+        """`version` of the transaction protocol: 1 or 2. `keyed`: each value is also its record's key."""
         self._links = ClientLinks(runtime, names)
         self._clock = runtime.clock
         self._id = transactional_id
         self._raises_epoch = version == 2
         self._timeout_ms = timeout_ms
-        self._topic = topic
+        self.topic = topic
+        self._keyed = keyed
         self._sequences: dict[int, int] = {}
         self._added: set[int] = set()
         self.producer_id = self.epoch = -1
@@ -94,7 +96,7 @@ class TransactionWriter:
     async def write(self, partition: int, *values: bytes) -> int:
         """Returns the offset of the first record. Raises `TransactionError`."""
         if not self._raises_epoch and partition not in self._added:
-            await self._add(partition)
+            await self.add(partition)
         first = self._sequences.get(partition, 0)
         request = self._produce_request(partition, first, values)
         while True:
@@ -118,7 +120,7 @@ class TransactionWriter:
         The producer cannot go on after that, because it does not know its next sequence number.
         """
         if not self._raises_epoch and partition not in self._added:
-            await self._add(partition)
+            await self.add(partition)
         request = self._produce_request(partition, self._sequences.get(partition, 0), [value])
         with suppress(ClientError, OSError, TimeoutError, KeyError):
             async with asyncio.timeout(_ANSWER_SECONDS):
@@ -128,7 +130,7 @@ class TransactionWriter:
 
     def _produce_request(self, partition: int, first: int, values: Sequence[bytes]) -> ProduceRequest:
         batch = build_batch(
-            [Record(0, self._clock.wall_ms(), None, value) for value in values],
+            [Record(0, self._clock.wall_ms(), value if self._keyed else None, value) for value in values],
             producer_id=self.producer_id,
             producer_epoch=self.epoch,
             base_sequence=first,
@@ -139,12 +141,12 @@ class TransactionWriter:
             transactional_id=self._id,
             acks=-1,
             timeout_ms=1000,
-            topic_data=[TopicProduceData(name=self._topic, partition_data=[data])],
+            topic_data=[TopicProduceData(name=self.topic, partition_data=[data])],
         )
 
     async def _leader_of(self, partition: int) -> KafkaClient:
         """Raises `ClientError`, and `KeyError` if there is none."""
-        return await self._links.to((await self._links.leaders(self._topic))[partition])
+        return await self._links.to((await self._links.leaders(self.topic))[partition])
 
     async def _produce(self, leader: KafkaClient, request: ProduceRequest) -> ProduceResponse:
         """Raises `ClientError`."""
@@ -165,7 +167,7 @@ class TransactionWriter:
             group_id=group,
             producer_id=self.producer_id,
             producer_epoch=self.epoch,
-            topics=[TxnOffsetCommitRequestTopic(name=topic or self._topic, partitions=[partition])],
+            topics=[TxnOffsetCommitRequestTopic(name=topic or self.topic, partitions=[partition])],
         )
         await ask_coordinator(
             self._links,
@@ -188,17 +190,21 @@ class TransactionWriter:
         if self._raises_epoch:
             self._begin_epoch(answer.producer_id, answer.producer_epoch)
 
+    def forget_sequences(self) -> None:
+        """Begins with sequence 0 again, as a client does whose topic has a new id."""
+        self._sequences.clear()
+
     def _begin_epoch(self, producer_id: int, epoch: int) -> None:
         if (producer_id, epoch) != (self.producer_id, self.epoch):
             self._sequences.clear()
         self.producer_id, self.epoch = producer_id, epoch
 
-    async def _add(self, partition: int) -> None:
+    async def add(self, partition: int) -> None:
         request = AddPartitionsToTxnRequest(
             v3_and_below_transactional_id=self._id,
             v3_and_below_producer_id=self.producer_id,
             v3_and_below_producer_epoch=self.epoch,
-            v3_and_below_topics=[AddPartitionsToTxnTopic(name=self._topic, partitions=[partition])],
+            v3_and_below_topics=[AddPartitionsToTxnTopic(name=self.topic, partitions=[partition])],
         )
 
         def error_of(answer: Any) -> int:

@@ -40,6 +40,7 @@ from sprawl_protocol.messages import (
     OffsetFetchRequestGroup,
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
+    PartitionData,
     PartitionProduceData,
     ProduceRequest,
     ProduceResponse,
@@ -49,6 +50,7 @@ from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tools.history.ledger import HistoryError
 from tools.simulate.clients import PAUSE, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.undone_transactions import UndoneTransactions
 from tools.simulated_runtime import NodeDownError, SimulatedRuntime
 
 T = TypeVar("T")
@@ -61,6 +63,9 @@ _COMPACTED: Final = {"cleanup.policy": "compact", "segment.ms": "1000", "min.cle
 _FILLER: Final = b"filler"
 """Key of records that compaction removes. All others have a key of their own."""
 _FOREIGN_OFFSET: Final = 10**9
+_READ_UNCOMMITTED: Final = 0
+_READ_COMMITTED: Final = 1
+_HANGING_SECONDS: Final = 120.0
 
 
 class _RecordsMissingError(Exception):
@@ -93,10 +98,16 @@ class UndoneTopic:
         self._group_offset = -1
         self._unanswered: set[int] = set()
         """Commits that may take effect at any time."""
+        self._transactions = UndoneTransactions(runtime, names, lambda: self._name)
         self.undeleted = 0
         self.refused = 0
 
     async def run(self) -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._transactions.run())
+            group.create_task(self._delete_and_undelete())
+
+    async def _delete_and_undelete(self) -> None:
         while True:
             await self._begin()
             with suppress(_RecordsMissingError):
@@ -111,6 +122,14 @@ class UndoneTopic:
         with suppress(_RecordsMissingError):
             if self._id is not None:
                 await self._check()
+                await self._transactions.abort_open()
+                await self._retry(self._write)
+                try:
+                    async with asyncio.timeout(_HANGING_SECONDS):
+                        while await self._check_transactions() <= max(self._acknowledged):
+                            await asyncio.sleep(1)
+                except TimeoutError:
+                    raise HistoryError(f"{self._name}: a transaction hangs, though all is well") from None
 
     def _next(self) -> int:
         self._number += 1
@@ -156,6 +175,16 @@ class UndoneTopic:
         offset = await self._retry(self._committed)
         if offset != self._group_offset and offset not in self._unanswered:
             raise HistoryError(f"{self._name}: the group was at {self._group_offset}, and is at {offset}")
+        await self._check_transactions()
+
+    async def _check_transactions(self) -> int:
+        """Reads as a read_committed consumer, and returns the offset at which it has to wait."""
+        offset = 0
+        while True:
+            data = await self._retry(partial(self._fetch, offset, _READ_COMMITTED))
+            if (following := self._transactions.judge(data)) is None:
+                return offset
+            offset = following
 
     async def _retry(self, attempt: Callable[[], Awaitable[T | None]]) -> T:
         while True:
@@ -234,18 +263,25 @@ class UndoneTopic:
             raise HistoryError(f"{self._name}: offset {result.base_offset + 1} was given out twice")
         return True
 
-    async def _read(self, offset: int) -> dict[int, bytes] | None:
+    async def _fetch(self, offset: int, isolation_level: int) -> PartitionData | None:
         leader = await self._leader()
         if leader is None or self._id is None:
             return None
         wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
         request = FetchRequest(
-            max_wait_ms=500, min_bytes=1, topics=[FetchTopic(topic_id=self._id, partitions=[wanted])]
+            max_wait_ms=500,
+            min_bytes=int(isolation_level == _READ_UNCOMMITTED),
+            isolation_level=isolation_level,
+            topics=[FetchTopic(topic_id=self._id, partitions=[wanted])],
         )
         data = (await leader.request(request, version=13, expect=FetchResponse)).responses[0].partitions[0]
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             raise HistoryError(f"{self._name}: offset {offset} is missing")
-        batches = b"" if data.error_code else bytes(data.records or b"")
+        return None if data.error_code else data
+
+    async def _read(self, offset: int) -> dict[int, bytes] | None:
+        data = await self._fetch(offset, _READ_UNCOMMITTED)
+        batches = b"" if data is None else bytes(data.records or b"")
         records = (record for position, _ in headers(batches) for record in records_of(batches, position))
         return {record.offset: bytes(record.value or b"") for record in records if record.offset >= offset} or None
 
