@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import gc
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -34,6 +37,9 @@ def test_a_parser_reads_an_input_or_refuses_it(target: FuzzTarget) -> None:
 
 
 def _read(data: bytes) -> None:
+    if b"drop" in data:
+        with suppress(BaseException):  # as Python does in a finalizer
+            _read(b"loop")
     if b"loop" in data:
         while True:
             pass
@@ -49,18 +55,35 @@ BAD = FuzzTarget("bad", _read, (ValueError,), lambda _: b"")
 @pytest.mark.parametrize(
     ("data", "place"),
     [
-        (b"loop", "more than 0.05 s"),
         (b"fill 13", "more than 8 MiB and 64 times the input"),
         (b"!", "KeyError in "),
     ],
 )
-def test_time_memory_and_other_exceptions_are_findings(
-    data: bytes, place: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("tools.fuzz.verdicts.MOST_SECONDS", 0.05)
-    with pytest.raises(FuzzFinding) as found:
+def test_memory_and_other_exceptions_are_findings(data: bytes, place: str) -> None:
+    with pytest.raises(FuzzFinding) as finding:
         examine(BAD, data)
-    assert found.value.place.startswith(place)
+    assert finding.value.place.startswith(place)
+
+
+@pytest.mark.parametrize("data", [b"loop", b"drop", b"drop loop"])
+def test_time_is_a_finding_even_if_the_interruption_is_dropped(data: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tools.fuzz.verdicts.MOST_SECONDS", 0.02)
+    with pytest.raises(FuzzFinding) as finding:
+        examine(BAD, data)
+    assert finding.value.place == "more than 0.02 s"
+
+
+def test_time_that_the_input_does_not_cause_is_no_finding(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tools.fuzz.verdicts.MOST_SECONDS", 0.3)
+    collecting = []
+
+    def slow_at_first(data: bytes) -> None:
+        collecting.append(gc.isenabled())
+        while len(collecting) == 1:
+            pass
+
+    assert examine(replace(BAD, read=slow_at_first), b"any").valid
+    assert (collecting, gc.isenabled()) == ([False, False], True)
 
 
 def test_the_input_of_a_finding_is_shrunk() -> None:

@@ -6,14 +6,14 @@ the input.
 
 from __future__ import annotations
 
+import gc
 import signal
 import tracemalloc
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 from types import FrameType, TracebackType
-from typing import Final, NoReturn
+from typing import Final
 from zlib import crc32
 
 MOST_SECONDS: Final = 1.0
@@ -64,8 +64,9 @@ class _OutOfTime(BaseException):
 def examine(target: FuzzTarget, data: bytes) -> FuzzOutcome:
     """Raises `FuzzFinding`."""
     try:
-        with _limited_time():
-            target.read(data)
+        # The first try may pay for an import, or for CPU time that the host of a virtual machine took.
+        if not (_read_in_time(target, data) or _read_in_time(target, data)):
+            raise _OutOfTime
         outcome = FuzzOutcome("")
     except target.refusals as refusal:
         outcome = FuzzOutcome(_place_of(refusal))
@@ -93,20 +94,37 @@ def _measure(target: FuzzTarget, data: bytes) -> None:
         raise FuzzFinding(target, data, f"more than {FREE_BYTES >> 20} MiB and {BYTES_PER_BYTE} times the input")
 
 
-@contextmanager
-def _limited_time() -> Iterator[None]:
-    """Counts CPU time, because the machine may be busy."""
-    before = signal.signal(signal.SIGPROF, _end)
-    signal.setitimer(signal.ITIMER_PROF, MOST_SECONDS)
+def _read_in_time(target: FuzzTarget, data: bytes) -> bool:
+    """Returns False if the parser needs too much CPU time. Raises the parser's exceptions.
+
+    The garbage collector rests meanwhile, because its time depends on the whole process and not on the input. The
+    signal is repeated, because Python drops an exception that strikes a finalizer or the callback of a weak reference.
+    """
+    reading = True
+    in_time = True
+
+    def interrupt(number: int, frame: FrameType | None) -> None:
+        nonlocal in_time
+        if reading:
+            in_time = False
+            raise _OutOfTime
+
+    was_collecting = gc.isenabled()
+    gc.disable()
+    before = signal.signal(signal.SIGPROF, interrupt)
     try:
-        yield
+        signal.setitimer(signal.ITIMER_PROF, MOST_SECONDS, MOST_SECONDS / 10)
+        target.read(data)
+    except (_OutOfTime, *target.refusals):
+        if in_time:
+            raise
     finally:
+        reading = False
         signal.setitimer(signal.ITIMER_PROF, 0)
         signal.signal(signal.SIGPROF, before)
-
-
-def _end(number: int, frame: FrameType | None) -> NoReturn:
-    raise _OutOfTime
+        if was_collecting:
+            gc.enable()
+    return in_time
 
 
 def _place_of(error: BaseException) -> str:
