@@ -1,4 +1,4 @@
-"""Coroutine tests run on a fresh event loop each. Property tests have no deadline: machines may be busy."""
+"""Coroutine tests run on a fresh event loop each. Property tests have no limits of time: machines may be busy."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from importlib import import_module
 from pathlib import Path
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 # Each node that a test starts would compile 600 modules. `make` allows this, too; other shells may forbid it.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
-settings.register_profile("sprawl", deadline=None)
+settings.register_profile("sprawl", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("sprawl")
 
 
