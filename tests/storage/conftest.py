@@ -27,6 +27,18 @@ SETTINGS = StorageSettings(
 )
 
 
+class PausedLogManager(LogManager):
+    """Ticks only after `may_tick` is set. Ticks roll, trim and unblock logs, and strike any step of a slow test."""
+
+    def __init__(self, runtime: RealRuntime, directory: str, settings: StorageSettings) -> None:
+        super().__init__(runtime, directory, settings)
+        self.may_tick = asyncio.Event()
+
+    async def _tick_for_ever(self) -> None:
+        await self.may_tick.wait()
+        await super()._tick_for_ever()
+
+
 class Disk:
     """A data directory that can be opened, crashed (copied as it is) and damaged."""
 
@@ -36,8 +48,8 @@ class Disk:
         self.rng = random.Random(7)
 
     @asynccontextmanager
-    async def manager(self, settings: StorageSettings = SETTINGS) -> AsyncIterator[LogManager]:
-        manager = LogManager(self.runtime, str(self.path), settings)
+    async def manager(self, settings: StorageSettings = SETTINGS) -> AsyncIterator[PausedLogManager]:
+        manager = PausedLogManager(self.runtime, str(self.path), settings)
         await manager.start()
         try:
             yield manager

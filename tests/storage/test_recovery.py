@@ -238,6 +238,7 @@ async def test_retention_deletes_whole_segments_only(disk: Disk) -> None:
         for _ in range(30):
             append(log, size=1_000)
             await written(log)
+        manager.may_tick.set()
         await eventually(lambda: log.log_start_offset > 0)
         assert log.log_start_offset == log.segments[0].base_offset
         assert 12_000 <= log.size_bytes <= 18_000
@@ -256,6 +257,7 @@ async def test_deleted_records_leave_the_disk_under_any_cleanup_policy(disk: Dis
                 await written(log)
             log.advance_log_start(25)
             logs.append(log)
+        manager.may_tick.set()
         await eventually(lambda: all(log.segments[0].base_offset > 15 for log in logs))
         assert [await offsets(log) for log in logs] == [list(range(25, 30))] * 3
 
