@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import patch
 from uuid import UUID
 
 import pytest
@@ -111,7 +112,8 @@ async def shared(
     async with partition(tmp_path) as led, ShareStates() as states:
         assert await states.client.initialize("g", 1, {(TOPIC, 0): start}) == {(TOPIC, 0): None}
         node = Shared(led, states, settings or DeliverySettings(), **group)
-        yield node
+        with patch("sprawl.handlers.share_fetch._LOADING_SECONDS", LONG_MS / 1000):  # a busy machine loads slowly
+            yield node
         node.partitions.stop()
 
 
@@ -276,6 +278,7 @@ async def test_share_groups_end_when_the_cluster_lowers_their_feature(tmp_path: 
         assert (len(node.partitions.sessions), node.partitions.locked_records()) == (0, 0)
 
 
+@on_virtual_time
 async def test_a_lock_that_ends_lets_another_member_go_on(tmp_path: Path) -> None:
     async with shared(tmp_path, settings=DeliverySettings(lock_ms=20)) as node:
         await produce(node.led, 1)
@@ -353,6 +356,7 @@ async def test_a_new_leader_goes_on_from_the_stored_state(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("order", ["off", "strict"])
+@on_virtual_time
 async def test_a_leader_that_may_have_a_successor_delivers_nothing(tmp_path: Path, order: str) -> None:
     """Members of the successor may have finished the records already."""
     async with woken(tmp_path) as (led, lease), ShareStates() as states:

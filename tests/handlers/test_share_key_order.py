@@ -92,6 +92,7 @@ async def test_a_key_waits_until_the_end_of_its_record_is_stored(tmp_path: Path)
         waiting.cancel()
 
 
+@on_virtual_time
 async def test_a_record_that_was_delivered_too_often_frees_its_key(tmp_path: Path) -> None:
     settings = DeliverySettings(delivery_limit=2, lock_ms=20)
     async with ordered(tmp_path, settings=settings) as node:
@@ -161,6 +162,7 @@ async def test_records_of_aborted_transactions_never_hold_up_a_key(tmp_path: Pat
         assert await Member(node).fetch() == [(2, 2, 1)]
 
 
+@on_virtual_time
 async def test_a_deleted_record_frees_its_key(tmp_path: Path) -> None:
     async with ordered(tmp_path, **{"share.release.backoff.mode": "fixed"}) as node:
         await produce(node.led, "a", "a")
@@ -188,6 +190,7 @@ def test_a_dead_letter_that_keeps_its_key_is_found(tmp_path: Path) -> None:
         on_virtual_time(test_a_rejected_record_becomes_a_dead_letter_and_its_key_goes_on)(tmp_path)
 
 
+@on_virtual_time
 async def test_a_failed_record_pauses_and_holds_up_only_its_key(tmp_path: Path) -> None:
     pause = {"share.release.backoff.mode": "exponential", "share.release.backoff.ms": "50"}
     settings = DeliverySettings(max_locks=2)
@@ -202,6 +205,7 @@ async def test_a_failed_record_pauses_and_holds_up_only_its_key(tmp_path: Path) 
         assert await member.fetch((4, 4, ACCEPT), max_wait_ms=LONG_MS) == [(0, 0, 2)]
 
 
+@on_virtual_time
 async def test_pauses_work_without_an_order(tmp_path: Path) -> None:
     pause = {"share.release.backoff.mode": "fixed", "share.release.backoff.ms": "40"}
     async with shared(tmp_path, **pause) as node:

@@ -33,6 +33,7 @@ from sprawl_protocol.messages import (
     SaslHandshakeRequest,
     SaslHandshakeResponse,
 )
+from tests.groups.fakes import on_virtual_time
 from tests.wire.test_connection import Harness, settle
 
 LIMITS = ConnectionLimits(linger=0.0).with_login(max_frame=65_536, seconds=10.0)
@@ -98,6 +99,7 @@ async def test_a_request_before_login_closes_the_connection_unanswered() -> None
     assert client.asked == []
 
 
+@on_virtual_time
 async def test_a_client_that_skips_its_login_cannot_come_back_at_once() -> None:
     client = Client(limits=ConnectionLimits(linger=0.01).with_login(max_frame=65_536, seconds=10.0))
     assert await client.ask(MetadataRequest(), 12) is None
@@ -182,6 +184,7 @@ async def test_early_peer_login_is_refused_without_warning(caplog: pytest.LogCap
     assert (caplog.messages, client.counted) == ([], [])
 
 
+@on_virtual_time
 async def test_wrong_credentials_are_answered_late_and_then_the_connection_closes() -> None:
     client = Client(delay=0.01)
     client.harness.request(1, SaslHandshakeRequest(mechanism="PLAIN"), 1)

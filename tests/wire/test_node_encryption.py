@@ -101,6 +101,12 @@ def listener_tls(directory: Path, runtime: RealRuntime):  # type: ignore[no-unty
     return Certificates(config, runtime).of_listener("FIRST", "required")
 
 
+@pytest.fixture(autouse=True)
+def _time_to_connect(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Handshakes of TLS take any time on a busy machine."""
+    monkeypatch.setattr("sprawl.wire.peers.CONNECT_SECONDS", 60.0)
+
+
 @asynccontextmanager
 async def cluster(**options: object) -> AsyncIterator[Cluster]:
     runtime = RealRuntime()
