@@ -5,4 +5,5 @@
 checks their observations with `tools.history`.
 
 `distance.py` is a second trial: thousands of records a second, through `delaying_proxy.py`.
+`moves.py` is a third: the `applications.py` that people have change sides.
 """

@@ -58,11 +58,11 @@ class TrialStage:
             say(reason)
 
 
-def until(done: Callable[[], object], what: Callable[[], str]) -> None:
-    end = time.monotonic() + _PATIENCE
+def until(done: Callable[[], object], what: Callable[[], str], seconds: float = _PATIENCE) -> None:
+    end = time.monotonic() + seconds
     while not done():
         if time.monotonic() > end:
-            raise TrialError(f"not within {_PATIENCE:g} s: {what()}")
+            raise TrialError(f"not within {seconds:g} s: {what()}")
         time.sleep(0.5)
 
 
