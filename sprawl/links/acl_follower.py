@@ -18,6 +18,7 @@ from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.records import MetadataRecord, RemoveAccessControlEntryRecord
 from sprawl.quorum.security_changes import check_new_entry
 from sprawl.quorum.security_image import acl_record
+from sprawl.routing.topic_client import error_code
 from sprawl.security.access import Operation, ResourceType
 from sprawl.security.acl import AclEntry, Pattern, Permission
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -76,7 +77,7 @@ class AclFollower:
 def read_acls(follows: Callable[[str], bool], answer: DescribeAclsResponse) -> Set[AclEntry]:
     """Returns the entries of followed principals. Raises `ApiError` rather than leave out one, which might forbid."""
     if answer.error_code:
-        error = ErrorCode(answer.error_code)
+        error = error_code(answer.error_code)
         raise ApiError(error, f"the source does not tell its ACLs: {answer.error_message or error.name}")
     try:
         entries = {

@@ -42,7 +42,7 @@ from sprawl.partitions.fetcher import append_fetched, begin_with_batch, fill_gap
 from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.routing.topic_client import EARLIEST, LATEST, Leader, check, fetch_of, offsets_of
+from sprawl.routing.topic_client import EARLIEST, LATEST, Leader, check, error_code, fetch_of, offsets_of
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.batches import LOG_OVERHEAD, end_of_whole, headers, stamp
@@ -177,16 +177,14 @@ class MirrorFetcher:
             try:
                 answer = await self._source.ask(request, FetchResponse, self._broker, lane=_LANE, timeout=_TIMEOUT)
             except ClientError as problem:
-                log.debug("broker %d of the source does not answer, retrying: %s", self._broker, problem)
-                requests.forget()
-                for key, mirror in list(self._followed.all.items()):
-                    mirror.problem = str(problem)
-                    self._events.moved(key)
-                await sleep(_BACKOFF)
+                await self._fail_all(str(problem))
                 continue
-            if answer.error_code:  # the session is lost
+            if answer.error_code in SESSION_LOST:
                 requests.forget()
-                await sleep(0 if answer.error_code in SESSION_LOST else _BACKOFF)
+                await sleep(0)
+                continue
+            if answer.error_code:
+                await self._fail_all(f"the source answers {error_code(answer.error_code).name}")
                 continue
             await self._take(answer)
             self._follow_starts()
@@ -195,6 +193,15 @@ class MirrorFetcher:
             pause = max(self._rate.spend(copied, self._clock.monotonic()), answer.throttle_time_ms / 1000)
             if pause:
                 await sleep(pause)
+
+    async def _fail_all(self, reason: str) -> None:
+        """Ends the session after a fetch that failed as a whole. The lag of its partitions is unknown now."""
+        log.debug("broker %d of the source gives no records, retrying: %s", self._broker, reason)
+        self._requests.forget()
+        for key, mirror in list(self._followed.all.items()):
+            mirror.problem = reason
+            self._events.moved(key)
+        await sleep(_BACKOFF)
 
     def _with_names(self, request: FetchRequest) -> FetchRequest:
         """Adds the names of topics, which Kafka before 3.1 needs."""

@@ -23,7 +23,7 @@ from sprawl.links.source import SourceCluster
 from sprawl.partitions.fetcher import fill_gap
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.routing.topic_client import LATEST, Leader, check, offsets_of
+from sprawl.routing.topic_client import LATEST, Leader, check, error_code, offsets_of
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all
@@ -153,12 +153,18 @@ class LinkFollower:
             for topic in answer.topics
             for partition in topic.partitions
         }
+        refusals = {
+            topic.name: f"the source answers {error_code(topic.error_code).name}"
+            for topic in answer.topics
+            if topic.error_code
+        }
         await self._leave_out_old({key: leaders[key][0] for key in keys if leaders.get(key, (-1,))[0] >= 0})
         too_low: dict[TopicIdPartition, int] = {}
         for key in self._lost.intersection(keys):
             leader, epoch = leaders.get(key, (-1, -1))
             if leader < 0:
-                self.mirrors[key].problem = "the partition has no leader at the source"
+                mirror = self.mirrors[key]
+                mirror.problem = refusals.get(mirror.partition.topic, "the partition has no leader at the source")
             elif (wanted := self.mirrors[key].shift.to_here(epoch)) > self.mirrors[key].partition.leader_epoch:
                 too_low[key] = wanted
             else:

@@ -3,6 +3,9 @@
 It looks at them every few seconds. When the first member of a group joins here, the group's positions are brought up to
 date before (`bring_up_to_date`), so that a consumer that changes sides reads no record twice. With `writes=forward`,
 positions also go to the source. `group_offsets.py` decides.
+
+A group without any position here would begin at the end of the log, and skip records. So its first member waits while
+the source may have positions (`must_wait`).
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ from sprawl.links.group_offsets import (
     offsets_seen,
     offsets_to_copy,
     offsets_to_send,
+    setbacks,
     share_start,
     without_setbacks,
 )
@@ -68,6 +72,8 @@ _HAS_MEMBERS: Final = (
     ErrorCode.NON_EMPTY_GROUP,
 )
 _WAIT: Final = 0.05
+_LONGEST_WAIT: Final = 60.0
+"""Time without a complete look after which new groups begin here all the same, because the source may be lost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +113,8 @@ class _FollowedGroup:
     """Partitions whose start offset has changed at the source since the last exchange."""
     share_copies: dict[TopicNamePartition, int] = field(default_factory=dict)
     """The start offsets that the link has set here."""
+    setbacks: dict[TopicNamePartition, int] = field(default_factory=dict)
+    """The group's own offsets here that the link has replaced with lower ones."""
     failure: LinkFinding | None = None
 
 
@@ -117,14 +125,18 @@ class GroupFollower:
         self._services = services
         self._groups: dict[str, _FollowedGroup] = {}
         """Groups that this node coordinates here."""
-        self._uncoordinated: list[str] = []
-        """Groups that no node coordinates here now."""
+        self._left_out: list[LinkFinding] = []
+        """Findings about groups that the latest look could not exchange, because a coordinator was unknown."""
         self._read_again: set[str] = set()
         """Groups whose positions in the present look are out of date, because a member has joined meanwhile."""
         self._written: Ends | None = None
         """Ends of the records that were written back; None: not asked for in this look."""
         self._reads_states = True
         """False once the source has refused to tell the states of a share group's records."""
+        self._looked_at = services.clock.monotonic()
+        """Beginning of the latest complete look."""
+        self._waiting: dict[str, float] = {}
+        """Groups whose first member was refused, with the time of the first refusal."""
         self._looking = asyncio.Lock()
         self.problem = ""
         """Reason why the latest look failed."""
@@ -137,9 +149,10 @@ class GroupFollower:
         """Raises `ApiError`, `ClientError`."""
         async with self._looking:
             await self._exchange_all()
-        for followed in self._groups.values():
-            if followed.failure is not None:
-                raise ClientError(str(followed.failure))
+        lasting = [finding for finding in self._left_out if finding.kind is not FindingKind.UNCHECKED]
+        for failure in (*(followed.failure for followed in self._groups.values()), *lasting):
+            if failure is not None:
+                raise ClientError(str(failure))
 
     async def verify(self) -> tuple[int, list[LinkFinding]]:
         """Exchanges the positions now, and then compares them. Returns the number of groups, and their findings.
@@ -147,7 +160,7 @@ class GroupFollower:
         Raises `ApiError`, `ClientError`."""
         async with self._looking:
             await self._exchange_all()
-            findings = [_unchecked(name, "no node coordinates it here now") for name in self._uncoordinated]
+            findings = list(self._left_out)
             async for followed in in_turns(list(self._groups.values()), 32):
                 try:
                     findings += [followed.failure] if followed.failure else []
@@ -194,6 +207,25 @@ class GroupFollower:
         self._read_again.add(name)
         await self._exchange(followed, positions, sends=False)
 
+    async def must_wait(self, name: str) -> bool:
+        """Returns True if a group may lack all its positions after `bring_up_to_date` has failed. Raises `ApiError`."""
+        now = self._services.clock.monotonic()
+        since = min(self._waiting.get(name, now), self._looked_at)
+        if now - since > _LONGEST_WAIT or not self._source.settings.follows_group(name):
+            return False
+        image = self._services.image()
+        if not any(self._has(image, topic) for topic in image.configured(ConfigKind.TOPIC)):
+            return False
+        listing = self._services.coordinator.listing_of(name)
+        here = _FollowedGroup(SourceGroup(name, -1, "" if listing is None else listing.group_type))
+        if self._group_here(here, {}).had_members or await self._positions_here(here):
+            return False
+        if self._waiting.setdefault(name, now) >= self._looked_at:
+            return True
+        followed = self._groups.get(name)
+        failure = None if followed is None else followed.failure
+        return bool(followed and followed.latest) if failure is None else failure.kind is FindingKind.UNCHECKED
+
     async def _stable_positions(self, followed: _FollowedGroup) -> SourceOffsets | ErrorCode:
         """Waits for the end of a transaction that has committed offsets. Raises `ClientError`."""
         while True:
@@ -206,6 +238,7 @@ class GroupFollower:
 
     async def _exchange_all(self) -> None:
         """Notes the failure of a group, and goes on with the others. Raises `ApiError`, `ClientError`."""
+        began = self._services.clock.monotonic()
         self._read_again.clear()
         self._written = None
         groups = await self._coordinated_here()
@@ -221,6 +254,8 @@ class GroupFollower:
                     followed.failure = await self._exchange(followed, positions, sends=not followed.group.has_members)
                 except ApiError as refusal:
                     followed.failure = _not_copied(name, refusal, positions)
+        self._looked_at = began
+        self._waiting = {name: since for name, since in self._waiting.items() if began - since < 2 * _LONGEST_WAIT}
 
     async def _coordinated_here(self) -> list[_FollowedGroup]:
         """Raises `ApiError`, `ClientError`."""
@@ -230,7 +265,8 @@ class GroupFollower:
         if listed and topic.partition_count() is None:
             await topic.ensure_topic()
         coordinators = {name: topic.leader_of(name) async for name in in_turns(listed)}
-        self._uncoordinated = [name for name, node in coordinators.items() if node is None or node < 0]
+        uncoordinated = [name for name, node in coordinators.items() if node is None or node < 0]
+        self._left_out = [_unchecked(name, "no node coordinates it here now") for name in uncoordinated]
         groups = [listed[name] for name, node in coordinators.items() if node == self._services.node_id]
         if self._source.settings.writes == FORWARD:
             groups += await self._unlisted(listed)
@@ -248,10 +284,15 @@ class GroupFollower:
         async for listing in in_turns(self._services.coordinator.each_group()[0]):
             name = listing.group_id
             if name not in listed and self._source.settings.follows_group(name):
-                with suppress(ApiError):  # a coordinator changes, here or there; the next look asks again
-                    group = SourceGroup(name, -1, listing.group_type)
-                    if await self._positions_here(_FollowedGroup(group)):
+                group = SourceGroup(name, -1, listing.group_type)
+                positions: SourceOffsets = {}
+                try:
+                    if positions := await self._positions_here(_FollowedGroup(group)):
                         groups.append(replace(group, coordinator=await coordinator_of(self._source, name)))
+                except ApiError as refusal:
+                    self._left_out.append(
+                        _not_sent(name, refusal.code, positions) if positions else _unchecked(name, str(refusal))
+                    )
         return groups
 
     async def _exchange(self, followed: _FollowedGroup, at_source: SourceOffsets, *, sends: bool) -> LinkFinding | None:
@@ -277,6 +318,7 @@ class GroupFollower:
             copied = without_setbacks(copied, own, followed.share_moved)
         if copied:
             await self._commit_here(followed, copied)
+        followed.setbacks = setbacks(followed.setbacks, own, copied, ends)
         followed.share_moved.clear()
         followed.at_source = at_source if here.members else offsets_seen(at_source, before, ends)
         here_before = followed.here
@@ -294,18 +336,7 @@ class GroupFollower:
         followed.latest = {**followed.latest, **taken}
         followed.changed_at = None if taken else followed.changed_at  # it reads here by now
         refused = {at: error for at, error in results.items() if error and error not in _HAS_MEMBERS}
-        error = next(iter(refused.values()), None)
-        if error is None:
-            return None
-        if error.retriable:
-            return _unchecked(followed.group.name, f"the source answers {error.name} to its positions")
-        return LinkFinding(
-            FindingKind.WAY_BACK_BROKEN,
-            f"group {followed.group.name}",
-            f"its positions do not go back, because the source answers {error.name}",
-            "grant the link's user READ on the group there, or add the group to groups.exclude",
-            tuple(sorted({at.topic for at in refused})),
-        )
+        return _not_sent(followed.group.name, next(iter(refused.values())), refused) if refused else None
 
     async def _compared(self, followed: _FollowedGroup) -> ComparedGroup:
         """Raises `ApiError`."""
@@ -318,6 +349,7 @@ class GroupFollower:
             followed.ends,
             self._promoted_at,
             changed_at is not None and self._services.clock.monotonic() - changed_at < _ACTIVE_SECONDS,
+            followed.setbacks,
         )
 
     # -- positions at the source ------------------------------------------------------------------------------------
@@ -495,6 +527,18 @@ def _numbers(positions: SourceOffsets) -> dict[TopicNamePartition, int]:
 
 def _unchecked(group: str, reason: str) -> LinkFinding:
     return LinkFinding(FindingKind.UNCHECKED, f"group {group}", reason, "try again")
+
+
+def _not_sent(group: str, error: ErrorCode, places: Iterable[TopicNamePartition]) -> LinkFinding:
+    if error.retriable:
+        return _unchecked(group, f"the source answers {error.name} to its positions")
+    return LinkFinding(
+        FindingKind.WAY_BACK_BROKEN,
+        f"group {group}",
+        f"its positions do not go back, because the source answers {error.name}",
+        "grant the link's user READ on the group there, or add the group to groups.exclude",
+        tuple(sorted({at.topic for at in places})),
+    )
 
 
 def _not_copied(group: str, refusal: ApiError, positions: SourceOffsets) -> LinkFinding:

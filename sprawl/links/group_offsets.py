@@ -41,7 +41,7 @@ def offsets_to_copy(
         if end is None:
             continue
         present = here.offsets.get(at.topic, at.partition, committed.topic_id)
-        if present is not None and not _is_new(at, at_source, before):
+        if present is not None and not _replaces(at, at_source, before, present):
             reads_here = _is_own(present, committed, end)  # as Flink and Spark do, which join no group
             if here.had_members or reads_here:
                 continue
@@ -53,6 +53,15 @@ def offsets_to_copy(
     return copied
 
 
+def _replaces(
+    at: TopicNamePartition, at_source: SourceOffsets, before: SourceOffsets | None, present: CommittedOffset
+) -> bool:
+    """An offset that the link sees for the first time may be old, such as that of a topic that was hidden."""
+    if before is not None and at not in before:
+        return at_source[at].offset >= present.offset
+    return _is_new(at, at_source, before)
+
+
 def _is_own(present: CommittedOffset, at_source: CommittedOffset, end: int) -> bool:
     """An offset above the end is not kept, because the source has lost its records, unless a transaction wrote it."""
     if present.origin is OffsetOrigin.CLIENT:
@@ -60,13 +69,30 @@ def _is_own(present: CommittedOffset, at_source: CommittedOffset, end: int) -> b
     return present.origin is OffsetOrigin.TRANSACTION
 
 
+def setbacks(
+    earlier: Mapping[TopicNamePartition, int], here: SourceOffsets, copied: SourceOffsets, ends: Ends
+) -> dict[TopicNamePartition, int]:
+    """Returns the offsets that a group had committed here, and that lower ones of the source have replaced.
+
+    `earlier`: the result at the last look. A setback ends when the group commits here, or reaches its offset again."""
+    own = {at: position.offset for at, position in here.items() if position.origin is not OffsetOrigin.LINK}
+    reached = {**earlier, **{at: offset for at, offset in own.items() if offset <= _end_at(ends, at)}}
+    return {
+        at: reached[at]
+        for at, position in {**here, **copied}.items()
+        if position.origin is OffsetOrigin.LINK and position.offset < reached.get(at, -1)
+    }
+
+
 def offsets_seen(at_source: SourceOffsets, before: SourceOffsets | None, ends: Ends) -> SourceOffsets:
     """Returns `before` for the next look. A new offset stays new until its records are here."""
-    return {
-        at: committed
-        for at, committed in at_source.items()
-        if not _is_new(at, at_source, before) or committed.offset <= _end_at(ends, at)
-    }
+    seen = {}
+    for at, committed in at_source.items():
+        if not _is_new(at, at_source, before) or committed.offset <= _end_at(ends, at):
+            seen[at] = committed
+        elif before is not None and at in before:
+            seen[at] = before[at]
+    return seen
 
 
 def offsets_to_send(

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.links.epoch_shift import EpochShift
+from sprawl.routing.topic_client import error_code
 from sprawl_protocol.batches import HEADER_SIZE, read_header
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionData
@@ -117,7 +118,7 @@ Step = Append | Truncate | KnowEpoch | BeginAt | SkipTo | FillGap | AskBounds | 
 
 
 def next_step(end: MirrorEnd, answer: PartitionData) -> Step:
-    error = ErrorCode(answer.error_code)
+    error = error_code(answer.error_code)
     if error is ErrorCode.OFFSET_OUT_OF_RANGE:
         return AskBounds()
     if error in _MOVED:

@@ -269,8 +269,11 @@ class LinkService:
                 link.follower.rate.share = min(len(link.follower.mirrors) / max(whole, 1), 1.0)
 
     async def before_first_member(self, group: str) -> None:
-        """Brings the offsets of a group up to date that begins to read here, as far as the sources answer in time."""
-        asking = [asyncio.create_task(link.groups.bring_up_to_date(group)) for link in self._links.values()]
+        """Brings the offsets of a group up to date that begins to read here, as far as the sources answer in time.
+
+        Raises `ApiError` if the group would skip records."""
+        links = list(self._links.values())
+        asking = [asyncio.create_task(link.groups.bring_up_to_date(group)) for link in links]
         if not asking:
             return
         done, late = await asyncio.wait(asking, timeout=_CHANGE_SECONDS)
@@ -281,7 +284,11 @@ class LinkService:
                 raise problem
         if late or problems:
             why = "; ".join(map(str, problems)) or "the source does not answer, or its records are not here yet"
-            log.warning("group %s begins here with the offsets that were copied last: %s", group, why)
+            for link, task in zip(links, asking, strict=True):
+                if (task in late or task.exception()) and await link.groups.must_wait(group):
+                    waits = f"group {group} waits for its positions at the source of a link: {why}"
+                    raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, waits)
+            log.warning("group %s begins here with the offsets that were copied last, if any: %s", group, why)
 
     def forwarder_of(self, partition: Partition) -> WriteForwarder | None:
         """Returns the object that passes producers' records on, or holds them; None if no running link does that."""

@@ -6,7 +6,6 @@ import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Callable, Coroutine, Mapping
-from contextlib import suppress
 from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
@@ -269,8 +268,11 @@ class LinksFeature(NodeFeature):
     async def _written(self, link: str) -> dict[tuple[str, int], int]:
         ends: dict[tuple[str, int], int] = {}
         for node in [broker.id for broker in self._node.image().brokers.values() if not broker.fenced]:
-            with suppress(ApiError, ClientError):  # offsets in its partitions wait for the next look
+            try:
                 answer = parse(await self._ask_leader(node, ListWrittenEnds(link)), list[WrittenEnd])
+            except (ApiError, ClientError) as problem:  # `link verify` names the groups whose positions wait
+                log.debug("link %s: node %d does not tell what it has written back: %s", link, node, problem)
+            else:
                 ends |= {written.place: written.end for written in answer}
         return ends
 

@@ -11,6 +11,7 @@ from sprawl.links.group_offsets import (
     offsets_seen,
     offsets_to_copy,
     offsets_to_send,
+    setbacks,
     share_start,
     without_setbacks,
 )
@@ -81,6 +82,33 @@ def test_a_consumer_without_a_membership_keeps_its_progress_here() -> None:
         assert copied(50, before, here(70, origin=OffsetOrigin.CLIENT)) is None
         assert copied(50, before, here(10, origin=OffsetOrigin.CLIENT)) is None, "it reads old records again"
     assert copied(50, 50, here(70, origin=OffsetOrigin.CLIENT), end=60) == 50, "the source has lost records"
+
+
+def test_an_offset_that_the_link_sees_for_the_first_time_sets_no_group_back() -> None:
+    there = {AT: committed(40)}
+    ends = {("orders", 0): 100}
+    assert not offsets_to_copy(there, {}, here(70, origin=OffsetOrigin.CLIENT), ends)
+    assert not offsets_to_copy(there, {}, here(70, had_members=True), ends)
+    assert offsets_to_copy(there, {}, here(30, had_members=True), ends) == there
+
+
+def test_a_reset_at_the_source_stays_new_while_the_end_is_unknown() -> None:
+    there = {AT: committed(10)}
+    seen = offsets_seen(there, {AT: committed(70)}, {})
+    assert offsets_to_copy(there, seen, here(70, had_members=True), {("orders", 0): 100}) == there
+
+
+def test_a_setback_lasts_until_the_group_commits_here_or_has_caught_up() -> None:
+    def copy(offset: int):
+        return {AT: replace(committed(offset), origin=OffsetOrigin.LINK)}
+
+    ends = {("orders", 0): 100}
+    assert setbacks({}, {AT: committed(70)}, copy(40), ends) == {AT: 70}
+    assert setbacks({AT: 70}, copy(40), copy(50), ends) == {AT: 70}
+    assert not setbacks({AT: 70}, copy(50), copy(70), ends)
+    assert not setbacks({AT: 70}, {AT: committed(45)}, {}, ends)
+    assert not setbacks({}, copy(70), copy(40), ends), "the group has never read here"
+    assert not setbacks({}, {AT: committed(170)}, copy(40), ends), "the source has lost these records"
 
 
 def test_a_group_that_was_reset_at_the_source_during_a_restart_is_reset_here() -> None:

@@ -234,6 +234,25 @@ def test_a_group_changes_sides_in_both_directions_after_a_promotion() -> None:
     tell(story)
 
 
+@pytest.mark.parametrize(("outage", "offset"), [(20, 4), (200, None)])
+def test_a_new_group_waits_for_its_positions_but_not_for_a_lost_source(outage: int, offset: int | None) -> None:
+    async def story(pair: Pair) -> None:
+        await pair.write(pair.at_source, 10)
+        await pair.follow()
+        await pair.until((0, 10))
+        world = pair.copy.world
+        world.links.split(["n1"], ["m1"])
+        world.at(world.now + outage, world.links.heal)
+        await MovingGroup(pair.at_source).commit(4)
+        group = MovingGroup(pair.at_copy)
+        began = world.now
+        await group.beat(0)
+        assert await group.offset() == offset
+        assert world.now - began < 65
+
+    tell(story)
+
+
 def test_a_link_copies_the_acls_that_it_is_asked_for_and_removes_only_these() -> None:
     async def allow(links: ClientLinks, *names: str) -> None:
         entry = {"resource_type": 2, "resource_name": "x", "host": "*", "operation": 3, "permission_type": 3}

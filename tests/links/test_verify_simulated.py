@@ -43,8 +43,8 @@ async def mattering(pair: Pair, **fields: Any) -> list[str]:
     return [f"{finding.kind} {finding}" for finding in findings if finding.weight.matters]
 
 
-async def alerts(pair: Pair) -> list[FindingKind]:
-    await asyncio.sleep(45)
+async def alerts(pair: Pair, seconds: float = 45) -> list[FindingKind]:
+    await asyncio.sleep(seconds)
     return [finding.kind for finding in services_of(pair).mirrors.verifier.alerts()["source"]]
 
 

@@ -398,8 +398,8 @@ MUTANTS: Final = (
     Mutant(
         "marker-missing-after-failover",
         "sprawl.links.homes.open_transactions:_abort",
-        "or not markers",
-        "or True",
+        "if not markers",
+        "if True",
         world=_FOLLOWS,
     ),
     Mutant("gap-without-an-event", f"{_FETCHER}._note_gap", "if not 0 < begin < offset:", "if True:", world=_FOLLOWS),

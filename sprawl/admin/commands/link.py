@@ -366,6 +366,10 @@ def link_delete(
     for finding in link.get("findings") or ():
         if finding["matters"] or "delete" in finding["stops"]:
             typer.echo(f"warning: {_line(finding)}", err=True)
+    following = [topic["topic"] for topic in link["topics"] if not topic["stopped"]]
+    if following and link["promoted"]:
+        warning = f"not promoted, and without the link they get no new records: {some_names(following)}"
+        typer.echo(f"warning: {visible(warning)}", err=True)
     if not yes:
         show_rows(link["topics"], output)
         typer.echo("the link is still there; --yes deletes it", err=True)

@@ -113,7 +113,10 @@ class HomeOrders:
     async def _abort_open(self, topics: Sequence[str]) -> dict[str, str]:
         """Returns the topics in which transactions may still be open."""
         left = await abort_open(lambda: self._quorum.image, topics, self._nodes, self._clock)
-        return dict.fromkeys(left, "transactions of the source may still be open: repeat the command")
+        return {
+            topic: f"transactions of the source may still be open ({reason}): repeat the command"
+            for topic, reason in left.items()
+        }
 
     def _leaders(self, order: HomeOrder, *, returning: bool) -> TopicLeaders:
         return TopicLeaders(order, self._controller, self._ask_leader, self._clock, returning=returning)

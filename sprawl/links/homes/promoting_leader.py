@@ -11,8 +11,8 @@ time, this node asks for a new epoch, and may then pass the records on again.
 from __future__ import annotations
 
 import asyncio
+import logging
 from asyncio.tasks import sleep
-from contextlib import suppress
 from typing import Final
 
 from sprawl.links.fetcher import MirrorPartition
@@ -24,11 +24,13 @@ from sprawl.links.writes.forwarder import WriteForwarder
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import FetchWait
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.routing.topic_client import LATEST, Leader, offsets_of
+from sprawl.routing.topic_client import LATEST, Leader, error_code, offsets_of
 from sprawl.runtime import Clock
 from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
+
+log = logging.getLogger(__name__)
 
 HOLD_SECONDS: Final = 5.0
 """Longest time for which producers wait."""
@@ -100,39 +102,49 @@ class PromotingLeader:
     async def _end_hold(self, key: TopicIdPartition, partition: Partition) -> None:
         """Begins a new leader epoch if the controller has not done so in time."""
         await sleep(HOLD_SECONDS)
+        reason = ""
         while self._forwarder.holds(partition):
-            with suppress(ApiError, ClientError):  # the controller changes; producers repeat their requests meanwhile
+            try:
                 await self._raise_epochs({key: partition.leader_epoch + 1})
+            except (ApiError, ClientError) as problem:
+                if reason != str(problem):
+                    log.warning("%s: producers still wait for a new leader epoch, retrying: %s", partition, problem)
+                reason = str(problem)
             await sleep(_PAUSE)
 
     async def _catch_up(self, key: TopicIdPartition, mirror: MirrorPartition) -> int:
         """Waits until all in-sync replicas have what the source has now. Returns the high watermark."""
         partition = mirror.partition
-        end = None
-        while end is None:
-            end = await self._source_end(key, partition)
-            if end is None:
-                self._follower.locate_again(key)
-                await sleep(_PAUSE)
+        end = await self._source_end(key, partition)
         mirror.arrivals.note_end(end, self._clock.monotonic())
         with FetchWait([partition.waiting]) as more:
             while partition.high_watermark < end:
                 await more.within(_PAUSE)
         return partition.high_watermark
 
-    async def _source_end(self, key: TopicIdPartition, partition: Partition) -> int | None:
-        broker = self._follower.broker_of(key)
+    async def _source_end(self, key: TopicIdPartition, partition: Partition) -> int:
+        """Asks again while the source's leader changes. Raises `_NotReadyError`."""
         place = partition.topic, partition.index
-        leaders = {place: Leader(-1 if broker is None else broker)}
-        latest = (await offsets_of(self._source, leaders, LATEST, unless=(ClientError,)))[place]
-        return None if latest.error_code else latest.offset
+        while True:
+            broker = self._follower.broker_of(key)
+            leaders = {place: Leader(-1 if broker is None else broker)}
+            latest = (await offsets_of(self._source, leaders, LATEST, unless=(ClientError,)))[place]
+            error = error_code(latest.error_code)
+            if not error:
+                return latest.offset
+            if not error.retriable:
+                raise _NotReadyError(f"the source does not tell where it ends: {error.name}")
+            self._follower.locate_again(key)
+            await sleep(_PAUSE)
 
     async def _check_end(self, key: TopicIdPartition, partition: Partition, end: int) -> None:
         """Raises `_NotReadyError` if the source may commit more later, which would end the way back."""
         broker = self._follower.broker_of(key)
-        with suppress(ApiError, ClientError):
+        try:
             if broker is not None and await self._source.ends_at((partition.topic, partition.index), broker, end):
                 return
+        except (ApiError, ClientError) as problem:
+            raise _NotReadyError(f"the source does not tell whether it ends at offset {end}: {problem}") from None
         raise _NotReadyError(
             f"the source may have records from offset {end} on: they are not committed yet, or a producer still writes "
             "there. Try again"

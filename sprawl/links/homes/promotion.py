@@ -17,7 +17,7 @@ from sprawl.links.homes.topic_leaders import TopicLeaders
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
 from sprawl.quorum.image import MetadataImage
-from sprawl.routing.topic_client import LATEST, Leader, offsets_of
+from sprawl.routing.topic_client import LATEST, Leader, check, offsets_of
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import ListTransactionsRequest, ListTransactionsResponse
@@ -109,12 +109,18 @@ class Promotion:
 
     async def _left_behind(self, topic: str, ends: Sequence[int]) -> str:
         """Asks the source once more, because a forgotten producer may have written meanwhile."""
-        partitions = (await self._source.metadata([topic])).topics[0].partitions
-        leaders = {(topic, partition.partition_index): Leader(partition.leader_id) for partition in partitions}
+        try:
+            (there,) = (await self._source.metadata([topic])).topics
+            leaders = {(topic, part.partition_index): Leader(part.leader_id) for part in there.partitions}
+            answers = await offsets_of(self._source, leaders, LATEST)
+            for code in (there.error_code, *(answer.error_code for answer in answers.values())):
+                check(code, "the source does not tell its ends")
+        except (ApiError, ClientError) as problem:
+            return f"promoted, but the source may have later records ({problem}): use `link verify`"
         late = [
             f"partition {index} from offset {ends[index]} on"
-            for (_, index), latest in (await offsets_of(self._source, leaders, LATEST)).items()
-            if not latest.error_code and index < len(ends) and latest.offset > ends[index]
+            for (_, index), latest in answers.items()
+            if index < len(ends) and latest.offset > ends[index]
         ]
         return f"a producer still writes to the source; missing here: {', '.join(late)}" if late else ""
 

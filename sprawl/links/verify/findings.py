@@ -5,6 +5,7 @@ A finding *matters* if clients can lose records, or behave differently after a m
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
@@ -52,10 +53,14 @@ class FindingWeight(NamedTuple):
     matters: bool
     stops: frozenset[MoveStep] = frozenset()
     """Steps that are refused without `--force`, and that `link describe` does not propose."""
-    alerts: bool = False
-    """True if an operator must act, and no other alert says so."""
+    alerts_after: float = math.inf
+    """Seconds after which the finding alerts. Infinite if no operator must act, or if another alert says so."""
 
 
+_SOON: Final = 15.0
+"""For findings that need an operator. The link removes a shorter difference by itself."""
+_IF_IT_LASTS: Final = 300.0
+"""For findings that mostly end by themselves, such as those during an election."""
 _MOVE: Final = frozenset({MoveStep.MOVE_CLIENTS})
 _PROMOTE: Final = frozenset({MoveStep.PROMOTE})
 _RETURN: Final = frozenset({MoveStep.RETURN})
@@ -64,31 +69,31 @@ WEIGHTS: Final[Mapping[FindingKind, FindingWeight]] = {
     # A link to a source that is off can be deleted. The other steps fail by themselves without the source.
     FindingKind.SOURCE_UNREACHABLE: FindingWeight(True, _MOVE),
     FindingKind.NOT_VERIFIED: FindingWeight(True, _MOVE),
-    FindingKind.UNCHECKED: FindingWeight(True, _MOVE | _DELETE),
-    FindingKind.PAUSED: FindingWeight(True, frozenset(MoveStep), alerts=True),
+    FindingKind.UNCHECKED: FindingWeight(True, _MOVE | _DELETE, _IF_IT_LASTS),
+    FindingKind.PAUSED: FindingWeight(True, frozenset(MoveStep), _SOON),
     FindingKind.WRONG_ADDRESS: FindingWeight(False),
-    FindingKind.TOPIC_NOT_COPIED: FindingWeight(True, _MOVE | _DELETE, alerts=True),
-    FindingKind.TOPIC_PENDING: FindingWeight(True, _MOVE | _DELETE),
+    FindingKind.TOPIC_NOT_COPIED: FindingWeight(True, _MOVE | _DELETE, _SOON),
+    FindingKind.TOPIC_PENDING: FindingWeight(True, _MOVE | _DELETE, _IF_IT_LASTS),
     # A promotion refuses stopped topics, and waits for missing records, by itself.
     FindingKind.TOPIC_STOPPED: FindingWeight(True, _MOVE),
     FindingKind.RECORDS_BEHIND: FindingWeight(True, _MOVE),
-    FindingKind.TOPIC_ONLY_HERE: FindingWeight(True, alerts=True),
-    FindingKind.RIGHT_MISSING: FindingWeight(True, _MOVE | _PROMOTE | _RETURN, alerts=True),
-    FindingKind.RECORDS_MISSING: FindingWeight(True, _MOVE | _PROMOTE, alerts=True),
-    FindingKind.RECORDS_DIFFER: FindingWeight(True, frozenset(MoveStep), alerts=True),
-    FindingKind.RECORDS_ONLY_AT_SOURCE: FindingWeight(True, _RETURN | _DELETE, alerts=True),
+    FindingKind.TOPIC_ONLY_HERE: FindingWeight(True, alerts_after=_SOON),
+    FindingKind.RIGHT_MISSING: FindingWeight(True, _MOVE | _PROMOTE | _RETURN, _SOON),
+    FindingKind.RECORDS_MISSING: FindingWeight(True, _MOVE | _PROMOTE, _SOON),
+    FindingKind.RECORDS_DIFFER: FindingWeight(True, frozenset(MoveStep), _SOON),
+    FindingKind.RECORDS_ONLY_AT_SOURCE: FindingWeight(True, _RETURN | _DELETE, _SOON),
     FindingKind.WAY_BACK_BEHIND: FindingWeight(True),
-    FindingKind.WAY_BACK_BROKEN: FindingWeight(True, _RETURN, alerts=True),
-    FindingKind.SETTING_DIFFERS: FindingWeight(True, _MOVE | _PROMOTE, alerts=True),
-    FindingKind.GROUP_NOT_COPIED: FindingWeight(True, _MOVE | _PROMOTE | _DELETE, alerts=True),
-    FindingKind.GROUP_DIFFERS: FindingWeight(True, _MOVE | _DELETE),
-    FindingKind.GROUP_ON_BOTH_SIDES: FindingWeight(True, _DELETE, alerts=True),
+    FindingKind.WAY_BACK_BROKEN: FindingWeight(True, _RETURN, _SOON),
+    FindingKind.SETTING_DIFFERS: FindingWeight(True, _MOVE | _PROMOTE, _SOON),
+    FindingKind.GROUP_NOT_COPIED: FindingWeight(True, _MOVE | _PROMOTE | _DELETE, _SOON),
+    FindingKind.GROUP_DIFFERS: FindingWeight(True, _MOVE | _DELETE, _IF_IT_LASTS),
+    FindingKind.GROUP_ON_BOTH_SIDES: FindingWeight(True, _DELETE, _SOON),
     FindingKind.GROUP_AT_SOURCE: FindingWeight(False, _DELETE),
     FindingKind.GROUP_IN_TRANSACTIONS: FindingWeight(False),
-    FindingKind.ACLS_DIFFER: FindingWeight(True, _MOVE | _DELETE, alerts=True),
+    FindingKind.ACLS_DIFFER: FindingWeight(True, _MOVE | _DELETE, _SOON),
     FindingKind.NOTE: FindingWeight(False),
 }
-_OF_UNREADABLE_GROUP: Final = FindingWeight(True, _MOVE | _DELETE, alerts=True)
+_OF_UNREADABLE_GROUP: Final = FindingWeight(True, _MOVE | _DELETE, _SOON)
 """A group whose topics are unknown, such as another team's, stops no promotion: the link can still copy it later."""
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from sprawl.groups.offsets import OffsetOrigin, TopicNamePartition
@@ -21,8 +21,10 @@ class ComparedGroup:
     ends: Ends
     promoted_at: Callable[[TopicNamePartition], int | None]
     """Returns where a partition ended at its promotion; None for a mirror."""
-    commits_at_source: bool = False
+    commits_at_source: bool
     """True if its positions at the source have changed lately."""
+    setbacks: Mapping[TopicNamePartition, int]
+    """The group's own offsets here that the link has replaced with lower ones."""
 
 
 def refusal_finding(group: str, error: ErrorCode) -> LinkFinding:
@@ -106,6 +108,11 @@ def _positions(compared: ComparedGroup) -> Iterator[LinkFinding]:
         text = f"would read records again here: {_offsets(compared, behind)}"
         remedy = f"set its positions with `{seek}`; if you want them so, add the group to groups.exclude"
         yield _finding(FindingKind.GROUP_DIFFERS, compared, behind, text, remedy)
+    if compared.setbacks and not compared.group.has_members:
+        former = some_names([f"{at.topic}-{at.partition} from {offset}" for at, offset in compared.setbacks.items()])
+        text = f"was set back here to the source's positions, and would read records again: {former}"
+        remedy = f"if it reads here, stop its consumers at the source, and set its positions with `{seek}`"
+        yield _finding(FindingKind.GROUP_DIFFERS, compared, list(compared.setbacks), text, remedy)
     if ahead:
         text = f"has read further here than at the source: {_offsets(compared, ahead)}"
         yield _finding(FindingKind.NOTE, compared, ahead, text, "if it goes back now, it reads these records again")

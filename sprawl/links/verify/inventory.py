@@ -29,9 +29,10 @@ from sprawl.links.verify.findings import (
     some_names,
 )
 from sprawl.links.verify.topics import PartitionBounds, TopicComparison, hidden_topic, promoted_at
+from sprawl.links.watcher import check_source
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
 from sprawl.quorum.topic_changes import Ground
-from sprawl.routing.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, Place, check, offsets_of
+from sprawl.routing.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, Place, check, error_code, offsets_of
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -74,6 +75,7 @@ class SourceInventory:
         self._ask_node = ask_node
         self._comparison = TopicComparison(ground, link, source.settings)
         self._result = LinkVerification([])
+        self._offset_errors: set[str] = set()
         self.suspects: list[RecordRange] = []
         """Last records of the source that a forgotten producer may have written. Only their content tells."""
 
@@ -87,7 +89,8 @@ class SourceInventory:
         try:
             async with asyncio.timeout(_FIRST_ANSWER_SECONDS):
                 answer = await all_topics(self._source)
-        except (ClientError, TimeoutError) as problem:
+            check_source(answer, self._image.cluster_id)  # a cluster is always equal to itself
+        except (ApiError, ClientError, TimeoutError) as problem:
             text = f"nothing is compared, because the source does not answer: {str(problem) or 'timed out'}"
             findings.append(self._of_link(FindingKind.SOURCE_UNREACHABLE, text, "remove the cause, and try again"))
             return self._result
@@ -180,12 +183,14 @@ class SourceInventory:
                     place = own.name, partition.partition_index
                     there[place] = Leader(partition.leader_id)
                     here[place] = Leader(own.partitions[partition.partition_index].leader)
-        source_ends = await _offsets(self._source, there, LATEST)
-        ends = await _ends(self._nodes, here, {place: end for place, end in source_ends.items() if place[0] in mirrors})
-        starts = await _offsets(self._nodes, here, EARLIEST)
+        source_ends = await self._offsets(self._source, there, LATEST)
+        ends = await self._ends(
+            self._nodes, here, {place: end for place, end in source_ends.items() if place[0] in mirrors}
+        )
+        starts = await self._offsets(self._nodes, here, EARLIEST)
         forwards = self._source.settings.writes == FORWARD
-        written_back = await _ends(self._source, there, ends if forwards else {})
-        source_starts = await _offsets(self._source, there, EARLIEST)
+        written_back = await self._ends(self._source, there, ends if forwards else {})
+        source_starts = await self._offsets(self._source, there, EARLIEST)
         offsets = source_starts, source_ends, starts, ends, written_back
         by_topic = defaultdict[str, dict[int, PartitionBounds]](dict)
         unknown = []
@@ -199,10 +204,40 @@ class SourceInventory:
         async for name in in_turns(by_topic, 32):
             findings += self._comparison.of_partitions(name, by_topic[name])
         if unknown:
-            text = f"a leader does not tell the offsets of {some_names([f'{name}-{index}' for name, index in unknown])}"
+            partitions = some_names([f"{name}-{index}" for name, index in unknown])
+            text = f"a leader does not tell the offsets of {partitions}: {', '.join(sorted(self._offset_errors))}"
             names = tuple(sorted({name for name, _ in unknown}))
             findings.append(LinkFinding(FindingKind.UNCHECKED, "records", text, "try again", names))
         return findings
+
+    async def _offsets(self, cluster: BrokerRequests, leaders: Mapping[Place, Leader], which: int) -> dict[Place, int]:
+        """Leaves out the partitions whose leaders do not answer."""
+        offsets: dict[Place, int] = {}
+        places = list(leaders)
+        for first in range(0, len(places), _PLACES_AT_ONCE):
+            some = {place: leaders[place] for place in places[first : first + _PLACES_AT_ONCE]}
+            answers = await offsets_of(cluster, some, which, unless=(ApiError, ClientError))
+            offsets |= {place: answer.offset for place, answer in answers.items() if not answer.error_code}
+            side = "at the source" if cluster is self._source else "here"
+            errors = {error_code(answer.error_code) for answer in answers.values() if answer.error_code}
+            self._offset_errors |= {f"{error.name} {side}" for error in errors}
+        return offsets
+
+    async def _ends(
+        self, cluster: BrokerRequests, leaders: Mapping[Place, Leader], goals: Mapping[Place, int]
+    ) -> dict[Place, int]:
+        """Returns the ends of partitions. Waits a moment for records that are on their way to these `goals`."""
+        ends = await self._offsets(cluster, leaders, LATEST)
+        idle = 0
+        for _ in range(_CATCH_UP_ATTEMPTS):
+            late = {place: leaders[place] for place, goal in goals.items() if ends.get(place, goal) < goal}
+            if not late or idle == _IDLE_ATTEMPTS:
+                break
+            await sleep(_CATCH_UP_PAUSE)
+            newer = await self._offsets(cluster, late, LATEST)
+            idle = idle + 1 if all(ends[place] == end for place, end in newer.items()) else 0
+            ends |= newer
+        return ends
 
     def _note_range(self, place: Place, bounds: PartitionBounds) -> None:
         start = max(bounds.start, bounds.source_start)
@@ -326,31 +361,3 @@ def _group_setting(subject: str, name: str, there: str, here: str | None) -> Lin
         )
     text = f"{name} is {there} at the source and {here} here"
     return LinkFinding(FindingKind.NOTE, subject, text, "a value that was set here stays until the source's changes")
-
-
-async def _offsets(cluster: BrokerRequests, leaders: Mapping[Place, Leader], which: int) -> dict[Place, int]:
-    """Leaves out the partitions whose leaders do not answer."""
-    offsets: dict[Place, int] = {}
-    places = list(leaders)
-    for first in range(0, len(places), _PLACES_AT_ONCE):
-        some = {place: leaders[place] for place in places[first : first + _PLACES_AT_ONCE]}
-        answers = await offsets_of(cluster, some, which, unless=(ApiError, ClientError))
-        offsets |= {place: answer.offset for place, answer in answers.items() if not answer.error_code}
-    return offsets
-
-
-async def _ends(
-    cluster: BrokerRequests, leaders: Mapping[Place, Leader], goals: Mapping[Place, int]
-) -> dict[Place, int]:
-    """Returns the ends of partitions. Waits a moment for records that are on their way to these `goals`."""
-    ends = await _offsets(cluster, leaders, LATEST)
-    idle = 0
-    for _ in range(_CATCH_UP_ATTEMPTS):
-        late = {place: leaders[place] for place, goal in goals.items() if ends.get(place, goal) < goal}
-        if not late or idle == _IDLE_ATTEMPTS:
-            break
-        await sleep(_CATCH_UP_PAUSE)
-        newer = await _offsets(cluster, late, LATEST)
-        idle = idle + 1 if all(ends[place] == end for place, end in newer.items()) else 0
-        ends |= newer
-    return ends

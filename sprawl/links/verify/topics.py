@@ -20,6 +20,7 @@ from sprawl.quorum.config_descriptions import ConfigSource
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import FOLLOWED, LINKS_OWN, MirrorState, follows_retention
 from sprawl.quorum.topic_changes import Ground
+from sprawl.routing.topic_client import error_code
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import MetadataResponseTopic
 
@@ -69,7 +70,8 @@ class TopicComparison:
         name = topic.name or ""
         linked = linked_topic(self._image, name)
         if topic.error_code:
-            yield _finding(FindingKind.UNCHECKED, name, f"the source answers error {topic.error_code}", "try again")
+            text = f"the source answers {error_code(topic.error_code).name}"
+            yield _finding(FindingKind.UNCHECKED, name, text, "try again")
         elif self.is_linked(topic):
             yield from self._of_linked(topic, described)
         elif linked.link != self._link:

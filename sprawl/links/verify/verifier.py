@@ -53,8 +53,6 @@ _MANY: Final = 100
 _LONGEST_REST: Final = 300.0
 _DESCRIBE_SECONDS: Final = 3.0
 _RECORD_SECONDS: Final = 4.0
-_CONFIRMED_SECONDS: Final = 15.0
-"""Time after which a finding alerts. The link removes a shorter difference by itself."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,8 +128,7 @@ class LinkVerifier:
             name: [
                 finding
                 for finding in link.latest.findings
-                if finding.weight.alerts
-                and link.ended_at - link.first_seen[finding.kind, finding.subject] >= _CONFIRMED_SECONDS
+                if link.ended_at - link.first_seen[finding.kind, finding.subject] >= finding.weight.alerts_after
             ]
             for name, link in self._links.items()
             if name in names and link.latest is not None

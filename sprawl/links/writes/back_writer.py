@@ -35,7 +35,7 @@ from sprawl.links.writes.way_back import (
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import Room
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.routing.topic_client import LATEST, Leader, fetch_of, offsets_of
+from sprawl.routing.topic_client import LATEST, Leader, error_code, fetch_of, offsets_of
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all
@@ -241,7 +241,7 @@ class BackWriter:
             if not is_unchanged(written):
                 return
             if end.error_code:
-                self._lose(written, "its leader there does not tell the end")
+                self._lose(written, f"its leader there does not tell the end: {error_code(end.error_code).name}")
             elif await self._continues(written, end.offset) and is_unchanged(written):
                 self._resume(written, end.offset)
 
@@ -425,7 +425,7 @@ class BackWriter:
     def _take(
         self, written: WrittenPartition, sent: WriteRound, answer: PartitionProduceResponse, *, throttled: bool
     ) -> None:
-        error = ErrorCode(answer.error_code)
+        error = error_code(answer.error_code)
         if written.way_back.answered(sent, error, answer.base_offset, throttled=throttled):
             written.problem = ""
             written.lag.note_written(sent.last.next_offset)
@@ -480,8 +480,8 @@ async def _batch_here(partition: Partition, offset: int) -> LinkedBatch | None:
     return next(await _batches_here(partition, offset, offset + 1, 1), None)
 
 
-def _refuse(error_code: int) -> None:
+def _refuse(code: int) -> None:
     """Raises `ApiError` for an error of the former source."""
-    if error_code:
-        error = ErrorCode(error_code)
+    if code:
+        error = error_code(code)
         raise ApiError(error, f"the former source answers {error.name}")

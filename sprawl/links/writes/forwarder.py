@@ -27,6 +27,7 @@ from sprawl.links.writes.mirror_writes import ForwardedBatch, MirrorWrites, Send
 from sprawl.links.writes.source_producer import SourceProducer
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import Appended
+from sprawl.routing.topic_client import error_code
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl.wire.client import ClientError
@@ -287,7 +288,7 @@ class WriteForwarder:
         """Takes the source's answer for one batch."""
         writes = stream.writes
         if answer.error_code:
-            error = ErrorCode(answer.error_code)
+            error = error_code(answer.error_code)
             if error in NOT_TAKEN:
                 self._follower.locate_again(writes.key)
             reason = f"the source answers {error.name}: {answer.error_message or 'without a reason'}"
