@@ -193,7 +193,10 @@ class GroupFollower:
         positions = await self._stable_positions(followed)
         if not followed.group.kind and (isinstance(positions, ErrorCode) or not positions):
             share = replace(followed, group=replace(followed.group, kind=SHARE))  # it may be too new for the last look
-            if (starts := await self._stable_positions(share)) and not isinstance(starts, ErrorCode):
+            starts = await self._stable_positions(share)
+            if isinstance(starts, ErrorCode):
+                positions = starts if starts.retriable else positions  # other errors: it has no share groups
+            elif starts:
                 followed.group = share.group
                 positions = starts
         if isinstance(positions, ErrorCode):
@@ -206,9 +209,15 @@ class GroupFollower:
             await sleep(_WAIT)
         self._read_again.add(name)
         await self._exchange(followed, positions, sends=False)
+        if any((at.topic, at.partition) not in followed.ends for at in positions):
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "a leader here does not tell where its partition ends")
 
-    async def must_wait(self, name: str) -> bool:
-        """Returns True if a group may lack all its positions after `bring_up_to_date` has failed. Raises `ApiError`."""
+    async def must_wait(self, name: str, problem: BaseException | None) -> bool:
+        """Returns True if a group may lack all its positions. Raises `ApiError`.
+
+        `problem`: the error of `bring_up_to_date`; None if it took too long. A complete look then takes its place."""
+        if isinstance(problem, ApiError) and not problem.code.retriable:
+            return False
         now = self._services.clock.monotonic()
         since = min(self._waiting.get(name, now), self._looked_at)
         if now - since > _LONGEST_WAIT or not self._source.settings.follows_group(name):
@@ -220,7 +229,7 @@ class GroupFollower:
         here = _FollowedGroup(SourceGroup(name, -1, "" if listing is None else listing.group_type))
         if self._group_here(here, {}).had_members or await self._positions_here(here):
             return False
-        if self._waiting.setdefault(name, now) >= self._looked_at:
+        if self._waiting.setdefault(name, now) >= self._looked_at or problem is not None:
             return True
         followed = self._groups.get(name)
         failure = None if followed is None else followed.failure

@@ -285,7 +285,8 @@ class LinkService:
         if late or problems:
             why = "; ".join(map(str, problems)) or "the source does not answer, or its records are not here yet"
             for link, task in zip(links, asking, strict=True):
-                if (task in late or task.exception()) and await link.groups.must_wait(group):
+                failure = None if task in late else task.exception()
+                if (task in late or failure is not None) and await link.groups.must_wait(group, failure):
                     waits = f"group {group} waits for its positions at the source of a link: {why}"
                     raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, waits)
             log.warning("group %s begins here with the offsets that were copied last, if any: %s", group, why)

@@ -106,9 +106,9 @@ class LinkSettings(_DerivesPatterns):
             except InvalidValueError as problem:
                 raise _invalid(f"{name}: {problem}") from None
         settings = cls(**values)
-        if not settings.bootstrap_servers:
+        if not settings.addresses:
             raise _invalid("bootstrap.servers is missing: name brokers of the source as HOST:PORT")
-        _ = settings.addresses, settings._topics, settings._groups, settings._principals, settings.start_ms
+        _ = settings._topics, settings._groups, settings._principals, settings.start_ms
         return settings
 
     def check_security(self) -> None:
@@ -137,7 +137,7 @@ class LinkSettings(_DerivesPatterns):
 
     @cached_property
     def addresses(self) -> list[tuple[str, int]]:
-        return [_address(server) for server in self.bootstrap_servers]
+        return [_address(server) for servers in self.bootstrap_servers for server in servers.split()]
 
     @cached_property
     def _topics(self) -> _Names:
@@ -206,7 +206,7 @@ def in_usual_case(settings: Mapping[str, Any]) -> dict[str, Any]:
     cases = {
         "security.protocol": str.upper,
         "sasl.mechanism": str.upper,
-        "ssl.endpoint.identification.algorithm": str.lower,
+        "ssl.endpoint.identification.algorithm": lambda value: "" if value.lower() == "none" else value.lower(),
     }
     return {name: cases[name](value) if name in cases and value else value for name, value in settings.items()}
 

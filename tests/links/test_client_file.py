@@ -34,6 +34,12 @@ def taken(text: str) -> LinkSettings:
 def test_values_may_be_in_any_case() -> None:
     settings = taken("security.protocol=ssl\nssl.endpoint.identification.algorithm=HTTPS")
     assert (settings.security_protocol, settings.ssl_endpoint_identification_algorithm) == ("SSL", "https")
+    assert not taken("ssl.endpoint.identification.algorithm=NONE").ssl_endpoint_identification_algorithm
+
+
+def test_a_list_of_brokers_may_have_spaces_and_a_last_comma() -> None:
+    addresses = taken("bootstrap.servers=SSL://127.0.0.1:1 127.0.0.1:2, 127.0.0.1:3,").addresses
+    assert addresses == [("127.0.0.1", port) for port in (1, 2, 3)]
 
 
 @pytest.mark.parametrize(

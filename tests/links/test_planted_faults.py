@@ -6,12 +6,14 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 import pytest
 
 from sprawl.links.verify.findings import FindingKind
 from sprawl.quorum.image import ConfigKind
 from sprawl.security.access import Operation, ResourceType
+from sprawl_protocol.errors import ApiError
 from tests.links.test_operators_simulated import NOW, Pair, tell
 from tests.links.test_verify_simulated import (
     WITH_ACLS,
@@ -206,6 +208,26 @@ def test_an_error_that_lasts_alerts_with_its_name() -> None:
 
     with bug("links.source_groups:_offsets_in", "if error not in", "error = 14\n    if error not in"):
         tell(story)
+
+
+def test_a_new_share_group_waits_while_the_source_does_not_tell_its_start_offsets() -> None:
+    async def story(pair: Pair) -> None:
+        await followed(pair)
+        prepare = partial(services_of(pair).mirrors.service.before_first_member, "workers")
+        with (
+            bug("links.source_groups:list_groups", "in answer.groups", "in ()"),
+            bug("links.source_groups:_starts_in", "    if group.e", "    group.error_code = 15\n    if group.e"),
+        ):
+            await ShareGroup(pair.at_source).seek(30)
+            await eventually("a coordinator", ShareGroup(pair.at_copy).start)
+            for _ in range(2):
+                with pytest.raises(ApiError, match=r"waits for its positions .* COORDINATOR_NOT_AVAILABLE"):
+                    await pair.copy.up[0].machine.run(prepare())
+                await asyncio.sleep(LOOKS)
+        await pair.copy.up[0].machine.run(prepare())
+        assert await ShareGroup(pair.at_copy).start() == 30
+
+    tell(story)
 
 
 def test_a_group_that_the_source_does_not_know_has_no_right_there() -> None:
