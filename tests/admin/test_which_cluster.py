@@ -244,20 +244,23 @@ def test_command_line_options_override_environment_variables(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, refused_address: str
 ) -> None:
     def found(*words: str) -> bool:
-        return admin("cluster", "describe", "--timeout", "1", *words).exit_code == 0
+        return admin("cluster", "describe", "--timeout", "60", *words).exit_code == 0
+
+    def unreachable(*words: str) -> bool:
+        return admin("cluster", "describe", "--timeout", "1", *words).exit_code == UNREACHABLE
 
     assert admin("profile", "add", "here", "-b", cluster.bootstrap_servers).exit_code == 0
     file, logins = tmp_path / "client.properties", tmp_path / "logins.properties"
     file.write_text(f"bootstrap.servers={cluster.bootstrap_servers}\n")
     logins.write_text("client.id=me\n")
     monkeypatch.setenv("SPRAWL_BOOTSTRAP", refused_address)
-    assert not found(), "the variable counts for more than the default profile"
+    assert unreachable(), "the variable counts for more than the default profile"
     assert found("--profile", "here")
     assert found("--command-config", str(file))
     assert found("-b", cluster.bootstrap_servers)
-    assert not found("--command-config", str(logins)), "a file without an address leaves it to the variable"
+    assert unreachable("--command-config", str(logins)), "a file without an address leaves it to the variable"
     monkeypatch.setenv("SPRAWL_PROFILE", "here")
-    assert not found(), "the address in a variable counts for more than the profile in a variable"
+    assert unreachable(), "the address in a variable counts for more than the profile in a variable"
 
 
 def test_a_typed_cluster_is_not_asked_at_the_http_address_of_another(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -31,13 +31,16 @@ def test_records_arrive_when_they_are_due(sprawl_cluster: Cluster) -> None:
     sprawl_cluster.create_topic("orders", partitions=2)
     sprawl_cluster.create_topic("orders.later", config={"sprawl.deliver.to": "orders"}, partitions=2)
     now = int(time.time() * 1000)
-    with KafkaProducer(bootstrap_servers=sprawl_cluster.bootstrap_servers) as producer:
+    # The records go in one batch, because the first may be due before the last is sent.
+    with KafkaProducer(bootstrap_servers=sprawl_cluster.bootstrap_servers, linger_ms=60_000) as producer:
         for delay in (900, 300, 600):
             headers = [("deliverAt", str(now + delay).encode())]
             producer.send("orders.later", str(delay).encode(), partition=1, headers=headers)
         producer.flush()  # a wrong record has its whole batch refused
+        wrong = producer.send("orders.later", b"x", headers=[("deliverAt", b"soon")])
+        producer.flush()
         with pytest.raises(KafkaError, match="deliverAt must be a number"):
-            producer.send("orders.later", b"x", headers=[("deliverAt", b"soon")]).get(timeout=10)
+            wrong.get(timeout=10)
     arrived = list(received(sprawl_cluster, "orders", 3))
     assert [(int(value), timestamp - now) for value, timestamp, _ in arrived] == [(300, 300), (600, 600), (900, 900)]
     assert all(at >= timestamp for _, timestamp, at in arrived), "never early"

@@ -8,10 +8,12 @@ from sprawl.operations.port_probe import is_port_closed
 from sprawl.runtime.real.network import RealNetwork
 
 
-async def test_a_port_is_closed_only_without_a_listener():
+async def test_a_port_is_closed_only_without_a_listener(monkeypatch):
     with socket.socket() as hanging:
         hanging.bind(("127.0.0.1", 0))
-        assert await is_port_closed(RealNetwork(), *hanging.getsockname())
+        with monkeypatch.context() as patch:
+            patch.setattr("sprawl.operations.port_probe._SECONDS", 60.0)
+            assert await is_port_closed(RealNetwork(), *hanging.getsockname())
         hanging.listen(0)
         for _ in range(3):  # the last connection finds the queue full
             assert not await is_port_closed(RealNetwork(), *hanging.getsockname())

@@ -163,13 +163,6 @@ async def test_http_server_refuses_invalid_request_and_serves_next_one(sent: byt
         assert await get(port, "/livez") == (200, b"ok\n")
 
 
-async def test_a_client_that_dawdles_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http, "REQUEST_SECONDS", 0.05)
-    async with served(Node()) as (server, port):
-        assert await talk(port, b"GET /livez HT", end=False) == b""
-        assert not server.connections
-
-
 async def test_silent_clients_do_not_keep_probes_out() -> None:
     async with served(Node()) as (server, port):
         held = [await asyncio.open_connection("127.0.0.1", port) for _ in range(MAX_CONNECTIONS)]
@@ -179,19 +172,6 @@ async def test_silent_clients_do_not_keep_probes_out() -> None:
         assert await held[0][0].read() == b"", "the first to come has made room"
         for _, writer in held:
             writer.close()
-
-
-async def test_a_client_that_does_not_read_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http, "REQUEST_SECONDS", 0.05)
-    async with served(Node()) as (server, port):
-        server.pages = {"/large": lambda: HttpPage(200, "text/plain", bytes(50_000_000))}
-        reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=1000)
-        writer.write(b"GET /large HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-        async with asyncio.timeout(30):
-            await reader.readexactly(1)
-            while server.connections:
-                await asyncio.sleep(0)
-        writer.close()
 
 
 class Echo:
@@ -323,6 +303,40 @@ class Client(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.closed.set()
+
+
+def test_a_client_that_dawdles_is_cut_off() -> None:
+    async def main() -> None:
+        server = StatusServer(node.runtime.network, {})
+        await server.start("0.0.0.0", 9644)
+        transport, client = await node.runtime.network.connect(Client, "localhost", 9644)
+        transport.write(b"GET /livez HT")
+        await client.closed.wait()
+        assert client.answer == b""
+        assert not server.connections
+        await server.stop()
+
+    with Simulation(1) as world:
+        node = world.node("localhost")
+        world.run(main(), on=node, limit=2 * http.REQUEST_SECONDS)
+
+
+def test_a_client_that_does_not_read_is_cut_off() -> None:
+    async def main() -> None:
+        server = StatusServer(node.runtime.network, {"/large": lambda: HttpPage(200, "text/plain", bytes(50_000_000))})
+        await server.start("0.0.0.0", 9644)
+        transport, _ = await node.runtime.network.connect(Client, "localhost", 9644)
+        transport.pause_reading()
+        transport.write(b"GET /large HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+        await asyncio.sleep(http.REQUEST_SECONDS / 2)
+        assert server.connections
+        await asyncio.sleep(2 * http.REQUEST_SECONDS)
+        assert not server.connections
+        await server.stop()
+
+    with Simulation(1) as world:
+        node = world.node("localhost")
+        world.run(main(), on=node)
 
 
 def test_a_slow_body_is_received_and_one_that_stops_is_refused() -> None:

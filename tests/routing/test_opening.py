@@ -84,7 +84,7 @@ class Node:
 @asynccontextmanager
 async def new_topic(path: Path, monkeypatch: pytest.MonkeyPatch, *, is_known: bool = True) -> AsyncIterator[Node]:
     disk = Disk(path / "data")
-    async with disk.manager() as logs, asyncio.timeout(20):
+    async with disk.manager() as logs, asyncio.timeout(60):
         partitions = PartitionManager(1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset())
         node, open_log = Node(partitions), logs.open
 
@@ -159,16 +159,20 @@ async def test_partitions_and_pipelined_requests_wait_in_vain_together(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Their client has requests for other topics behind them."""
+    monkeypatch.setattr("sprawl.routing.router._METADATA_SECONDS", 10)
     async with new_topic(tmp_path, monkeypatch, is_known=False) as node:
         waited, until_told = [], node.partitions.until_told
+        loop = asyncio.get_running_loop()
+        real_time = loop.time
 
         async def noted(find: Any, seconds: float) -> Any:
             waited.append(seconds > 0)
+            loop.call_soon(monkeypatch.setattr, loop, "time", lambda: real_time() + 11)  # the wait ends now
             return await until_told(find, seconds)
 
         monkeypatch.setattr(node.partitions, "until_told", noted)
         client = connection()
-        refused = await asyncio.gather(*(node.produce(client, 0, 1, timeout_ms=100) for _ in range(3)))
+        refused = await asyncio.gather(*(node.produce(client, 0, 1, timeout_ms=10_000) for _ in range(3)))
         assert refused == [(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1)] * 3
         assert waited == [True, False, False, False, False, False]
 

@@ -85,6 +85,8 @@ def test_writer_is_told_to_pause_while_the_reader_does(place: Place) -> None:
             size += 100_000
             await asyncio.sleep(0)
             assert size < 100_000_000, "nobody was ever told to pause"
+        client.transport.write(bytes(16_000_000))  # more than the kernel can still take while its buffers grow
+        size += 16_000_000
         assert client.transport.get_write_buffer_size() > 0
         await asyncio.sleep(0.05)
         assert (client.pauses, client.resumes, len(server.data)) == (1, 0, 0)

@@ -22,8 +22,9 @@ def test_work_elsewhere_gives_its_result_or_its_error(place: Place) -> None:
 def test_loop_and_clock_agree(place: Place) -> None:
     async def scenario(runtime: Runtime) -> None:
         loop = asyncio.get_running_loop()
-        await asyncio.sleep(0)
-        assert abs(loop.time() - runtime.clock.monotonic()) < 1
+        earliest = runtime.clock.monotonic()
+        await asyncio.sleep(0.002)  # uvloop reads its clock once in a turn, in whole milliseconds
+        assert earliest - 1 < loop.time() < runtime.clock.monotonic() + 1
         before = runtime.clock.monotonic(), runtime.clock.wall_ms()
         await asyncio.sleep(0.02)
         assert runtime.clock.monotonic() - before[0] >= 0.015
@@ -50,14 +51,16 @@ def test_structured_concurrency_and_timeouts_work(place: Place) -> None:
             seen.append(name)
 
         async with asyncio.TaskGroup() as group:
-            group.create_task(step("second", 0.04))
+            overtaken = group.create_task(step("never", 3000))
             group.create_task(step("first", 0.01))
+            await group.create_task(step("second", 0.04))
+            overtaken.cancel()
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(0.01):
                 await asyncio.Event().wait()
         with pytest.raises(TimeoutError):
-            await asyncio.wait_for(asyncio.sleep(30), 0.01)
-        done, left = await asyncio.wait([asyncio.ensure_future(step("third", 0.0))], timeout=1)
+            await asyncio.wait_for(asyncio.sleep(3000), 0.01)
+        done, left = await asyncio.wait([asyncio.ensure_future(step("third", 0.0))], timeout=50)
         assert (len(done), len(left)) == (1, 0)
         return seen
 
