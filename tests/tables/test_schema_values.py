@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
-import time
 from contextlib import suppress
+from cProfile import Profile
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
+from pstats import Stats
 from typing import Any, cast
 from uuid import UUID
 
@@ -228,13 +229,14 @@ def test_numbers_that_json_lacks_are_text() -> None:
 
 def test_types_that_all_contain_each_other_take_little_time() -> None:
     """They have millions of paths."""
-    numbers, began = range(12), time.process_time()
+    numbers = range(12)
     messages = [f"message M{at} {{ {' '.join(f'M{to} m{to} = {to + 1};' for to in numbers)} }}" for at in numbers]
-    convert(("PROTOBUF", f'syntax = "proto3"; {"".join(messages)}', {"m1": {}}))
     parts = {f"m{to}": {"$ref": f"#/$defs/m{to}"} for to in numbers}
     definitions = {name: {"type": "object", "properties": parts} for name in parts}
-    convert(("JSON", {"type": "object", "properties": parts, "$defs": definitions}, {"m1": {}}))
-    assert time.process_time() - began < 10
+    with Profile() as profile:
+        convert(("PROTOBUF", f'syntax = "proto3"; {"".join(messages)}', {"m1": {}}))
+        convert(("JSON", {"type": "object", "properties": parts, "$defs": definitions}, {"m1": {}}))
+    assert Stats(profile).total_calls < 15_000_000
 
 
 def test_a_json_schema_gives_columns_their_types() -> None:

@@ -11,6 +11,7 @@ from sprawl.admin.session import Session
 from sprawl.admin.tui import survey
 from sprawl.admin.tui.survey import Kept
 from sprawl.operations.errors import ClusterRefusedError
+from tests.groups.fakes import on_virtual_time
 
 FIRST, SECOND = cast("Session", object()), cast("Session", object())
 
@@ -31,6 +32,7 @@ class Question:
                 await asyncio.sleep(0)
 
 
+@on_virtual_time
 async def test_concurrent_cache_reads_share_one_request() -> None:
     question = Question()
     kept = Kept(question)
@@ -42,6 +44,7 @@ async def test_concurrent_cache_reads_share_one_request() -> None:
     assert len(question.asked) == 1, "what is young is not asked again"
 
 
+@on_virtual_time
 async def test_slow_refresh_shows_previous_response_until_it_finishes() -> None:
     question = Question()
     kept = Kept(question, young=0.0)
