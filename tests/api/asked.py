@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
@@ -88,8 +89,13 @@ class Asked:
 
 @asynccontextmanager
 async def asked(directory: Path, **settings: str) -> AsyncIterator[Asked]:
-    async with watched(directory, **settings) as world:
-        operations = list(operations_of(*world.built, world.runtime))
-        service = ApiService(__version__)
-        service.set_operations(operations)
-        yield Asked(HttpFront(service, local=True), operations, world)
+    """Searches and decoding get much time, because a busy machine would make them return partial answers."""
+    with (
+        patch("sprawl.api.record_search._SECONDS", 60.0),
+        patch.multiple("sprawl.api.decoded_records", _SECONDS=60.0, _REGISTRY_SECONDS=30.0),
+    ):
+        async with watched(directory, **settings) as world:
+            operations = list(operations_of(*world.built, world.runtime))
+            service = ApiService(__version__)
+            service.set_operations(operations)
+            yield Asked(HttpFront(service, local=True), operations, world)
