@@ -55,6 +55,7 @@ def started(directory: Path, port: int) -> Iterator[str]:
             node.kill()
 
 
+@pytest.mark.real_processes
 def test_a_node_serves_the_console_by_default_and_needs_no_free_port_for_it(tmp_path: Path) -> None:
     with taken_port() as http_port, started(tmp_path, http_port - ABOVE) as log:
         assert f"no console, schema registry, SQL and metrics: 127.0.0.1:{http_port} is not available" in log

@@ -24,13 +24,13 @@ _SEIZE, _INTERRUPT = 0x4206, 0x4207
 """Requests of `ptrace` that halt one thread of a process, as a lock would."""
 _WALL = 0x40000000
 """Option of `waitpid` that includes threads of other processes."""
-_WALL = 0x40000000
-"""Option of `waitpid` that includes threads of other processes."""
-_MEMBER = [sys.executable, "-m", "tools.chaos.member", "--bootstrap", "127.0.0.1:1", "--topic", "orders"]
 _SILENT = [sys.executable, "-c", "import sys; print('{}', flush=True); sys.stdin.read()"]
 
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="threads are looked at in Linux's /proc")
+pytestmark = [
+    pytest.mark.real_processes,
+    pytest.mark.skipif(sys.platform != "linux", reason="threads are looked at in Linux's /proc"),
+]
 
 
 class Table:
