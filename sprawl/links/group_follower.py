@@ -22,6 +22,7 @@ from sprawl.coordinators.topic import CoordinatorTopic
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import Committer, GroupCoordinatorShard
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
+from sprawl.links.changes import is_followed, mirrors_of, promoted_topics
 from sprawl.links.group_offsets import (
     Ends,
     GroupHere,
@@ -103,6 +104,8 @@ class _FollowedGroup:
     here: SourceOffsets = field(default_factory=dict)
     latest: SourceOffsets = field(default_factory=dict)
     """All positions at the source."""
+    awaited_topics: set[str] = field(default_factory=set)
+    """Topics with positions at the source that the link includes, and that are not here yet."""
     ends: Ends = field(default_factory=dict)
     """The limits of the latest exchange."""
     changed_at: float | None = None
@@ -190,14 +193,16 @@ class GroupFollower:
         followed = self._groups.setdefault(name, _FollowedGroup(SourceGroup(name, coordinator)))
         followed.group = replace(followed.group, coordinator=coordinator)
         self._written = None
+        is_known = bool(followed.group.kind)  # a look may learn the kind while the source is asked
         positions = await self._stable_positions(followed)
-        if not followed.group.kind and (isinstance(positions, ErrorCode) or not positions):
+        if not is_known and (isinstance(positions, ErrorCode) or not positions):
             share = replace(followed, group=replace(followed.group, kind=SHARE))  # it may be too new for the last look
             starts = await self._stable_positions(share)
             if isinstance(starts, ErrorCode):
                 positions = starts if starts.retriable else positions  # other errors: it has no share groups
-            elif starts:
+            elif starts or share.awaited_topics:
                 followed.group = share.group
+                followed.awaited_topics = share.awaited_topics
                 positions = starts
         if isinstance(positions, ErrorCode):
             raise ApiError(positions, f"the source answers {positions.name}")
@@ -209,6 +214,8 @@ class GroupFollower:
             await sleep(_WAIT)
         self._read_again.add(name)
         await self._exchange(followed, positions, sends=False)
+        if followed.awaited_topics:
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{min(followed.awaited_topics)} is not here yet")
         if any((at.topic, at.partition) not in followed.ends for at in positions):
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "a leader here does not tell where its partition ends")
 
@@ -223,17 +230,19 @@ class GroupFollower:
         if now - since > _LONGEST_WAIT or not self._source.settings.follows_group(name):
             return False
         image = self._services.image()
-        if not any(self._has(image, topic) for topic in image.configured(ConfigKind.TOPIC)):
-            return False
+        topics = [*mirrors_of(image, self._link), *promoted_topics(image, self._link)]
+        if topics and not any(self._has(image, topic) for topic in topics):
+            return False  # all have stopped or failed over
         listing = self._services.coordinator.listing_of(name)
         here = _FollowedGroup(SourceGroup(name, -1, "" if listing is None else listing.group_type))
         if self._group_here(here, {}).had_members or await self._positions_here(here):
             return False
         if self._waiting.setdefault(name, now) >= self._looked_at or problem is not None:
             return True
-        followed = self._groups.get(name)
-        failure = None if followed is None else followed.failure
-        return bool(followed and followed.latest) if failure is None else failure.kind is FindingKind.UNCHECKED
+        followed = self._groups.get(name, here)
+        if followed.failure is not None:
+            return followed.failure.kind is FindingKind.UNCHECKED
+        return bool(followed.latest or followed.awaited_topics)
 
     async def _stable_positions(self, followed: _FollowedGroup) -> SourceOffsets | ErrorCode:
         """Waits for the end of a transaction that has committed offsets. Raises `ClientError`."""
@@ -380,9 +389,14 @@ class GroupFollower:
         positions: dict[str, SourceOffsets | ErrorCode] = {}
         async for followed in in_turns(groups):
             answer = answers.get(followed.group.name, ErrorCode.COORDINATOR_NOT_AVAILABLE)
-            if not isinstance(answer, ErrorCode) and followed.group.kind == SHARE:
+            if isinstance(answer, ErrorCode):
+                positions[followed.group.name] = answer
+                continue
+            if followed.group.kind == SHARE:
                 answer = await self._finished(followed, answer, ends, exactly=stable or not followed.group.has_members)
-            positions[followed.group.name] = answer if isinstance(answer, ErrorCode) else self._as_here(answer)
+            absent = {at.topic for at in answer if at.topic not in self._services.image().topics}
+            followed.awaited_topics = {topic for topic in absent if is_followed(self._source.settings, topic)}
+            positions[followed.group.name] = self._as_here(answer)
         return positions
 
     async def _finished(

@@ -230,6 +230,24 @@ def test_a_new_share_group_waits_while_the_source_does_not_tell_its_start_offset
     tell(story)
 
 
+def test_a_new_group_waits_for_its_topic() -> None:
+    async def story(pair: Pair) -> None:
+        await pair.write(pair.at_source, 100)
+        await MovingGroup(pair.at_source).commit(40)
+        group = MovingGroup(pair.at_copy)
+        with bug("links.watcher:LinkWatcher._follow", "for topic in topics", "for topic in ()"):
+            await pair.follow()
+            await asyncio.sleep(1)
+            joining = asyncio.create_task(group.beat(0))
+            await asyncio.sleep(LOOKS)
+            assert not joining.done()
+        await create_topic(pair.at_source, "news")
+        await joining
+        assert await group.offset() == 40
+
+    tell(story)
+
+
 def test_a_group_that_the_source_does_not_know_has_no_right_there() -> None:
     async def story(pair: Pair) -> None:
         await deny(pair, ResourceType.GROUP, "movers", Operation.ALL)
