@@ -10,10 +10,10 @@ import asyncio
 import json
 import math
 from asyncio.tasks import sleep
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from functools import cached_property, partial
 from itertools import groupby
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from sprawl.api.asking import CLIENT_ID, ClusterClient
 from sprawl.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, route
@@ -26,6 +26,7 @@ from sprawl.api.shapes import array, integer, obj, text
 from sprawl.config.identity import secret_in
 from sprawl.quorum.image import TopicImage
 from sprawl.quorum.security_changes import QuotaKey
+from sprawl.quotas.request_throttle import REQUEST_TIME_MOST, TimedWork
 from sprawl.runtime.turns import in_turns
 from sprawl.schemas.field_mask import MaskedRecord
 from sprawl.security.access import Operation, check_access, group, topic
@@ -33,6 +34,8 @@ from sprawl.share.receipts import ReceiptSigner
 from sprawl.share.record_states import AcknowledgeType
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record
+
+T = TypeVar("T")
 
 _DEFAULT_RECORDS: Final = 10
 _LONGEST_WAIT_MS: Final = 30_000
@@ -91,6 +94,35 @@ class QueueRoutes(HttpRoutes):
     )
     async def receive(self, call: ApiCall) -> EncodedAnswer:
         """Receive records of a share group. Each is locked for the caller, and has a receipt."""
+        return await self._charged(call.caller, self._receive(call))
+
+    async def _charged(self, caller: Caller, work: Awaitable[T]) -> T:
+        """Counts the time of a request for the quota `request_percentage`, also if the request fails."""
+        timed = TimedWork(work, self._cluster.runtime.clock.monotonic)
+        try:
+            return await timed
+        finally:
+            self._charge(caller, QuotaKey.REQUEST_TIME, 100 * timed.seconds)
+
+    def _charge(self, caller: Caller, quota: QuotaKey, amount: float) -> float:
+        """Returns the seconds that the caller must wait."""
+        now = self._cluster.runtime.clock.monotonic()
+        most = REQUEST_TIME_MOST if quota is QuotaKey.REQUEST_TIME else math.inf
+        return self._cluster.services.quotas.client_quotas.charge(
+            quota, caller.principal.name, CLIENT_ID, amount, now, most
+        )
+
+    async def _until_within(self, caller: Caller, quota: QuotaKey, deadline: float) -> None:
+        """Raises `Problem` if the quota is still used up at the deadline."""
+        while seconds := self._charge(caller, quota, 0):
+            if self._cluster.runtime.clock.monotonic() + seconds > deadline:
+                reason = f"the quota {quota} is used up: wait {seconds:.1f} s"
+                raise Problem(
+                    429, reason, ErrorCode.THROTTLING_QUOTA_EXCEEDED.name, Retry_After=str(math.ceil(seconds))
+                )
+            await sleep(max(seconds, _FIRST_PAUSE))
+
+    async def _receive(self, call: ApiCall) -> EncodedAnswer:
         group_id = call.path["group"]
         self._cluster.services.shares.partitions.check_served()
         self._readable_topics(call)
@@ -110,23 +142,17 @@ class QueueRoutes(HttpRoutes):
         return [self._cluster.visible.one(call.caller, name).topic for name in names]
 
     async def _take(self, call: ApiCall, deadline: float) -> LockedRecords:
-        """Locks records as soon as the caller's quota allows. Raises `Problem`, `ApiError`."""
-        clock = self._cluster.runtime.clock
+        """Locks records as soon as the caller's quotas allow. Raises `Problem`, `ApiError`."""
+        for quota in (QuotaKey.REQUEST_TIME, QuotaKey.FETCHED_BYTES):
+            await self._until_within(call.caller, quota, deadline)
         quotas = self._cluster.services.quotas.client_quotas
         client = QuotaKey.FETCHED_BYTES, call.caller.principal.name, CLIENT_ID
-        while seconds := quotas.charge(*client, 0, clock.monotonic()):
-            if clock.monotonic() + seconds > deadline:
-                reason = f"the quota {QuotaKey.FETCHED_BYTES} is used up: wait {seconds:.1f} s"
-                raise Problem(
-                    429, reason, ErrorCode.THROTTLING_QUOTA_EXCEEDED.name, Retry_After=str(math.ceil(seconds))
-                )
-            await sleep(max(seconds, _FIRST_PAUSE))
         most = call.body.get("max", _DEFAULT_RECORDS)
         most_bytes = max(int(min(quotas.most_at_once(*client) or PAGE_BYTES, PAGE_BYTES)), 1)
         while True:
             topics = self._readable_topics(call)
             locked = await self._leaders.take(call.caller, call.path["group"], topics, most, most_bytes)
-            quotas.charge(*client, locked.size, clock.monotonic())
+            self._charge(call.caller, QuotaKey.FETCHED_BYTES, locked.size)
             if locked.records or not locked.gaps:
                 return locked
 
@@ -183,6 +209,13 @@ class QueueRoutes(HttpRoutes):
     )
     async def acknowledge(self, call: ApiCall) -> dict[str, int]:
         """Accept, release, reject or renew received records. An error lists the refused receipts; all others count."""
+        try:
+            return await self._charged(call.caller, self._acknowledge(call))
+        finally:  # a quota delays only the answer, because locks would expire
+            if seconds := self._charge(call.caller, QuotaKey.REQUEST_TIME, 0):
+                await sleep(seconds)
+
+    async def _acknowledge(self, call: ApiCall) -> dict[str, int]:
         group_id = call.path["group"]
         check_access(self._cluster.authorizer, call.caller, Operation.READ, group(group_id))
         types = _types_of(call.body)

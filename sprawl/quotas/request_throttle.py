@@ -19,7 +19,7 @@ import copy
 import math
 from collections.abc import Awaitable, Callable, Generator
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, Generic, TypeVar
 
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.quorum.security_changes import QuotaKey
@@ -35,7 +35,9 @@ from sprawl_protocol.messages import (
     ShareFetchResponse,
 )
 
-_REQUEST_TIME_MOST: Final = 1.0
+T = TypeVar("T")
+
+REQUEST_TIME_MOST: Final = 1.0
 """Seconds of throttling for used time: one window, as in Kafka."""
 _FETCH_MOST: Final = 5.0
 """Seconds of throttling for fetched bytes. A consumer sends heartbeats by the same connection, and would lose its
@@ -111,7 +113,7 @@ class RequestThrottle:
             wait = max(wait, self._quotas.charge(QuotaKey.PRODUCED_BYTES, user, client_id, 0, now))
         if not (isinstance(request, ProduceRequest) and request.acks == _ACKS_NONE):
             used = seconds * 100
-            over = self._quotas.charge(QuotaKey.REQUEST_TIME, user, client_id, used, now, _REQUEST_TIME_MOST)
+            over = self._quotas.charge(QuotaKey.REQUEST_TIME, user, client_id, used, now, REQUEST_TIME_MOST)
             wait = max(wait, over)
         if isinstance(response, FetchResponse) and isinstance(request, FetchRequest):
             wait = max(wait, self._charge_fetch(user, client_id, response, now))
@@ -213,29 +215,26 @@ class _Left:
     """Open connections of the client that are throttled until then."""
 
 
-class _ChargedWork:
-    """Awaits a response, and counts the time that the event loop spends on it, without the time of waiting."""
+class TimedWork(Generic[T]):
+    """Awaits a result, and counts the time that the event loop spends on it, without the time of waiting."""
 
-    def __init__(
-        self,
-        work: Awaitable[Response | None],
-        charge: Callable[[Response | None, float], Response | None],
-        now: Callable[[], float],
-    ) -> None:
+    def __init__(self, work: Awaitable[T], now: Callable[[], float]) -> None:
         self._work = work
-        self._charge = charge
         self._now = now
+        self.seconds = 0.0
 
-    def __await__(self) -> Generator[Any, Any, Response | None]:
+    def __await__(self) -> Generator[Any, Any, T]:
         steps: Any = self._work.__await__()
-        used, problem = 0.0, None
+        problem = None
         while True:
             began = self._now()
             try:
                 awaited = next(steps) if problem is None else steps.throw(problem)
             except StopIteration as end:
-                return self._charge(end.value, used + self._now() - began)
-            used += self._now() - began
+                result: T = end.value
+                return result
+            finally:
+                self.seconds += self._now() - began
             problem = None
             try:
                 yield awaited
@@ -244,3 +243,18 @@ class _ChargedWork:
                 raise
             except BaseException as thrown:  # noqa: BLE001 - the awaited work handles it, cancellation included
                 problem = thrown
+
+
+class _ChargedWork(TimedWork[Response | None]):
+    def __init__(
+        self,
+        work: Awaitable[Response | None],
+        charge: Callable[[Response | None, float], Response | None],
+        now: Callable[[], float],
+    ) -> None:
+        super().__init__(work, now)
+        self._charge = charge
+
+    def __await__(self) -> Generator[Any, Any, Response | None]:
+        response = yield from super().__await__()
+        return self._charge(response, self.seconds)

@@ -163,6 +163,23 @@ async def test_the_quota_of_consumers_applies(tmp_path: Path) -> None:
         assert (status, problem["error"]) == (429, "THROTTLING_QUOTA_EXCEEDED")
 
 
+async def test_the_quota_of_request_time_refuses_to_receive_but_takes_acknowledgements(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sprawl.api.queues.REQUEST_TIME_MOST", 0.01)
+    async with queue(tmp_path) as api:
+        await produce(api, "a")
+        records = await receive(api)
+        quota = {"entity": {"client-id": "http"}, "limits": {"request_percentage": 0.000001}}
+        status, answer = await api.ask("POST", "/v1/quotas", quota)
+        assert status < 300, answer
+        assert (await acknowledge(api, renew=list(records.values())))[0] == 200
+        status, problem = await api.ask("POST", RECEIVE, {"topics": ["orders"]})
+        assert (status, problem["error"]) == (429, "THROTTLING_QUOTA_EXCEEDED")
+        assert "request_percentage" in problem["detail"]
+        assert (await acknowledge(api, accept=list(records.values())))[0] == 200
+
+
 async def test_markers_of_transactions_are_no_records(tmp_path: Path) -> None:
     async with queue(tmp_path, {"share.key.order.mode": "off"}) as api:
         await api.ask("POST", "/v1/topics", {"name": "later", "configs": {"sprawl.deliver.to": "orders"}})
