@@ -71,7 +71,7 @@ class ValidationFeature(NodeFeature):
     async def _new_validator(self) -> SchemaValidator:
         await import_in_thread(self._node.runtime.in_thread, "sprawl.validation.validator")
         from sprawl.validation.subjects import SubjectLookup
-        from sprawl.validation.validator import SchemaValidator  # imports numpy
+        from sprawl.validation.validator import SchemaValidator  # compiles large patterns
 
         if self._validator is None:  # another producer may have been quicker
             lookup = SubjectLookup(self._registry.addresses(), self._registry.record_schemas())

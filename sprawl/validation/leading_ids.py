@@ -1,42 +1,92 @@
 """Finds the schema ids in front of all keys or all values of a batch, without an object for each record.
 
-Most batches have one id, which the validator knows already. All unusual batches are left to `inspection.py`.
+Most batches have one id, which the validator knows already. A regular expression reads these, twice as fast as a
+loop. The loop takes batches with several ids or large records. All unusual batches are left to `inspection.py`.
 """
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable
 from typing import Final
 
-import numpy as np
-
-from sprawl_protocol.contents import FEW_RECORDS, read_varint
-from sprawl_protocol.contents_in_columns import UnusualError, column_of, read_piece
+from sprawl_protocol.contents import read_varint
 from sprawl_protocol.errors import ProtocolError
 
 _FRAME_BYTES: Final = 5
 """A byte 0, and an id of four bytes."""
-_SMALL_RECORD: Final = 500
-"""Bytes. Columns are read 256 KiB at a time, so that the loop is faster for larger records."""
 _ID_HEADER: Final = b"_schema_id"
+_SMALL_RECORD: Final = 500
+"""Bytes. The loop is faster for larger records, because it searches for `_ID_HEADER` only if they have headers."""
+_RECORDS_PER_MATCH: Final = 4096
+"""A match holds the interpreter lock: under a millisecond for so many records."""
 
 
-def leading_ids(content: memoryview, count: int, *, of_keys: bool) -> set[int] | None:
-    """`content` holds `count` records. Returns None if a record has no id in front, may have one in a header, or is
-    malformed. Null keys and values need no id."""
-    read = _read_in_columns if count > FEW_RECORDS and len(content) < count * _SMALL_RECORD else _read_in_a_loop
+def leading_ids(view: memoryview, count: int, *, of_keys: bool) -> set[int] | None:
+    """`view` holds `count` records. Returns None if a record has no id in front, may have one in a header, or ends
+    behind the batch. Null keys and values need no id."""
+    content = bytes(view)
+    same_id = _SAME_KEY_ID if of_keys else _SAME_VALUE_ID
+    if len(content) < count * _SMALL_RECORD and _ID_HEADER not in content and (ids := _match(content, count, same_id)):
+        return ids
     try:
-        frames, has_headers = read(content, count, of_keys)
-    except (IndexError, ProtocolError, UnusualError):
+        frames, has_headers = _read_in_a_loop(content, count, of_keys)
+    except (IndexError, ProtocolError):
         return None
-    if any(len(frame) < _FRAME_BYTES or frame[0] for frame in frames) or (has_headers and _ID_HEADER in bytes(content)):
+    if any(len(frame) < _FRAME_BYTES or frame[0] for frame in frames) or (has_headers and _ID_HEADER in content):
         return None
     return {int.from_bytes(frame) for frame in frames}
 
 
-def _read_in_a_loop(view: memoryview, count: int, of_keys: bool) -> tuple[set[bytes], bool]:
+def _match(content: bytes, count: int, same_id: re.Pattern[bytes]) -> set[int] | None:
+    """Returns None if the loop must read the records."""
+    ids = set()
+    at = 0
+    for _ in range(0, count, _RECORDS_PER_MATCH):
+        match = same_id.match(content, at)
+        if match is None:
+            return None
+        ids.add(int.from_bytes(match["frame"]))
+        at = match.end()
+    return ids if at == len(content) else None
+
+
+def _either(alternatives: Iterable[str]) -> str:
+    return f"(?:{'|'.join(alternatives)})"
+
+
+def _short_lengths() -> list[str]:
+    """Returns patterns for a length below 64 and as many bytes. Expressions cannot count, so each length has one."""
+    return [rf"\x{2 * length:02x}.{{{length}}}" for length in range(64)]
+
+
+def _long_lengths(below: int) -> list[str]:
+    """Does the same for varints of two bytes: the first has the length modulo 64, the second the multiples of 64."""
+    return [
+        rf"\x{0x80 + 2 * rest:02x}"
+        + _either(rf"\x{length // 64:02x}.{{{length}}}" for length in range(64 + rest, below, 64))
+        for rest in range(64)
+    ]
+
+
+def _with_same_id(fields_before: str) -> re.Pattern[bytes]:
+    """Returns a pattern for records in which the field behind `fields_before` is null, or begins as in the first."""
+    varint = r"[\x80-\xff]*+."
+    to_field = f"{varint}.{varint}{varint}{fields_before}"  # length, attributes, timestamp, offset
+    five_or_more = r"(?:[\x80-\xff][\x01-\x7f]|[\x0a-\x7f])"
+    first = rf"(?={to_field}{five_or_more}(?P<frame>\x00....))"
+    record = rf"(?={to_field}(?:{five_or_more}(?P=frame)|\x01))" + _either(_long_lengths(2048) + _short_lengths())
+    return re.compile(f"{first}(?>{record}){{1,{_RECORDS_PER_MATCH}}}+".encode(), re.DOTALL)
+
+
+_SAME_KEY_ID: Final = _with_same_id("")
+_SAME_VALUE_ID: Final = _with_same_id(_either([r"\x01", *_short_lengths(), *_long_lengths(256)]))
+"""Passes a key, which is null or has a length. Alternatives are tried in order, so the usual ones come first."""
+
+
+def _read_in_a_loop(content: bytes, count: int, of_keys: bool) -> tuple[set[bytes], bool]:
     """Returns the first bytes of the keys or values, and whether a record has headers. Reads the usual varints in
     place, because a call would take as long as the rest of a record."""
-    content = bytes(view)
     frames: set[bytes] = set()
     has_headers = False
     end = 0
@@ -84,26 +134,4 @@ def _read_in_a_loop(view: memoryview, count: int, of_keys: bool) -> tuple[set[by
             has_headers = True
     if end != len(content):
         raise ProtocolError("the records do not fill their batch")
-    return frames, has_headers
-
-
-def _read_in_columns(content: memoryview, count: int, of_keys: bool) -> tuple[set[bytes], bool]:
-    column = column_of(content)
-    frames: set[bytes] = set()
-    has_headers = False
-    at = 0
-    while count:
-        piece = read_piece(column, at, count)
-        starts, sizes = (piece.keys, piece.key_sizes) if of_keys else (piece.values, piece.value_sizes)
-        is_present = sizes >= 0
-        if (sizes[is_present] < _FRAME_BYTES).any():
-            raise UnusualError
-        rows = column[starts[is_present][:, np.newaxis] + np.arange(_FRAME_BYTES)]
-        distinct = rows[:1] if (rows == rows[:1]).all() else np.unique(rows, axis=0)
-        frames.update(row.tobytes() for row in distinct)
-        has_headers = has_headers or bool(piece.headers.any())
-        count -= len(piece.begins)
-        at = piece.end
-    if at != len(column):
-        raise UnusualError
     return frames, has_headers

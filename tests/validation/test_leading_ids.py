@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -31,3 +32,34 @@ def test_ids_are_found_or_left_to_the_inspection(rows: list[tuple], times: int, 
     expected = {int.from_bytes(part[:5]) for part in parts} if is_usual else None
     assert leading_ids(content, len(records), of_keys=of_keys) == expected
     assert leading_ids(content[:-1], len(records), of_keys=of_keys) is None
+
+
+def content_of(records: list[Record]) -> memoryview:
+    return memoryview(build_batch(records))[HEADER_SIZE:]
+
+
+@pytest.mark.parametrize("of_keys", [False, True])
+def test_usual_batches_of_all_record_sizes_need_no_loop(of_keys: bool, monkeypatch) -> None:
+    monkeypatch.setattr("sprawl.validation.leading_ids._read_in_a_loop", None)
+    framed = b"\0\0\0\0\7"
+    records = [
+        Record(
+            offset,
+            offset,
+            framed + bytes(offset % 251 // (1 + offset // 251)),
+            framed + bytes(offset if offset < 1700 else 0),
+            [("trace", b"1")],
+        )
+        for offset in range(5000)
+    ]
+    records[1] = Record(1, 1, None, None)
+    assert leading_ids(content_of(records), len(records), of_keys=of_keys) == {7}
+
+
+@pytest.mark.parametrize("wrong", [0, 1, 4095, 4096, 4999])
+@pytest.mark.parametrize(
+    ("value", "ids"), [(b"\0\0\0\0\x08", {7, 8}), (b"plain", None), (b"\0\0\0\0", None), (b"", None)]
+)
+def test_one_other_record_among_thousands_is_noticed(wrong: int, value: bytes, ids: set[int] | None) -> None:
+    records = [Record(offset, 0, b"\0\0\0\0\7", value if offset == wrong else b"\0\0\0\0\7") for offset in range(5000)]
+    assert leading_ids(content_of(records), len(records), of_keys=False) == ids
