@@ -167,8 +167,9 @@ class UndoneTopic:
     async def _check(self) -> None:
         """Undeletes the topic, and compares its records and the group's offset."""
         records: dict[int, bytes] = {}
-        while max(records, default=-1) < max(self._acknowledged, default=-1):
-            records |= await self._retry(partial(self._read, max(records, default=-1) + 1))
+        read_until = 0
+        while read_until <= max(self._acknowledged, default=-1):
+            read_until = await self._retry(partial(self._read, read_until, records))
         for offset, value in self._acknowledged.items():
             if records.get(offset) != value:
                 raise HistoryError(f"{self._name}: offset {offset} had {value!r}, and has {records.get(offset)!r}")
@@ -279,11 +280,13 @@ class UndoneTopic:
             raise HistoryError(f"{self._name}: offset {offset} is missing")
         return None if data.error_code else data
 
-    async def _read(self, offset: int) -> dict[int, bytes] | None:
+    async def _read(self, offset: int, values: dict[int, bytes]) -> int | None:
+        """Adds to `values`, and returns the next offset. Compaction leaves empty batches of aborted transactions."""
         data = await self._fetch(offset, _READ_UNCOMMITTED)
         batches = b"" if data is None else bytes(data.records or b"")
         records = (record for position, _ in headers(batches) for record in records_of(batches, position))
-        return {record.offset: bytes(record.value or b"") for record in records if record.offset >= offset} or None
+        values |= {record.offset: bytes(record.value or b"") for record in records}
+        return max((header.next_offset for _, header in headers(batches)), default=None)
 
     async def _coordinator(self) -> KafkaClient | None:
         request = FindCoordinatorRequest(key_type=0, coordinator_keys=[_GROUP])
