@@ -27,9 +27,15 @@ if TYPE_CHECKING:
 
 
 _LISTENER: Final = "sprawl.http.listener"
+_NO_SUCH_PATH: Final = "no such path;"
+"""Tells an unknown operation from an unknown topic or group, which has the same status."""
 _LAST_PORT: Final = 65_535
 _EXITS: Final = {401: DENIED, 403: DENIED, 404: NOT_FOUND, 409: CONFLICT, 503: UNREACHABLE, 504: UNREACHABLE}
 _CHUNK: Final = 64 * 1024
+
+
+class OlderNodeError(ClusterRefusedError):
+    """The node has no such operation, and has done nothing."""
 
 
 def request(where: Target, address: str, method: str, path: str, body: Any = None, *, timeout: float) -> Any:
@@ -44,7 +50,12 @@ def request(where: Target, address: str, method: str, path: str, body: Any = Non
         raise ClusterRefusedError(f"{address} gives no answer: {problem}", UNREACHABLE) from None
     if answer.status >= 400:
         detail = told.get("detail", told.get("message", told)) if isinstance(told, dict) else told
-        raise ClusterRefusedError(f"{detail}", _EXITS.get(answer.status, REFUSED))
+        exit_code = _EXITS.get(answer.status, REFUSED)
+        is_unknown = answer.status == http.client.METHOD_NOT_ALLOWED or f"{detail}".startswith(_NO_SUCH_PATH)
+        if is_unknown and all(path.split("/")[1:]):  # a path with an empty name is unknown to all versions
+            message = f"the node at {address} runs an older version, which has no {method} {path}: upgrade it first"
+            raise OlderNodeError(message, exit_code)
+        raise ClusterRefusedError(f"{detail}", exit_code)
     return told
 
 

@@ -11,11 +11,12 @@ import asyncio
 import struct
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar
 
 from sprawl.admin.errors import fail, fail_by
-from sprawl.admin.http_api import address_at, request
+from sprawl.admin.http_api import OlderNodeError, address_at, request
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
 from sprawl.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
@@ -200,7 +201,8 @@ class Session:
     async def http(
         self, method: str, path: str, body: Any = None, *, broker: int | None = None, timeout: float | None = None
     ) -> Any:
-        """Asks the HTTP API of this broker; of any, if this one serves none. Raises `ClusterRefusedError`."""
+        """Asks the HTTP API of this broker; of any, if this one serves none. Without a `broker`, asks the others if the
+        first one is too old for the operation. Raises `ClusterRefusedError`."""
         address = await self._http_address(broker)
         if address is None:
             raise ClusterRefusedError(
@@ -209,7 +211,16 @@ class Session:
                 USAGE,
             )
         seconds = timeout or self._timeout
-        return await asyncio.to_thread(request, self._target, address, method, path, body, timeout=seconds)
+        try:
+            return await asyncio.to_thread(request, self._target, address, method, path, body, timeout=seconds)
+        except OlderNodeError:
+            for other in await self.brokers() if broker is None else ():
+                if (newer := await self._http_address(other)) is not None and newer != address:
+                    with suppress(OlderNodeError):
+                        return await asyncio.to_thread(
+                            request, self._target, newer, method, path, body, timeout=seconds
+                        )
+            raise
 
     async def _http_address(self, wanted: int | None) -> str | None:
         """Returns None if no broker serves HTTP. Raises `ClusterRefusedError`."""

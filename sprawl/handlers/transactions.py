@@ -112,10 +112,10 @@ class TransactionHandlers(ApiHandlers):
         if context.peer is None and not self._authorizer.authorize(context, Operation.CLUSTER_ACTION, CLUSTER):
             return AddPartitionsToTxnResponse(error_code=int(ErrorCode.CLUSTER_AUTHORIZATION_FAILED))
         alone = len(request.transactions) == 1  # otherwise all would wait for the slowest
-        results = await asyncio.gather(
+        answers = await asyncio.gather(
             *(self._add_for_node(addition, may_wait=alone) for addition in request.transactions)
         )
-        return AddPartitionsToTxnResponse(results_by_transaction=list(results))
+        return AddPartitionsToTxnResponse(results_by_transaction=list(answers))
 
     async def _add_for_client(self, context: RequestContext, addition: AddPartitionsToTxnTransaction) -> Outcome:
         image = self._image()
