@@ -263,8 +263,9 @@ async def _read(session: Session) -> dict[str, Any]:
 def _plain(value: Any) -> Any:
     """Returns a message as JSON has it, without fields that are not set."""
     if isinstance(value, Struct):
-        found = {name: _plain(each) for name, each in value._values() if name not in _PASSING}
-        return {name: each for name, each in found.items() if each not in _UNSET}
+        names = [field.name for field in value.FIELDS if field.name not in _PASSING]
+        fields = {name: _plain(getattr(value, name)) for name in names}
+        return {name: content for name, content in fields.items() if content not in _UNSET}
     if isinstance(value, list):
         return sorted(map(_plain, value), key=str)
     if isinstance(value, bytes | bytearray | memoryview):

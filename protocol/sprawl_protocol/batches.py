@@ -30,6 +30,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from crc32c import crc32c
+from msgspec import Struct
 
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ProtocolError
@@ -66,25 +67,8 @@ _COUNT_AT: Final = 57
 _TIMESTAMP: Final = struct.Struct(">q")
 
 
-class BatchHeader:
+class BatchHeader(Struct, eq=False, gc=False):
     """A batch's first 61 bytes. Made by `read_header` only."""
-
-    __slots__ = (
-        "attributes",
-        "base_offset",
-        "base_sequence",
-        "base_timestamp",
-        "batch_length",
-        "crc",
-        "last_offset_delta",
-        "magic",
-        "max_timestamp",
-        "partition_leader_epoch",
-        "producer_epoch",
-        "producer_id",
-        "record_count",
-        "size",
-    )
 
     base_offset: int
     batch_length: int
@@ -99,7 +83,7 @@ class BatchHeader:
     producer_epoch: int
     base_sequence: int
     record_count: int
-    size: int
+    size: int = 0
     """Bytes of the whole batch."""
 
     @property
@@ -146,38 +130,17 @@ class BatchHeader:
         """The base timestamp is the time from which on the batch's tombstones may be compacted away (KIP-534)."""
         return bool(self.attributes & DELETE_HORIZON)
 
-    def __repr__(self) -> str:
-        return f"BatchHeader({', '.join(f'{name}={getattr(self, name)}' for name in self.__slots__)})"
-
 
 def read_header(buf: Buffer, pos: int = 0) -> BatchHeader:
-    """The header at `pos`, whose batch lies whole in `buf`. Raises `ProtocolError`.
-
-    360 ns; through an `__init__` of 13 arguments it would be 460.
-    """
+    """The header at `pos`, whose batch lies whole in `buf`. Raises `ProtocolError`."""
     left = len(buf) - pos
     if left < HEADER_SIZE:
         raise ProtocolError(f"a batch header takes {HEADER_SIZE} bytes, {left} are left")
-    header = BatchHeader()
-    (
-        header.base_offset,
-        header.batch_length,
-        header.partition_leader_epoch,
-        header.magic,
-        header.crc,
-        header.attributes,
-        header.last_offset_delta,
-        header.base_timestamp,
-        header.max_timestamp,
-        header.producer_id,
-        header.producer_epoch,
-        header.base_sequence,
-        header.record_count,
-    ) = _HEADER.unpack_from(buf, pos)
-    header.size = LOG_OVERHEAD + header.batch_length
+    header = BatchHeader(*_HEADER.unpack_from(buf, pos))
+    header.size = size = LOG_OVERHEAD + header.batch_length
     if header.magic != MAGIC:
         raise ProtocolError(f"record batch magic {header.magic}; only version {MAGIC} is kept here")
-    if not HEADER_SIZE - LOG_OVERHEAD <= header.batch_length <= left - LOG_OVERHEAD:
+    if not HEADER_SIZE <= size <= left:
         raise ProtocolError(f"a batch of {header.size} bytes where {left} are left")
     if header.last_offset_delta < 0:
         raise ProtocolError(f"a last offset delta of {header.last_offset_delta}")

@@ -12,14 +12,14 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from typing import Any, Final, NoReturn, cast
+from typing import Any, Final, NoReturn
 from uuid import UUID, SafeUUID
 
 import construct
 
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.layout import Layout, UnsupportedField, construct_of
-from sprawl_protocol.message import Field, Response, StoredRecord, Struct
+from sprawl_protocol.message import Response, StoredRecord, Struct
 from sprawl_protocol.primitives import MAX_TEXT_BYTES, Blob, Boolean, Buffer, Fixed, Sequence, Text, Uuid
 
 PASS_THROUGH_BYTES: Final = 2048
@@ -31,32 +31,6 @@ ALLOCATION_FACTOR: Final = 10
 ask a broker for the log ends of 20,000 partitions, as dashboards do."""
 BROKERS_MORE: Final = 32
 """Answers and stored records come from brokers, and may tell of 100,000 partitions: so many times `FREE_ALLOCATION`."""
-
-
-def compile_init(name: str, fields: tuple[Field, ...]) -> Callable[..., None]:
-    """Returns an `__init__` with one assignment for each field."""
-    names: dict[str, Any] = {"_unset": object()}
-    parameters, lines = [], []
-    for number, field in enumerate(fields):
-        if field.factory is None:
-            names[f"_default{number}"] = field.default
-            parameters.append(f"{field.name}=_default{number}")
-            lines.append(f"    self.{field.name} = {field.name}")
-        else:
-            names[f"_make{number}"] = field.factory
-            parameters.append(f"{field.name}=_unset")
-            lines.append(f"    self.{field.name} = _make{number}() if {field.name} is _unset else {field.name}")
-    source = f"def __init__(self, {', '.join(parameters)}):\n" + ("\n".join(lines) or "    pass")
-    exec(compile(source, f"<{name}.__init__>", "exec"), names)  # noqa: S102 - our own text, no input in it
-    return cast("Callable[..., None]", names["__init__"])
-
-
-def compile_eq(name: str, fields: tuple[Field, ...]) -> Callable[[object, object], bool]:
-    terms = "".join(f" and self.{field.name} == other.{field.name}" for field in fields)
-    names: dict[str, Any] = {}
-    source = f"def __eq__(self, other):\n    return self.__class__ is other.__class__{terms}"
-    exec(compile(source, f"<{name}.__eq__>", "exec"), names)  # noqa: S102 - our own text, no input in it
-    return cast("Callable[[object, object], bool]", names["__eq__"])
 
 
 def compile_parser(cls: type[Struct], version: int) -> Callable[[Buffer, int, int], Any]:
@@ -532,6 +506,8 @@ class _BuilderEmitter(_Emitter):
         count = f"0 if {data} is None else len({data}) + 1" if content.nullable else f"len({data}) + 1"
         self.line(f"{n} = {count}")
         self.line(f"if {n} < 128: {self.out}.append({n})")
+        if isinstance(content, Blob):  # records of one small batch: their length takes two bytes
+            self.line(f"elif {n} < 16384: {self.out} += {self.struct_for('BB')}.pack({n} & 127 | 128, {n} >> 7)")
         self.line(f"else: put_varint({self.out}, {n})")
 
     def blob(self, data: str) -> None:
@@ -563,6 +539,11 @@ class _BuilderEmitter(_Emitter):
         if not layout.tags.known:
             self.line(f"{self.out}.append(0)")
             return
+        fields = [field for field, _ in layout.tags.known.values()]
+        is_set = [self.differs(f"{source}.{field.name}", field, self.default(field)) for field in fields]
+        self.line(f"if not ({' or '.join(is_set)}): {self.out}.append(0)")
+        self.line("else:")
+        self.depth += 1
         tagged = self.var("tags")
         self.line(f"{tagged} = []")
         outer, outer_in_tag = self.out, self.in_tag
@@ -580,15 +561,14 @@ class _BuilderEmitter(_Emitter):
             self.depth -= 1
             self.out, self.in_tag = outer, outer_in_tag
         tag, data = self.var("tag"), self.var("d")
-        self.line(f"if not {tagged}: {self.out}.append(0)")
-        self.line("else:")
         assert max(layout.tags.known) < 128, "each tag takes one byte"
-        self.line(f"    {self.out}.append(len({tagged}))")
-        self.line(f"    for {tag}, {data} in {tagged}:")
-        self.line(f"        {self.out}.append({tag})")
-        self.line(f"        if len({data}) < 128: {self.out}.append(len({data}))")
-        self.line(f"        else: put_varint({self.out}, len({data}))")
-        self.line(f"        {self.out} += {data}")
+        self.line(f"{self.out}.append(len({tagged}))")
+        self.line(f"for {tag}, {data} in {tagged}:")
+        self.line(f"    {self.out}.append({tag})")
+        self.line(f"    if len({data}) < 128: {self.out}.append(len({data}))")
+        self.line(f"    else: put_varint({self.out}, len({data}))")
+        self.line(f"    {self.out} += {data}")
+        self.depth -= 1
 
 
 class _Constant:

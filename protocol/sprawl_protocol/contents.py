@@ -184,16 +184,26 @@ def _long_varint(content: bytes | memoryview, at: int) -> tuple[int, int]:
 
 
 def _past_record_headers(content: bytes | memoryview, at: int, end: int) -> int:
-    count, at = read_varint(content, at)
+    """Nearly all numbers here are positive and take one byte, so that neither of the bits in 0x81 is set."""
+    byte = content[at]
+    count, at = read_varint(content, at) if byte & 0x81 else (byte >> 1, at + 1)
     if not 0 <= count <= end - at:
         raise ProtocolError(f"{count} record headers where {end - at} bytes are left")
     for _ in range(count):
-        size, at = read_varint(content, at)
-        if size < 0:
-            raise ProtocolError("a record header without a name")
-        at += size
-        size, at = read_varint(content, at)
-        if size < -1:
-            raise ProtocolError(f"a record header's value of {size} bytes")
-        at += max(size, 0)
+        byte = content[at]
+        if byte & 0x81:
+            size, at = read_varint(content, at)
+            if size < 0:
+                raise ProtocolError("a record header without a name")
+            at += size
+        else:
+            at += 1 + (byte >> 1)
+        byte = content[at]
+        if byte & 0x81:
+            size, at = read_varint(content, at)
+            if size < -1:
+                raise ProtocolError(f"a record header's value of {size} bytes")
+            at += max(size, 0)
+        else:
+            at += 1 + (byte >> 1)
     return at

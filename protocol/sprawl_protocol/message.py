@@ -1,7 +1,7 @@
 """Messages, declared once.
 
 A message is a class: its annotations are what a programmer sees, its `field()`s say what goes over the wire and in
-which versions. From the one declaration come the class itself (slots, keyword arguments, Kafka's defaults), the
+which versions. From the one declaration come the class itself (a `msgspec.Struct` with Kafka's defaults), the
 Construct struct of each version (`construct_of`), and the compiled parse and build functions (`compiler.py`).
 
     class HeartbeatResponse(Response, api_key=ApiKey.HEARTBEAT, versions="0-4", flexible="4+"):
@@ -18,11 +18,13 @@ when parsed; set to anything else it is refused when built, unless it is `ignora
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import cache
 from struct import Struct as Packing
-from typing import Any, ClassVar, Final, Self, dataclass_transform
+from typing import Any, ClassVar, Final, Self, cast, dataclass_transform
+
+import msgspec
 
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ProtocolError
@@ -131,44 +133,27 @@ def field(
 
 
 @dataclass_transform(kw_only_default=True, field_specifiers=(field,))
-class _Declared(type):
-    """Turns the `field()`s of a class body into slots and an `__init__` of keyword arguments."""
+class _Declared(msgspec.StructMeta):
+    """Gives msgspec the defaults of the `field()`s in a class body, and the class its keywords (`Struct._declare`)."""
 
-    def __new__(mcls, name: str, bases: tuple[type, ...], namespace: dict[str, Any], **declaration: Any) -> type:
+    def __new__(
+        mcls, name: str, bases: tuple[type, ...], namespace: dict[str, Any], frozen: bool = False, **declaration: Any
+    ) -> _Declared:
         fields = [(key, value) for key, value in namespace.items() if isinstance(value, Field)]
         for key, value in fields:
             value.name = key
-            del namespace[key]
-        namespace["__slots__"] = tuple(key for key, _ in fields)
+            namespace[key] = value.default if value.factory is None else msgspec.field(default_factory=value.factory)
         namespace["FIELDS"] = tuple(value for _, value in fields)
-        namespace["__init__"] = _first_init
-        namespace["__eq__"] = _first_eq
-        return super().__new__(mcls, name, bases, namespace, **declaration)
+        cls: Any = super().__new__(mcls, name, bases, namespace, frozen=frozen)
+        if isinstance(bases[0], _Declared):
+            parent: Any = super(cls, cls)
+            parent._declare(**declaration)
+        return cast("_Declared", cls)
 
 
-# There are 500 classes, of which a command needs ten: each has its methods written when they are first called.
+class Struct(msgspec.Struct, metaclass=_Declared):
+    """A part of a message, or one that travels without an API key. A struct that is a default must be `frozen`."""
 
-
-def _first_init(self: Struct, *arguments: Any, **named: Any) -> None:
-    from sprawl_protocol.compiler import compile_init  # the compiler imports this module
-
-    cls = type(self)
-    cls.__init__ = compile_init(cls.__name__, cls.FIELDS)  # type: ignore[method-assign]
-    cls.__init__(self, *arguments, **named)
-
-
-def _first_eq(self: Struct, other: object) -> bool:
-    from sprawl_protocol.compiler import compile_eq  # the compiler imports this module
-
-    cls = type(self)
-    cls.__eq__ = compile_eq(cls.__name__, cls.FIELDS)  # type: ignore[method-assign]
-    return self == other
-
-
-class Struct(metaclass=_Declared):
-    """A part of a message, or one that travels without an API key."""
-
-    __slots__ = ()
     FIELDS: ClassVar[tuple[Field, ...]]
     MIN_VERSION: ClassVar[int] = 0
     MAX_VERSION: ClassVar[int] = LATEST
@@ -176,8 +161,9 @@ class Struct(metaclass=_Declared):
     _parsers: ClassVar[dict[int, Callable[[Buffer, int, int], Any]]]
     _builders: ClassVar[dict[int, Callable[[Any], list[Buffer]]]]
 
-    def __init_subclass__(cls, versions: str | None = None, flexible: str | None = None, **other: Any) -> None:
-        super().__init_subclass__(**other)
+    @classmethod
+    def _declare(cls, *, versions: str | None = None, flexible: str | None = None) -> None:
+        """Takes the keywords of a subclass, in place of `__init_subclass__`, to which msgspec passes none."""
         cls._parsers = {}
         cls._builders = {}
         if versions is not None:
@@ -216,21 +202,10 @@ class Struct(metaclass=_Declared):
     def encode(self, version: int) -> bytes:
         return b"".join(self.build(version))
 
-    def _values(self) -> Iterator[tuple[str, Any]]:
-        for field in self.FIELDS:
-            yield field.name, getattr(self, field.name)
-
-    __hash__ = None  # type: ignore[assignment]
-
-    def __repr__(self) -> str:
-        return f"{type(self).__name__}({', '.join(f'{name}={value!r}' for name, value in self._values())})"
-
 
 class StoredRecord(Struct):
     """The key or value of a record in a log that only brokers write. A two-byte version precedes it; the one before a
     key also tells the kind of record."""
-
-    __slots__ = ()
 
     def stored(self, version: int = 0, *, kind: int | None = None) -> bytes:
         """`kind` takes the place of the version if kinds of records share this key."""
@@ -253,12 +228,12 @@ class StoredRecord(Struct):
 class Response(Struct):
     """An answer. Its header has tagged fields where the answer is flexible, save for ApiVersions (KIP-511)."""
 
-    __slots__ = ()
     API_KEY: ClassVar[ApiKey]
     _framers: ClassVar[dict[int, Callable[[Any, int], list[Buffer]]]]
 
-    def __init_subclass__(cls, api_key: ApiKey | None = None, **other: Any) -> None:
-        super().__init_subclass__(**other)
+    @classmethod
+    def _declare(cls, *, api_key: ApiKey | None = None, **other: Any) -> None:
+        super()._declare(**other)
         cls._framers = {}
         if api_key is not None:
             cls.API_KEY = api_key
@@ -276,7 +251,6 @@ class Response(Struct):
 
 
 class Request(Struct):
-    __slots__ = ()
     API_KEY: ClassVar[ApiKey]
     RESPONSE: ClassVar[type[Response]]
     ITEMS: ClassVar[tuple[Items, ...]] = ()
@@ -285,11 +259,12 @@ class Request(Struct):
     """Path of the field in which requests of one client usually differ, through lists with one item; empty if they do
     not differ. Such requests need not be parsed again (`repeated.py`). None: they are always parsed."""
 
-    def __init_subclass__(
-        cls, response: type[Response], items: Iterable[Items] = (), varies: str | None = None, **other: Any
+    @classmethod
+    def _declare(  # type: ignore[override]
+        cls, *, response: type[Response], items: Iterable[Items] = (), varies: str | None = None, **other: Any
     ) -> None:
         """A request has the API key and the versions of its response. `varies`: as `VARIES`, joined with dots."""
-        super().__init_subclass__(**other)
+        super()._declare(**other)
         cls.RESPONSE, cls.API_KEY = response, response.API_KEY
         cls.MIN_VERSION, cls.MAX_VERSION = response.MIN_VERSION, response.MAX_VERSION
         cls.FLEXIBLE_FROM = response.FLEXIBLE_FROM

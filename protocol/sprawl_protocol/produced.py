@@ -227,7 +227,7 @@ def check_records(
     except ProtocolError as error:
         raise ApiError(ErrorCode.INVALID_RECORD, f"the batch's content is not valid: {error}") from None
     newest = _check_contents(found, header, rules, now_ms)
-    if changes_codec(header, rules):
+    if rules.compression_type != "producer" and changes_codec(header, rules):
         return _with_codec(_CODECS[rules.compression_type] or Codec.NONE, content, header, rules, newest)
     if newest != header.max_timestamp:
         stamp_max_timestamp(buf, 0, header, newest)
@@ -242,7 +242,7 @@ def _check_contents(found: Contents, header: BatchHeader, rules: TopicRules, now
         raise ApiError(ErrorCode.INVALID_TIMESTAMP, f"timestamps from {oldest} to {newest}")
     keyless = found.keyless[: _MOST_TOLD + 1] if rules.compacts else ()
     ahead, behind = rules.message_timestamp_after_max_ms, rules.message_timestamp_before_max_ms
-    if not rules.log_append_time and (newest - now_ms > ahead or now_ms - oldest > behind):
+    if (newest - now_ms > ahead or now_ms - oldest > behind) and not rules.log_append_time:
         _refuse_times(found, base, rules, now_ms, set(map(int, keyless)))
     if len(keyless):
         raise RecordsRefused(
@@ -251,7 +251,7 @@ def _check_contents(found: Contents, header: BatchHeader, rules: TopicRules, now
             "give every record a key",
             tuple(map(int, keyless)),
         )
-    return max(newest, NO_TIMESTAMP)
+    return newest if newest > NO_TIMESTAMP else NO_TIMESTAMP
 
 
 def _refuse_times(found: Contents, base: int, rules: TopicRules, now_ms: int, keyless: set[int]) -> None:

@@ -14,7 +14,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import ClassVar, Final
+from typing import Any, ClassVar, Final
 from uuid import UUID
 
 from sprawl_protocol.errors import ProtocolError
@@ -77,11 +77,11 @@ RECORDS: Final[dict[int, type[MetadataRecord]]] = {}
 class MetadataRecord(Struct):
     """A kind of record. It is written in its `MAX_VERSION`."""
 
-    __slots__ = ()
     RECORD_KEY: ClassVar[int]
 
-    def __init_subclass__(cls, key: int, **other: object) -> None:
-        super().__init_subclass__(**other)  # type: ignore[arg-type]
+    @classmethod
+    def _declare(cls, *, key: int, **other: Any) -> None:  # type: ignore[override]
+        super()._declare(**other)
         cls.RECORD_KEY = key
         RECORDS[key] = cls
 

@@ -26,12 +26,12 @@ from sprawl_protocol.messages.parts import LeaderIdAndEpoch, NodeEndpoint
 from sprawl_protocol.primitives import INT32_MAX, INT64_MAX, NO_ID, Buffer
 
 
-class EpochEndOffset(Struct):
+class EpochEndOffset(Struct, frozen=True):
     epoch: int = field(int32, "12+", default=-1)
     end_offset: int = field(int64, "12+", default=-1)
 
 
-class SnapshotId(Struct):
+class SnapshotId(Struct, frozen=True):
     end_offset: int = field(int64, default=-1)
     epoch: int = field(int32, default=-1)
 
@@ -77,7 +77,7 @@ class FetchResponse(Response, api_key=ApiKey.FETCH, versions="4-18", flexible="1
     node_endpoints: list[NodeEndpoint] = field(array(NodeEndpoint), "16+", default_factory=list, tag=0, tagged="16+")
 
 
-class ReplicaState(Struct):
+class ReplicaState(Struct, frozen=True):
     replica_id: int = field(int32, "15+", default=-1)
     replica_epoch: int = field(int64, "15+", default=-1)
 

@@ -24,7 +24,7 @@ class KRaftVersionFeature(Struct):
     max_supported_version: int = field(int16, default=0)
 
 
-class LeaderIdAndEpoch(Struct):
+class LeaderIdAndEpoch(Struct, frozen=True):
     leader_id: int = field(int32, default=-1)
     leader_epoch: int = field(int32, default=-1)
 
