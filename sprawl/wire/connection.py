@@ -42,6 +42,7 @@ from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.framing import FrameReader
 from sprawl_protocol.message import Response
+from sprawl_protocol.primitives import Buffer
 
 if TYPE_CHECKING:
     from sprawl.runtime.interface import FileTransport
@@ -54,6 +55,9 @@ _PROOF = frozenset(int(key).to_bytes(2, "big") for key in (ApiKey.SASL_HANDSHAKE
 _PROOF_SECONDS = 5.0
 _MOST_BEFORE_LOGIN = 4
 """Requests that may arrive together before login. Clients send one, and wait for its answer."""
+_FEW_UNDER_WAY = 2
+"""With more requests under way, the answers of one turn are sent together. librdkafka sends a request for each batch,
+and a write to a socket takes as long as the rest of such a request."""
 _WAITING = frozenset({ApiKey.FETCH, ApiKey.SHARE_FETCH, ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP})
 """Requests that may wait for a long time, for nothing if the client has disconnected."""
 
@@ -100,6 +104,7 @@ class Connection(asyncio.BufferedProtocol):
         "_received",
         "_receiving",
         "_sends_files",
+        "_sends_soon",
         "_starting_tls",
         "_transport",
         "_turns",
@@ -154,6 +159,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._with_files = with_files
         self._sends_files = False
+        self._sends_soon = False
         self._turns = turns or ProduceTurns()
         self._awaits_turn = False
         self._received: list[memoryview] = []
@@ -617,23 +623,39 @@ class Connection(asyncio.BufferedProtocol):
             self.abort()
             return
         self._settle(slot, answer)
-        if self._received or self._reading_paused:
+        if (self._received or self._reading_paused) and not (self._under_way and self._under_way[0].answered):
             self._start_what_may_start()
 
     def _settle(self, slot: _Slot, answer: Answer) -> None:
-        """Note an answer, and send all that are now first in line."""
+        """Notes an answer. It is sent in its order, together with others that may follow in this turn."""
         slot.answer = answer
         slot.answered = True
+        if not self._under_way or self._under_way[-1].answered or len(self._under_way) <= _FEW_UNDER_WAY:
+            self._send_answers()
+        elif not self._sends_soon:
+            self._sends_soon = True
+            asyncio.get_running_loop().call_soon(self._send_gathered)
+        if self._context.mute_seconds and self._transport is not None:
+            self._mute(self._context.mute_seconds)
+
+    def _send_gathered(self) -> None:
+        self._sends_soon = False
+        if self._under_way and self._under_way[0].answered:
+            self._send_answers()
+            self._start_what_may_start()
+
+    def _send_answers(self) -> None:
+        """Sends all answers that are first in line."""
         transport = self._transport
+        buffers: list[Buffer] = []
         while self._under_way and self._under_way[0].answered:
             first = self._under_way.pop(0)
             self._memory.give_back(first.size)
-            if first.answer is not None and transport is not None:
-                transport.writelines(first.answer)
-                if self._writing_paused:
-                    self._unread.add(first.answer)
-        if self._context.mute_seconds and transport is not None:
-            self._mute(self._context.mute_seconds)
+            buffers += first.answer or ()
+        if buffers and transport is not None:
+            transport.writelines(buffers)
+            if self._writing_paused:
+                self._unread.add(buffers)
         self._last_activity = self._now()
         if (self._draining or self._ended) and not self._under_way and not self._received:
             self.close()

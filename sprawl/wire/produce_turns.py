@@ -12,7 +12,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-BUDGET_SECONDS: Final = 0.002
+BUDGET_SECONDS: Final = 0.010
+"""A turn ends with a sync and with an answer to each consumer, whatever it has taken. With 2 ms, these took so much of
+a busy node's time that records waited four times as long."""
 
 
 class ProduceTurns:

@@ -42,6 +42,7 @@ class Transport(asyncio.Transport):
     def __init__(self) -> None:
         super().__init__()
         self.sent = bytearray()
+        self.writes = 0
         self.closed = self.aborted = False
         self.reading = True
         self.unread = 0
@@ -58,6 +59,7 @@ class Transport(asyncio.Transport):
         return self.unread
 
     def writelines(self, list_of_data: Any) -> None:
+        self.writes += 1
         for data in list_of_data:
             self.sent += data
         if self.unread:
@@ -472,6 +474,20 @@ async def test_a_client_that_hangs_up_in_the_same_turn_leaves_nothing_unawaited(
     await settle()
     del harness
     gc.collect()
+
+
+async def test_answers_of_one_turn_leave_in_one_write_though_later_requests_still_wait() -> None:
+    answers = [Later() for _ in range(6)]
+    unanswered = iter(answers)
+    harness = Harness({ApiKey.PRODUCE: lambda *_: next(unanswered)}, ConnectionLimits())
+    for correlation_id in range(6):
+        harness.request(correlation_id, ProduceRequest(acks=-1), 9)
+    for answer in answers[:4]:
+        answer.settle(ProduceResponse())
+    await settle()
+    assert (harness.transport.correlation_ids(), harness.transport.writes) == ([0, 1, 2, 3], 1)
+    answers[4].settle(ProduceResponse())
+    assert harness.transport.correlation_ids() == [0, 1, 2, 3, 4], "with few requests under way, it does not wait"
 
 
 def test_a_client_waits_for_the_longest_time_of_its_answers_and_no_longer() -> None:
