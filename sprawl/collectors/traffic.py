@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, S
 from functools import partial
 from heapq import nlargest
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, cast
 from uuid import UUID
 
 from sprawl.partitions.partition import Partition
@@ -30,6 +30,7 @@ from sprawl.wire.dispatch import Handler, Later, RequestContext, close_unstarted
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Response
+from sprawl_protocol.messages import ProduceResponse
 
 SAMPLED: Final = 32
 """One request out of this many is timed."""
@@ -142,10 +143,8 @@ class Traffic:
 
     # -- counting requests ----------------------------------------------------------------------------------
 
-    def _counting(
-        self, counts: RequestTraffic, handler: Handler, look_at: Callable[[Response], None] | None
-    ) -> Handler:
-        """`look_at` gets responses that are available at once."""
+    def _counting(self, counts: RequestTraffic, handler: Handler, look_at: Callable[[Any], Any] | None) -> Handler:
+        """`look_at` gets the responses, and returns them."""
 
         def handle(context: RequestContext, request: Any) -> Any:
             counts.total = total = counts.total + 1
@@ -161,9 +160,9 @@ class Traffic:
             except ApiError:
                 counts.failed += 1
                 raise
-            if look_at is not None and isinstance(result, Response):
-                look_at(result)
-            return result
+            if look_at is None:
+                return result
+            return result.through(look_at) if isinstance(result, Later) else look_at(result)
 
         return handle
 
@@ -182,11 +181,14 @@ class Traffic:
             if topic is not None:
                 self._note_writer(topic.name, writer)
 
-    def _look_at_produced(self, answer: Any) -> None:
-        for topic in answer.responses:
-            for each in topic.partition_responses:
-                if each.error_code:
+    def _look_at_produced(self, answer: Any) -> Any:
+        if not isinstance(answer, Response):
+            return None if answer is None else _Watched(answer, self._look_at_produced)
+        for topic in cast("ProduceResponse", answer).responses:
+            for partition in topic.partition_responses:
+                if partition.error_code:
                     self._of(topic.name, topic.topic_id).failed_produces += 1
+        return answer
 
     def _fetch(self, handler: Handler) -> Handler:
         def counted(context: RequestContext, result: Any) -> Any:
@@ -207,10 +209,11 @@ class Traffic:
             return
         for topic in answer.responses:
             counts = self._of(topic.topic, topic.topic_id)
+            counts.fetches += len(topic.partitions)
             for data in topic.partitions:
-                counts.fetches += 1
-                counts.bytes_out += 0 if data.records is None else len(data.records)
-                if data.error_code:
+                if data.records:
+                    counts.bytes_out += len(data.records)
+                elif data.error_code:
                     counts.failed_fetches += 1
 
     def _of(self, name: str, topic_id: UUID) -> TopicTraffic:

@@ -104,6 +104,15 @@ def test_appends_that_are_refused_are_counted_by_topic() -> None:
     assert world.value("kafka_server_brokertopicmetrics_failedproducerequests_total", 'topic="orders"') == 2
 
 
+def test_refusals_are_counted_also_if_the_answer_waits_for_other_partitions() -> None:
+    partitions = [PartitionProduceResponse(index=0), PartitionProduceResponse(index=1, error_code=6)]
+    later = Later()
+    world = World(ApiKey.PRODUCE, later)
+    world.handle(context(), ProduceRequest())
+    later.settle(ProduceResponse(responses=[TopicProduceResponse(topic_id=ORDERS.id, partition_responses=partitions)]))
+    assert world.value("kafka_server_brokertopicmetrics_failedproducerequests_total", 'topic="orders"') == 1
+
+
 def test_topics_that_do_not_exist_are_counted_together() -> None:
     partitions = [PartitionProduceResponse(index=0, error_code=3)]
     answers = [TopicProduceResponse(name=f"guess-{at}", partition_responses=partitions) for at in range(5)]
