@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from sprawl.handlers.fetch import add_answers
 from sprawl.handlers.forwarder import NOBODY, Forwarder
-from sprawl.partitions.fetch_sessions import INITIAL_EPOCH, FetchSession, Key, Wanted
+from sprawl.partitions.fetch_sessions import INITIAL_EPOCH, NO_SESSION, FetchSession, Key, Wanted
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext
 from sprawl_protocol.batches import select
@@ -83,6 +83,8 @@ class AnyNodeFetch:
                 response, is_full = FetchResponse(session_id=session.id), request.session_epoch <= INITIAL_EPOCH
                 answers = [(wanted, found[wanted.key]) for wanted in all_wanted]
                 add_answers(response, session, answers, is_full=is_full)
+                if session.id == NO_SESSION:
+                    session.end()
                 return response
             if size:
                 await sleep(min(left, _SHARE_WAIT_MS / 1000))  # partitions with records do not wait for more

@@ -25,9 +25,17 @@ from msgspec import Struct
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.leader_hints import LeaderHints
 from sprawl.handlers.read_scheduler import PASS_BYTES, ReadScheduler
-from sprawl.partitions.fetch_sessions import INITIAL_EPOCH, NO_SESSION, FetchSession, FetchSessions, Wanted
+from sprawl.partitions.fetch_sessions import (
+    FINAL_EPOCH,
+    INITIAL_EPOCH,
+    NO_SESSION,
+    FetchSession,
+    FetchSessions,
+    Sessionless,
+    Wanted,
+)
 from sprawl.partitions.partition import READ_COMMITTED, Partition
-from sprawl.partitions.throttle import LeaderThrottle
+from sprawl.partitions.throttle import UNLIMITED, LeaderThrottle
 from sprawl.quorum.requests import is_metadata_fetch
 from sprawl.quorum.serving import QuorumService
 from sprawl.routing.router import NearestReplica, Router
@@ -76,12 +84,14 @@ class _Records(Struct):
     next_offset: int
     buffers: list[Buffer | FilePart] = []
     size: int = 0
-    aborted: dict[int, Aborted] = {}
+    aborted: dict[int, Aborted] | None = None
     """Aborted transactions for a read_committed consumer, by the offsets of their markers."""
 
     def add_aborted(self, transactions: Iterable[TransactionIndexEntry]) -> None:
-        for each in transactions:
-            self.aborted[each.last_offset] = Aborted(producer_id=each.producer_id, first_offset=each.first_offset)
+        for entry in transactions:
+            if self.aborted is None:
+                self.aborted = {}
+            self.aborted[entry.last_offset] = Aborted(producer_id=entry.producer_id, first_offset=entry.first_offset)
 
     def as_one(self) -> Buffer:
         """Returns all records as one buffer. A single part of a file is not read: the connection sends it."""
@@ -90,46 +100,39 @@ class _Records(Struct):
         return b"".join(each if isinstance(each, Buffer) else each.read() for each in self.buffers)
 
 
-class _Fetch:
+class _Fetch(Struct):
     """One fetch request, and what was found for it so far."""
 
-    is_first_look = True
-    found_bytes = 0
-    bytes_read = 0
-    """The same without parts of files, which take no time to read."""
-    settled = False
+    context: RequestContext
+    request: FetchRequest
+    session: FetchSession
+    replica: _Replica | None
+    deadline: float
+    room: int
+    memory: AnswerRecords
+    """Counts the bytes that were read. Parts of files are left out, and take no time to read."""
+    lender: Sessionless | None
+    """Gets the session back, if it has lent it."""
+    is_read_committed: bool
+    verdicts: dict[Wanted, PartitionData] = {}
+    """Errors, and other answers in place of records."""
+    records: dict[Wanted, _Records] = {}
+    is_first_look: bool = True
+    has_awaited: bool = False
+    """True if partitions may have changed since they were looked at."""
+    found_bytes: int = 0
+    gives_way_from: int = 0
+    """`found_bytes` from which on producers are let by again: many small partitions do so together."""
+    settled: bool = False
     """An error or a diverged epoch was found: the client must hear of it at once."""
-    full = False
+    full: bool = False
     """There are records that the limits keep back: waiting would not bring them."""
-    fetches_cold = False
+    fetches_cold: bool = False
     """Something is read from the cloud tier."""
-    since_waited = PASS_BYTES
-    """Bytes since producers were let by: many small partitions do so together."""
-    behind = False
+    behind: bool = False
     """True if the response is full and there are more records. The reader is catching up then."""
-    waited_in_vain = False
+    waited_in_vain: bool = False
     """The cloud tier did not answer in time, or no memory was free."""
-
-    def __init__(
-        self,
-        context: RequestContext,
-        request: FetchRequest,
-        session: FetchSession,
-        replica: _Replica | None,
-        deadline: float,
-        room: int,
-        memory: AnswerRecords,
-    ) -> None:
-        self.context = context
-        self.request = request
-        self.session = session
-        self.replica = replica
-        self.deadline = deadline
-        self.room = room
-        self.memory = memory
-        self.verdicts: dict[Wanted, PartitionData] = {}
-        """Errors, and other answers in place of records."""
-        self.records: dict[Wanted, _Records] = {}
 
     @property
     def is_enough(self) -> bool:
@@ -174,12 +177,19 @@ class FetchHandlers(ApiHandlers):
         replica = _replica(context, request)
         if replica is not None and is_metadata_fetch(request) and self._quorum is not None:
             return self._quorum.fetch(request)
-        session, now = self.session_of(context, request, replica), self._clock.monotonic()
+        now = self._clock.monotonic()
+        lender = _sessionless_of(context, request)
+        if lender is None:
+            session = self.session_of(context, request, replica)
+        else:
+            session = lender.lend(request, by_topic_id=context.api_version >= _TOPIC_IDS_SINCE, now=now)
         if replica is not None:
             session.agree_on(replica.broker_epoch)
         deadline = now + max(request.max_wait_ms, 0) / 1000 if session.partitions else now
         room = min(request.max_bytes, self._max_response_bytes)
-        fetch = _Fetch(context, request, session, replica, deadline, room, AnswerRecords(self._memory))
+        is_read_committed = replica is None and request.isolation_level == READ_COMMITTED
+        memory = AnswerRecords(self._memory)
+        fetch = _Fetch(context, request, session, replica, deadline, room, memory, lender, is_read_committed)
         found = self.proceed(fetch, is_last=now >= deadline)
         if found is not None:
             return found
@@ -225,6 +235,7 @@ class FetchHandlers(ApiHandlers):
     async def _read_on(self, fetch: _Fetch, looking: Generator[_Work, None, None], work: _Work) -> FetchResponse:
         """Goes on where records come from a disk or the cloud tier, or where others must have their turn."""
         session, news = fetch.session, asyncio.Event()
+        fetch.has_awaited = True
         try:
             await work()
             while True:
@@ -259,23 +270,38 @@ class FetchHandlers(ApiHandlers):
         return response
 
     def _response(self, fetch: _Fetch) -> FetchResponse:
-        session, replica = fetch.session, fetch.replica
-        response, is_full = FetchResponse(session_id=session.id), fetch.request.session_epoch <= INITIAL_EPOCH
-        answers = []
-        for wanted in session.partitions.values() if is_full else session.due:
-            answer, records = fetch.verdicts.get(wanted), fetch.records.get(wanted)
-            if answer is None:
-                answer = _state_of(wanted, fetch)
-                if records is not None and wanted.partition is not None:
-                    answer.records = records.as_one()
-                    if records.aborted:
-                        answer.aborted_transactions = list(records.aborted.values())
-                    wanted.partition.gave(records.size, None if replica is None else replica.node_id)
-            answers.append((wanted, answer))
+        session, verdicts = fetch.session, fetch.verdicts
+        is_full = fetch.request.session_epoch <= INITIAL_EPOCH
+        answers = [
+            (wanted, verdicts.get(wanted) or _state_of(wanted, fetch))
+            for wanted in (session.partitions.values() if is_full else session.due)
+        ]
+        for wanted, answer in answers:
+            if wanted in fetch.records and wanted not in verdicts:
+                self._add_records(fetch, wanted, answer)
+        response = FetchResponse(session_id=session.id)
         add_answers(response, session, answers, is_full=is_full)
+        if fetch.lender is not None and not fetch.has_awaited:
+            fetch.lender.take_back(session)
+        elif session.id == NO_SESSION:
+            session.end()
         if self._hints is not None and fetch.settled:
             self._hints.add_to_fetch(fetch.context, response)
         return response
+
+    def _add_records(self, fetch: _Fetch, wanted: Wanted, answer: PartitionData) -> None:
+        partition, records = wanted.partition, fetch.records[wanted]
+        if partition is None:
+            return
+        answer.records = records.as_one()
+        if records.aborted:
+            answer.aborted_transactions = list(records.aborted.values())
+        if fetch.replica is not None:
+            partition.gave(records.size, fetch.replica.node_id)
+            return
+        partition.gave(records.size, None)
+        if records.next_offset == answer.high_watermark and not fetch.has_awaited and self._nearest is None:
+            fetch.session.is_sent(wanted, partition.waiting, records.next_offset)
 
     # -- looking at partitions ------------------------------------------------------------------------------------
 
@@ -283,10 +309,11 @@ class FetchHandlers(ApiHandlers):
         """Reads the partitions that are due. Yields work that must be awaited before it goes on."""
         if fetch.replica is None:
             fetch.session.agree_on(self._terms_of(fetch))
-        at_once = fetch.bytes_read
+        memory = fetch.memory
+        turn_ends = memory.size + PASS_BYTES
         for count, wanted in enumerate(tuple(fetch.session.due), 1):
-            if fetch.bytes_read - at_once >= PASS_BYTES or count % TURN == 0:
-                at_once = fetch.bytes_read
+            if memory.size >= turn_ends or count % TURN == 0:
+                turn_ends = memory.size + PASS_BYTES
                 yield partial(sleep, 0)  # thousands of partitions take a while: others come in between
                 if not fetch.session.partitions:
                     return  # a later session of the client has replaced it
@@ -366,27 +393,30 @@ class FetchHandlers(ApiHandlers):
                 if wanted.follower is not None:
                     fetch.session.is_known(wanted, partition.waiting)
             return None
-        allowed = fetch.room if self._throttle is None else self._throttle.room(partition, replica.node_id)
-        return self._read(fetch, wanted, partition, until, min(fetch.room, allowed)) if allowed else None
+        allowed = UNLIMITED if self._throttle is None else self._throttle.room(partition, replica.node_id)
+        if not allowed or (allowed == UNLIMITED and self._read_newest(fetch, wanted, partition, until)):
+            return None
+        return self._read(fetch, wanted, partition, until, min(fetch.room, allowed))
 
     def _look_for_consumer(self, fetch: _Fetch, wanted: Wanted) -> _Work | None:
         """Raises `ApiError`."""
-        context, request = fetch.context, fetch.request
-        partition = wanted.partition
+        request, partition = fetch.request, wanted.partition
         if partition is None or partition.replica.insync is None or wanted.authorized_on is not fetch.session.terms:
             partition = self._authorized_partition(fetch, wanted)
         partition.check_epoch(wanted.leader_epoch)
         if wanted.last_fetched_epoch >= 0 and self._diverged(fetch, wanted, partition):
             return None
-        if self._nearest is not None and partition.leading and context.api_version >= _ANY_REPLICA_SINCE:
+        if self._nearest is not None and partition.leading and fetch.context.api_version >= _ANY_REPLICA_SINCE:
             chosen = self._nearest.of(partition, request.rack_id, wanted.offset)
             if chosen is not None:
                 self._give_verdict(fetch, wanted).preferred_read_replica = chosen
                 return None
         until = partition.readable_until(request.isolation_level)
         if until <= wanted.offset <= partition.log.log_end_offset:  # perhaps there, and not committed yet
-            if until == wanted.offset and fetch.session.id != NO_SESSION and _knows_all(wanted, partition):
+            if until == wanted.offset and (fetch.session.id == NO_SESSION or _knows_all(wanted, partition)):
                 fetch.session.is_known(wanted, partition.waiting)
+            return None
+        if self._read_newest(fetch, wanted, partition, until):
             return None
         return self._read(fetch, wanted, partition, until, fetch.room)
 
@@ -430,6 +460,22 @@ class FetchHandlers(ApiHandlers):
 
     # -- reading --------------------------------------------------------------------------------------------------
 
+    def _read_newest(self, fetch: _Fetch, wanted: Wanted, partition: Partition, until: int) -> bool:
+        """Adds the few new records of a reader that keeps up. Returns False for all other reads."""
+        newest = partition.read_newest(wanted.offset, until)
+        if newest is None or wanted in fetch.records:
+            return False
+        size = len(newest)
+        if size > fetch.room or size > wanted.max_bytes or size > _MUCH or size > self._memory.room:
+            return False
+        records = fetch.records[wanted] = _Records(until, [newest], size)
+        if fetch.is_read_committed:
+            records.add_aborted(partition.log.aborted_transactions(wanted.offset, until))
+        fetch.found_bytes += size
+        fetch.room -= size
+        fetch.memory.add(size)
+        return True
+
     def _read(self, fetch: _Fetch, wanted: Wanted, partition: Partition, until: int, room: int) -> _Work | None:
         """Adds records of one partition. Returns the work that is left if it must wait. Raises `ApiError`."""
         replica, records = fetch.replica, fetch.records.get(wanted) or _Records(wanted.offset)
@@ -437,11 +483,7 @@ class FetchHandlers(ApiHandlers):
             return None
         minimum_one = fetch.found_bytes == 0
         room = min(room, wanted.max_bytes - records.size)
-        committed = replica is None and fetch.request.isolation_level == READ_COMMITTED
-        read = partition.read_newest(records.next_offset, min(room, _MUCH, self._memory.room), until, committed)
-        if read is not None:
-            self._note(fetch, wanted, records, read, until)
-            return None
+        committed = fetch.is_read_committed
         scarce = False
         if replica is None:
             if room > 0 or minimum_one:
@@ -454,9 +496,9 @@ class FetchHandlers(ApiHandlers):
             fetch.full = True
             return None
         # Followers never wait, because producers may wait for their fetch.
-        gives_way = replica is None and room >= _MUCH and fetch.since_waited >= PASS_BYTES
+        gives_way = replica is None and room >= _MUCH and fetch.found_bytes >= fetch.gives_way_from
         if gives_way and not partition.log.reader.in_memory(records.next_offset):
-            fetch.since_waited = 0
+            fetch.gives_way_from = fetch.found_bytes + PASS_BYTES
             return partial(self._read_slowly, fetch, wanted, partition, until, room, gives_way=True)
         if scarce:  # small batches are always sent
             read = partition.read_now(records.next_offset, _MUCH, until, False, committed)
@@ -495,7 +537,7 @@ class FetchHandlers(ApiHandlers):
         `gives_way`, producers go first."""
         records, minimum_one = fetch.records.get(wanted) or _Records(wanted.offset), fetch.found_bytes == 0
         is_replica = fetch.replica is not None
-        committed = not is_replica and fetch.request.isolation_level == READ_COMMITTED
+        committed = fetch.is_read_committed
         try:
             if gives_way:
                 await self._read_scheduler.reader_may()
@@ -535,13 +577,11 @@ class FetchHandlers(ApiHandlers):
                 records.add_aborted(read.aborted)
             records.next_offset = min(read.next_offset, until)
             records.size += size
-        fetch.since_waited += size
         fetch.found_bytes += size
         if read.next_offset < until:
             fetch.behind = fetch.behind or size >= _MUCH
             fetch.full = fetch.full or fetch.found_bytes > 0
         if isinstance(read, LogRead):
-            fetch.bytes_read += size
             fetch.memory.add(size)
         fetch.room -= size
         if fetch.replica is not None and self._throttle is not None and wanted.partition is not None:
@@ -616,6 +656,19 @@ def _replica(context: RequestContext, request: FetchRequest) -> _Replica | None:
     return _Replica(node_id, request.replica_state.replica_epoch)
 
 
+def _sessionless_of(context: RequestContext, request: FetchRequest) -> Sessionless | None:
+    """Returns None unless a client that is connected to this node fetches without a session."""
+    if request.session_epoch != FINAL_EPOCH or request.session_id != NO_SESSION:
+        return None
+    connection = context.connection
+    if connection is None or context.passed_on or context.peer is not None:
+        return None
+    if not isinstance(connection.consumer, Sessionless):
+        connection.consumer = Sessionless()
+        connection.when_closed(connection.consumer.close)
+    return connection.consumer
+
+
 def _takes_files(context: RequestContext) -> bool:
     takes = None if context.connection is None else context.connection.takes_files
     return takes is not None and takes()
@@ -636,31 +689,31 @@ def _state_of(wanted: Wanted, fetch: _Fetch) -> PartitionData:
     if partition is None:
         return PartitionData(partition_index=wanted.index, records=_NO_RECORDS)
     log, high_watermark = partition.log, partition.replica.high_watermark
-    answer = PartitionData(partition_index=wanted.index, high_watermark=high_watermark, records=_NO_RECORDS)
-    answer.log_start_offset = log.log_start_offset
-    if fetch.replica is None:
-        answer.last_stable_offset = log.last_stable_offset(high_watermark)
-    return answer
+    return PartitionData(
+        partition_index=wanted.index,
+        high_watermark=high_watermark,
+        last_stable_offset=log.last_stable_offset(high_watermark) if fetch.replica is None else -1,
+        log_start_offset=log.log_start_offset,
+        records=_NO_RECORDS,
+    )
 
 
 def add_answers(
     response: FetchResponse, session: FetchSession, answers: Iterable[tuple[Wanted, PartitionData]], *, is_full: bool
 ) -> None:
-    """Adds the answers for partitions, and notes them in the session. Unless `is_full`, leaves out those without news.
-
-    Ends a session that was for this request only."""
+    """Adds the answers for partitions, and notes them in a session. Unless `is_full`, leaves out those without news."""
+    in_session = session.id != NO_SESSION
     current: FetchableTopicResponse | None = None
     for wanted, answer in answers:
-        if not _note_told(wanted, answer) and not is_full:
-            continue
+        if in_session:
+            if not _note_told(wanted, answer) and not is_full:
+                continue
+            if wanted in session.due and answer.records:
+                session.had_news(wanted)
         if current is None or (current.topic, current.topic_id) != (wanted.topic, wanted.topic_id):
             current = FetchableTopicResponse(topic=wanted.topic, topic_id=wanted.topic_id)
             response.responses.append(current)
         current.partitions.append(answer)
-        if answer.records:
-            session.had_news(wanted)
-    if session.id == NO_SESSION:
-        session.end()
 
 
 def _note_told(wanted: Wanted, answer: PartitionData) -> bool:

@@ -68,7 +68,8 @@ def check_produce(
     if not records:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{partition}: the request holds no records for this partition")
     config = partition.log.config
-    header = read_produced(records)
+    batch = memoryview(records)
+    header = read_produced(batch)
     if header.size > config.max_batch_bytes:
         _refuse_as_large(header, partition)
     codec = header.attributes & CODEC_MASK
@@ -77,24 +78,22 @@ def check_produce(
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
             f"zstd needs Produce version {_ZSTD_SINCE_PRODUCE} or newer, this is version {produce_version} (KIP-110)",
         )
-    batch = memoryview(records)
     if batch.readonly:
         batch = memoryview(bytearray(batch))
     if config.sprawl_deliver_to:
         content = _small_content(batch, header, config, checks) if header.size <= _SMALL else None
         check = partial(_check_delayed, batch, header, partition, now_ms, checks, settings_of(config.sprawl_deliver_to))
         return partial(check, None) if content is None else check(content)
-    due = checks.due()
+    is_due = checks.due()
     is_tiny = header.record_count <= _FEW and (not codec or header.size <= _TINY)
-    if is_tiny or due:
-        content = _small_content(batch, header, config, checks)
-        if content is not None:
-            return _check_records(batch, header, partition, now_ms, checks, content)
-    if not (must_look_inside(header, config, now_ms) or (due and checks.is_new)):
+    if not (is_tiny or is_due or must_look_inside(header, config, now_ms)):
         return batch, header
-    if not (is_tiny or due) and (content := _small_content(batch, header, config, checks)) is not None:
+    content = _small_content(batch, header, config, checks)
+    if content is not None:
         return _check_records(batch, header, partition, now_ms, checks, content)
-    return partial(_check_records, batch, header, partition, now_ms, checks, None)
+    if checks.is_new or must_look_inside(header, config, now_ms):
+        return partial(_check_records, batch, header, partition, now_ms, checks, None)
+    return batch, header
 
 
 def _check_records(
@@ -148,7 +147,7 @@ def _small_content(
     """The batch's records, decompressed, if they can be looked at, and recompressed, at once."""
     if header.record_count > FEW_RECORDS or not checks.may_take(_LIKE * header.record_count):
         return None
-    if not header.codec_number and not changes_codec(header, config):
+    if not header.attributes & CODEC_MASK and not changes_codec(header, config):
         return view[HEADER_SIZE:]
     try:
         content = content_of(view, 0, header, min(_SMALL, limit_of(config)))
@@ -256,7 +255,7 @@ class ProducerChecks:
     def due(self) -> bool:
         """Returns True if the next batch should be compared with its header, and must be if it `is_new`."""
         self._batches += 1
-        return self.is_new or self._batches % _THEN_EVERY == 0
+        return self._batches <= _FIRST or self._batches % _THEN_EVERY == 0
 
     @property
     def is_new(self) -> bool:

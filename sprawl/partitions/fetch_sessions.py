@@ -11,6 +11,9 @@ match is refused, and the client starts a new one.
     (N, 0)                  drop session N and make a new one
     (N, -1)                 drop session N, and this request is without one
     (N, next epoch)         changes to session N
+
+librdkafka and others never use sessions. Their connection keeps the partitions of its last fetch (`Sessionless`), so
+that only those with a change are looked at, too.
 """
 
 from __future__ import annotations
@@ -79,6 +82,18 @@ class Wanted:
         self.last_fetched_epoch = place.last_fetched_epoch
         self.start = place.log_start_offset
 
+    def goes_on(self, place: FetchPartition, expected_offset: int | None) -> bool:
+        """Returns True, and moves on, if the client asks as before but from the expected offset."""
+        if (
+            place.fetch_offset != expected_offset
+            or place.current_leader_epoch != self.leader_epoch
+            or place.last_fetched_epoch != self.last_fetched_epoch
+        ):
+            return False
+        self.offset = place.fetch_offset
+        self.max_bytes = place.partition_max_bytes
+        return True
+
     def listen(self, room: Room) -> None:
         """Lets the partition report its changes from now on."""
         if self.room is not room:
@@ -105,7 +120,7 @@ class Wanted:
 
 
 class FetchSession:
-    __slots__ = ("by_topic_id", "due", "epoch", "id", "latest_fetch", "news", "partitions", "terms")
+    __slots__ = ("_sent_until", "by_topic_id", "due", "epoch", "id", "latest_fetch", "news", "partitions", "terms")
 
     def __init__(self, session_id: int, topics: list[FetchTopic], *, by_topic_id: bool, now: float) -> None:
         """`session_id` is `NO_SESSION` for a single request."""
@@ -120,18 +135,43 @@ class FetchSession:
         """Called with each change, while a fetch waits for one."""
         self.terms: object = None
         """Terms of the latest fetch; see `agree_on`."""
+        self._sent_until: dict[Wanted, int] = {}
+        """Partitions whose newest records the last response had, with the offsets behind them."""
         self.take(topics)
 
     def take(self, topics: list[FetchTopic]) -> None:
         """Takes over the partitions that a request names."""
+        sent_until = self._sent_until
         for topic in topics:
             for place in topic.partitions:
                 key = topic.topic, topic.topic_id, place.partition
                 wanted = self.partitions.get(key)
                 if wanted is None:
                     wanted = self.partitions[key] = Wanted(self, *key)
-                wanted.fetch_from(place)
-                self.due[wanted] = None
+                if not wanted.goes_on(place, sent_until.pop(wanted, None)):
+                    wanted.fetch_from(place)
+                    self.due[wanted] = None
+        if sent_until:  # the client has not taken these records
+            self.due.update(dict.fromkeys(sent_until))
+            sent_until.clear()
+
+    def take_only(self, topics: list[FetchTopic]) -> None:
+        """Takes over the partitions that a request names, in their order, and forgets all others."""
+        before, was_due, sent_until = self.partitions, self.due, self._sent_until
+        self.partitions = partitions = {}
+        self.due = due = {}
+        for topic in topics:
+            for place in topic.partitions:
+                key = topic.topic, topic.topic_id, place.partition
+                wanted = before.pop(key, None) or partitions.get(key) or Wanted(self, *key)
+                partitions[key] = wanted
+                is_known = wanted.room is not None and wanted not in was_due
+                if not is_known or not wanted.goes_on(place, sent_until.get(wanted, wanted.offset)):
+                    wanted.fetch_from(place)
+                    due[wanted] = None
+        sent_until.clear()
+        for wanted in before.values():
+            wanted.leave()
 
     def forget(self, key: Key) -> None:
         wanted = self.partitions.pop(key, None)
@@ -153,17 +193,52 @@ class FetchSession:
         wanted.listen(room)
         self.due.pop(wanted, None)
 
+    def is_sent(self, wanted: Wanted, room: Room, next_offset: int) -> None:
+        """A response has the newest records of a partition. It needs no look if the client goes on behind them."""
+        self._sent_until[wanted] = next_offset
+        self.is_known(wanted, room)
+
     def had_news(self, wanted: Wanted) -> None:
         """A partition that returned data goes to the end of the line, so that the next one gets its turn."""
-        if wanted in self.due:
-            del self.due[wanted]
-            self.due[wanted] = None
+        del self.due[wanted]
+        self.due[wanted] = None
 
     def end(self) -> None:
         for wanted in self.partitions.values():
             wanted.leave()
         self.partitions.clear()  # no cycle must be left for the garbage collector
         self.due.clear()
+        self._sent_until.clear()
+
+
+class Sessionless:
+    """The partitions of the last fetch that a connection has sent without a session."""
+
+    __slots__ = ("_is_closed", "_session")
+
+    def __init__(self) -> None:
+        self._session: FetchSession | None = None
+        self._is_closed = False
+
+    def lend(self, request: FetchRequest, *, by_topic_id: bool, now: float) -> FetchSession:
+        """Returns the partitions that a request names, for this request alone."""
+        session, self._session = self._session, None
+        if session is None:
+            return FetchSession(NO_SESSION, request.topics, by_topic_id=by_topic_id, now=now)
+        session.take_only(request.topics)
+        return session
+
+    def take_back(self, session: FetchSession) -> None:
+        """Keeps the partitions of an answered request for the next one."""
+        if self._is_closed or self._session is not None:
+            session.end()
+        else:
+            self._session = session
+
+    def close(self) -> None:
+        self._is_closed = True
+        if self._session is not None:
+            self._session.end()
 
 
 class FetchSessions:

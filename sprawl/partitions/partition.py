@@ -282,19 +282,11 @@ class Partition:
         self.replica.refuse_if_closed()
         return self.whole_log.read_now(offset, max_bytes, until, minimum_one, with_aborted)
 
-    def read_newest(self, offset: int, max_bytes: int, until: int, with_aborted: bool) -> LogRead | None:
-        """Returns all records from `offset` up to `until`, if they are in memory and fit; None otherwise.
+    def read_newest(self, offset: int, until: int) -> memoryview | None:
+        """Returns all records from `offset` up to `until`, if they lie together in memory; None otherwise.
 
         That is the whole read of a consumer or follower that keeps up."""
-        log = self.log
-        if offset < log.local_start_offset:
-            return None
-        read = log.tail.find(offset, until, max_bytes, False)
-        if read is None or read.next_offset != until:
-            return None
-        if with_aborted:
-            read.aborted = log.aborted_transactions(offset, until)
-        return read
+        return self.log.tail.newest(offset, until) if offset >= self.log.log_start_offset else None
 
     def part_now(
         self, offset: int, max_bytes: int, until: int, with_aborted: bool = False, verify: bool = False

@@ -35,22 +35,19 @@ class RecordsWaiter(Protocol):
         """The partition has more records or another state."""
 
 
-class Commit:
+class Commit(Struct, eq=False):
     """The promise that records will be committed, or refused. Settled once, by the partition.
 
     A callback and not a future: what waits is run at once, not a turn of the event loop later, which for a producer of
     single records is a good part of the time an answer takes.
     """
 
-    __slots__ = ("_waiting", "by_replicas", "error", "last_offset", "settled")
-
-    def __init__(self, last_offset: int) -> None:
-        self.last_offset = last_offset
-        self.settled = False
-        self.by_replicas = False
-        """True if other replicas must have the records too."""
-        self.error: ApiError | None = None
-        self._waiting: Callable[[], None] | None = None
+    last_offset: int
+    by_replicas: bool = False
+    """True if other replicas must have the records too."""
+    settled: bool = False
+    error: ApiError | None = None
+    _waiting: Callable[[], None] | None = None
 
     def settle(self, error: ApiError | None) -> None:
         assert not self.settled, "a commit is settled once"

@@ -116,6 +116,58 @@ class AppendInfo:
 class Log:
     """Built by `LogManager.open`, which has recovered what it is made of."""
 
+    __slots__ = (
+        "__weakref__",
+        "_budget",
+        "_changed",
+        "_clock",
+        "_direct_offset",
+        "_events",
+        "_files",
+        "_in_trouble",
+        "_logged_durable",
+        "_logged_offset",
+        "_make_room",
+        "_may_log",
+        "_place",
+        "_reading",
+        "_refused_by_disk",
+        "_sync",
+        "_write_ahead",
+        "_write_scheduled",
+        "_writer",
+        "_writes_directly",
+        "aborted",
+        "closed",
+        "config",
+        "damaged",
+        "damaged_from",
+        "damaged_segments",
+        "directory",
+        "durable_offset",
+        "epochs",
+        "failed",
+        "full",
+        "generation",
+        "index",
+        "is_cut_short",
+        "log_end_offset",
+        "log_start_offset",
+        "may_use_reserve",
+        "partition",
+        "producers",
+        "reader",
+        "replacement",
+        "segments",
+        "tail",
+        "topic",
+        "topic_id",
+        "truncation",
+        "unstored",
+        "was_full",
+        "written_offset",
+    )
+
     def __init__(
         self,
         at: PartitionDirectory,
@@ -231,7 +283,6 @@ class Log:
         """The leader epoch of the last record; -1 if there is none, or if that is not known."""
         return self.epochs.epoch_of(self.log_end_offset - 1) if self.log_end_offset > self.log_start_offset else -1
 
-    @property
     def _is_steady(self) -> bool:
         """Returns True if the log has not failed, is not damaged, and is not being truncated."""
         return self.failed is None and self.damaged is None and self.truncation.running is None
@@ -340,7 +391,7 @@ class Log:
         if not self._write_scheduled:
             self._write_scheduled = True
             if self.generation.key is not None and header.size < LARGE_RUN and self._may_log:
-                self._write_ahead.add(self, syncs=self.config.durability is Durability.FSYNC)
+                self._write_ahead.add(self, self.config.durability)
             else:
                 asyncio.get_running_loop().call_soon(self.end_turn)
 
@@ -502,7 +553,7 @@ class Log:
     def new_entry(self, durability: Durability) -> Entry | None:
         """Returns the new batches for a frame of this durability; None if `end_turn` must write them."""
         key, config = self.generation.key, self.config
-        if key is None or self._writes_directly or config.durability is not durability or not self._is_steady:
+        if key is None or self._writes_directly or config.durability is not durability or not self._is_steady():
             return None
         return self._writer.new_entry(key, config)
 
@@ -691,7 +742,7 @@ class Log:
     def roll(self) -> None:
         """Begin a new segment, unless the active one is empty, or cannot be written to now. Raises `ApiError`."""
         self.write_pending()
-        if self._is_steady and not self.segments.active.is_empty and not self._writer.logged_bytes:
+        if self._is_steady() and not self.segments.active.is_empty and not self._writer.logged_bytes:
             self._changed = True
             try:
                 self._writer.roll()
@@ -740,6 +791,7 @@ class Log:
             self.index.forget_segment(segment.base_offset)
         self._reading.cut()
         start = self.segments[0].base_offset
+        self.tail.forget_before(start)
         if self.aborted.forget_before(start):
             self.index.forget_aborted_before(start)
         if start > self.log_start_offset and not tiered:
@@ -770,7 +822,7 @@ class Log:
 
         With `may_wait`, a log of many producers waits until a restart would read for as long as the checkpoint takes.
         """
-        if not self._is_steady or self._sync.stable_offset < self.segments.active.next_offset:
+        if not self._is_steady() or self._sync.stable_offset < self.segments.active.next_offset:
             return
         self._writer.write_index()
         if self.index.broken:
@@ -830,7 +882,7 @@ class Log:
     def clean_end(self) -> int | None:
         """Returns the end of the log if its files and its part of the index are complete and on stable storage."""
         active = self.segments.active
-        unfit = not self._is_steady or self.was_full
+        unfit = not self._is_steady() or self.was_full
         if unfit or self._writer.pending_bytes or not self._sync.is_complete or active.synced < active.size:
             return None
         return active.next_offset if self.index.has(self._newest_checkpoint()) else None

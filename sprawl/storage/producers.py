@@ -158,7 +158,8 @@ class ProducerStates:
             if header.base_sequence != 0:
                 raise _out_of_order(header, "after a transaction marker that raised the epoch the next one is 0")
             return None
-        expected = (known.batches[-1].last_sequence + 1) & 0x7FFFFFFF
+        last = known.batches[-1]
+        expected = (last.base_sequence + last.offset_delta + 1) & 0x7FFFFFFF
         if header.base_sequence == expected:
             return None
         for batch in known.batches:
@@ -207,7 +208,8 @@ class ProducerStates:
             if header.producer_epoch == known.epoch:
                 first, batches = known.first_sequence, known.batches
         if header.base_sequence >= 0:  # a coordinator's batches have none
-            batch = Batch(header.base_sequence, header.last_offset, header.last_offset_delta, header.max_timestamp)
+            delta = header.last_offset_delta
+            batch = Batch(header.base_sequence, header.base_offset + delta, delta, header.max_timestamp)
             batches = (*batches[1 - REMEMBERED_BATCHES :], batch)
         if header.attributes & TRANSACTIONAL and start < 0:
             start = header.base_offset

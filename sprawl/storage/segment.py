@@ -86,7 +86,7 @@ class Segment:
             self.max_timestamp = header.max_timestamp
             self.max_timestamp_base = header.base_offset
         self.ends_after_gap = header.base_offset != self.next_offset
-        self.next_offset = header.next_offset
+        self.next_offset = header.base_offset + header.last_offset_delta + 1
 
 
 def checked(segment: Segment, view: memoryview, position: int, pos: int) -> BatchHeader:

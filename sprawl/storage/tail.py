@@ -32,51 +32,54 @@ _SMALL: Final = 8 * 1024
 class _Piece:
     """Batches that follow each other without gaps. Their bytes never change, because readers may still send them."""
 
-    __slots__ = ("_bases", "_ends", "_is_full", "base_offset", "data", "next_offset", "pinned", "size", "tail")
+    __slots__ = ("_offsets", "_positions", "base_offset", "data", "next_offset", "pinned", "room", "tail")
 
     def __init__(self, tail: Tail, base_offset: int, data: memoryview) -> None:
         self.base_offset = self.next_offset = base_offset
         self.data = data
-        self.size = 0
+        self.room = len(data)
+        """Bytes that further batches may take."""
         self.pinned = _kept_by(data) + _OVERHEAD
         self.tail: Tail | None = tail
         """None once the piece is evicted, so that it keeps no deleted log in memory."""
-        self._is_full = False
-        self._bases = array("q")
-        self._ends = array("q")
-        """Positions behind the batches."""
+        self._offsets = array("q", [base_offset])
+        self._positions = array("q", [0])
+        """Where each batch begins, and where the last one ends."""
 
-    def has_room(self, base_offset: int, size: int) -> bool:
-        return base_offset == self.next_offset and not self._is_full and self.size + size <= len(self.data)
-
-    def note(self, next_offset: int, size: int) -> None:
-        """The next `size` bytes are a batch."""
-        self.size += size
-        self._bases.append(self.next_offset)
-        self._ends.append(self.size)
+    def add(self, next_offset: int, size: int) -> memoryview:
+        """Returns the next `size` bytes, which are a batch from now on."""
+        begin = self._positions[-1]
+        end = begin + size
+        self._offsets.append(next_offset)
+        self._positions.append(end)
         self.next_offset = next_offset
+        self.room -= size
+        return self.data[begin:end]
+
+    def between(self, offset: int, until: int) -> memoryview:
+        """Returns the batches that have the offsets from `offset` up to `until`. The piece must have both."""
+        offsets, positions = self._offsets, self._positions
+        return self.data[positions[bisect_right(offsets, offset) - 1] : positions[bisect_left(offsets, until)]]
 
     def part(self, offset: int, until: int, max_bytes: int, minimum_one: bool) -> tuple[memoryview, int]:
         """Returns batches from the one with `offset` on, and the next offset."""
-        bases, ends = self._bases, self._ends
-        first = bisect_right(bases, offset) - 1
-        begin = ends[first - 1] if first else 0
-        stop = len(bases)
-        if self.next_offset > until:
-            stop = bisect_left(bases, until)
-        if self.size - begin > max_bytes:
-            stop = min(stop, max(bisect_right(ends, begin + max_bytes), first + minimum_one))
+        offsets, positions = self._offsets, self._positions
+        first = bisect_right(offsets, offset) - 1
+        begin = positions[first]
+        stop = bisect_left(offsets, min(until, self.next_offset))
+        if positions[stop] - begin > max_bytes:
+            stop = min(stop, max(bisect_right(positions, begin + max_bytes) - 1, first + minimum_one))
         if stop <= first:
             return _NOTHING, offset
-        return self.data[begin : ends[stop - 1]], self.next_offset if stop == len(bases) else bases[stop]
+        return self.data[begin : positions[stop]], offsets[stop]
 
     def truncate(self, offset: int) -> None:
         """Forgets batches that end behind `offset`."""
-        while self._bases and self.next_offset > offset:
-            self.next_offset = self._bases.pop()
-            self._ends.pop()
-        self.size = self._ends[-1] if self._ends else 0
-        self._is_full = True
+        while len(self._offsets) > 1 and self._offsets[-1] > offset:
+            self._offsets.pop()
+            self._positions.pop()
+        self.next_offset = self._offsets[-1]
+        self.room = 0
 
 
 class MemoryBudget:
@@ -115,6 +118,8 @@ class MemoryBudget:
 class Tail:
     """One log's part: all batches from some offset on, up to the log end."""
 
+    __slots__ = ("_budget", "_forgotten", "_pieces", "write_logged", "written_offset")
+
     def __init__(self, budget: MemoryBudget, write_logged: Callable[[], None] = lambda: None) -> None:
         self.write_logged = write_logged
         self.written_offset = 0
@@ -131,27 +136,32 @@ class Tail:
 
     def append(self, base_offset: int, next_offset: int, batch: memoryview) -> memoryview:
         """Returns the batch as it is kept. `batch` may change from now on if it is small."""
-        size = batch.nbytes
-        piece = self._pieces[-1] if self._pieces else None
+        size = len(batch)
         if size >= _SMALL:
             if _kept_by(batch) > 2 * size:
                 batch = memoryview(bytes(batch))  # a small part must not keep a large request alive
-            piece = self._begin(base_offset, batch)
-        else:
-            if piece is None or not piece.has_room(base_offset, size):
-                room = _FIRST_PIECE if piece is None else min(2 * len(piece.data), _PIECE)
-                piece = self._begin(base_offset, memoryview(bytearray(max(room, size))))
-            begin = piece.size
-            piece.data[begin : begin + size] = batch
-            batch = piece.data[begin : begin + size]
-        piece.note(next_offset, size)
-        return batch
+            return self._begin(base_offset, batch).add(next_offset, size)
+        piece = self._pieces[-1] if self._pieces else None
+        if piece is None or piece.room < size or piece.next_offset != base_offset:
+            room = _FIRST_PIECE if piece is None else min(2 * len(piece.data), _PIECE)
+            piece = self._begin(base_offset, memoryview(bytearray(max(room, size))))
+        kept = piece.add(next_offset, size)
+        kept[:] = batch
+        return kept
 
     def _begin(self, base_offset: int, data: memoryview) -> _Piece:
         piece = _Piece(self, base_offset, data)
         self._pieces.append(piece)
         self._budget.add(piece)
         return piece
+
+    def newest(self, offset: int, until: int) -> memoryview | None:
+        """Returns the batches from the one with `offset` up to `until`, if the last piece has them; else None."""
+        if self._pieces and offset >= self._forgotten:
+            piece = self._pieces[-1]
+            if piece.base_offset <= offset < until <= piece.next_offset:
+                return piece.between(offset, until)
+        return None
 
     def find(self, offset: int, until: int, max_bytes: int, minimum_one: bool) -> LogRead | None:
         """The batches from the one that holds `offset` on; None if that one is not here."""
@@ -194,8 +204,9 @@ class Tail:
         self.written_offset = min(self.written_offset, offset)
         self._forgotten = min(self._forgotten, offset)
         while self._pieces and self._pieces[-1].next_offset > offset:
-            self._pieces[-1].truncate(offset)
-            if self._pieces[-1].size:
+            piece = self._pieces[-1]
+            piece.truncate(offset)
+            if piece.next_offset > piece.base_offset:
                 break
             self._drop(self._pieces.pop())
 

@@ -117,11 +117,11 @@ class WriteAheadLog:
         except OSError:
             return False  # the logs report what their own writes find
 
-    def add(self, log: Log, *, syncs: bool) -> None:
+    def add(self, log: Log, durability: Durability) -> None:
         """Asks the log for its new batches at the end of this turn, or once the running sync has ended."""
-        due = self._due_for_sync if syncs else self._due_for_write
-        if not due and (self._syncing is None or not syncs):
-            asyncio.get_running_loop().call_soon(self._write, due, Durability.FSYNC if syncs else Durability.DISK)
+        due = self._due_for_sync if durability is Durability.FSYNC else self._due_for_write
+        if not due and (self._syncing is None or due is self._due_for_write):
+            asyncio.get_running_loop().call_soon(self._write, due, durability)
         due.append(log)
 
     def _write(self, waiting: list[Log], durability: Durability) -> None:
@@ -135,6 +135,8 @@ class WriteAheadLog:
             for log in entries:
                 log.announce_entry()
             self._budget.shrink()
+            if len(entries) == len(due):
+                return
             due = [log for log in due if log not in entries]
         for log in due:
             log.end_turn()

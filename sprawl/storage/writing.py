@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from sprawl.config.topics import TopicConfig
+from sprawl.runtime import Buffer
 from sprawl.storage.index import Change, SegmentFacts
 from sprawl.storage.log_state import LogState
 from sprawl.storage.recent_places import RecentPlaces
@@ -80,8 +81,8 @@ class LogWriter:
         active = self._segments.all[-1]
         if not 0 < self.pending_bytes - self.logged_bytes < LARGE_RUN or not active.size:
             return None
-        last, view = self._pending[-1]
-        data: bytes | memoryview = view
+        data: Buffer
+        last, data = self._pending[-1]
         newest = last.max_timestamp
         if len(self._pending) - self._logged > 1:
             batches = self._pending[self._logged :]
@@ -109,8 +110,11 @@ class LogWriter:
         active = self._segments.active
         written = active.file.append([view for _, view in run])
         active.modified_ms = self._clock.wall_ms()
-        for header, _ in run:
-            self._place(active, header, config.index_interval_bytes)
+        if self._logged:
+            self._place_logged(active, [header for header, _ in run], config.index_interval_bytes)
+        else:
+            for header, _ in run:
+                self._place(active, header, config.index_interval_bytes)
         self._tail.written_offset = active.next_offset
         del self._pending[: len(run)]
         self._logged = self.logged_bytes = 0
@@ -145,6 +149,16 @@ class LogWriter:
             self._index_is_due = True
         segment.note(header)
         segment.size += header.size
+
+    def _place_logged(self, segment: Segment, headers: list[BatchHeader], interval: int) -> None:
+        """Gives small batches one place in the index together. They have no gaps, and a reader skips them quickly."""
+        self._place(segment, headers[0], interval)
+        for header in headers[1:]:
+            if header.attributes & CONTROL:
+                self._place(segment, header, interval)
+            else:
+                segment.note(header)
+                segment.size += header.size
 
     def roll(self) -> None:
         """Begin a new segment where the old one ends, also if the next batch leaves a gap behind it. Raises `OSError`.

@@ -69,6 +69,8 @@ class RequestContext:
     """Connections only: callbacks for the end of the connection."""
     producer: object = None
     """Connections only: state of the records that the client produces."""
+    consumer: object = None
+    """Connections only: state of the fetches that the client sends without a session."""
     start_tls: Callable[[ServerContext], None] | None = None
     """Connections without TLS only: encrypts the connection once the client has the response to its present request."""
     takes_files: Callable[[], bool] | None = None

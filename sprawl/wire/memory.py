@@ -211,11 +211,11 @@ class AnswerRecords:
 
     It is given back with this object, because a fetch may end at any point."""
 
-    __slots__ = ("_memory", "_reserved", "_size")
+    __slots__ = ("_memory", "_reserved", "size")
 
     def __init__(self, memory: AnswerMemory) -> None:
         self._memory = memory
-        self._size = 0
+        self.size = 0
         self._reserved = 0
 
     async def reserve(self, size: int, seconds: float) -> bool:
@@ -226,7 +226,7 @@ class AnswerRecords:
     def add(self, size: int) -> None:
         """Counts records that were read. They take the place of the reservation."""
         self._memory.taken += size
-        self._size += size
+        self.size += size
         if self._reserved:
             self.end_reservation()
 
@@ -237,7 +237,7 @@ class AnswerRecords:
 
     def clear(self) -> None:
         self.end_reservation()
-        size, self._size = self._size, 0
+        size, self.size = self.size, 0
         if size:
             self._memory.give_back(size)
 

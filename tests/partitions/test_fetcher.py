@@ -73,11 +73,11 @@ async def test_very_many_batches_are_appended_in_turns(tmp_path: Path, monkeypat
         batches.append(bytes(one))
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         appended: list[int] = []
-        append = found.log.append_replicated
+        append = type(found.log).append_replicated
         monkeypatch.setattr(
-            found.log,
+            type(found.log),
             "append_replicated",
-            lambda data, some, **how: (appended.append(len(some)), append(data, some, **how)),
+            lambda log, data, some, **how: (appended.append(len(some)), append(log, data, some, **how)),
         )
         found.follow(image(4, (1, 2), (1, 2), leader=2))
         sender = Sender(b"".join(batches))

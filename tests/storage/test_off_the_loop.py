@@ -53,7 +53,7 @@ async def test_checkpoints_of_many_logs_let_others_in_between(disk: Disk, monkey
         noted: list[int] = []
         for index in range(4):
             log = await manager.open(UUID(int=7), "orders", index, config())
-            monkeypatch.setattr(log, "checkpoint", lambda **_: noted.append(turns))
+            monkeypatch.setattr(type(log), "checkpoint", lambda *_, **__: noted.append(turns))
         beside = asyncio.create_task(others())
         await manager.checkpoint()
         beside.cancel()
