@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cached_property
@@ -203,7 +203,7 @@ def is_service_topic(topic: str) -> bool:
 
 def in_usual_case(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Rewrites the values that Kafka's clients take in any case, such as `HTTPS` and `sasl_ssl`."""
-    cases = {
+    cases: dict[str, Callable[[str], str]] = {
         "security.protocol": str.upper,
         "sasl.mechanism": str.upper,
         "ssl.endpoint.identification.algorithm": lambda value: "" if value.lower() == "none" else value.lower(),
