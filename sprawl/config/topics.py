@@ -117,7 +117,10 @@ class TopicConfig(_Derives):
         LIST, (), "Replicas whose fetching is throttled: `partition:broker` pairs, or `*`."
     )
     index_interval_bytes: int = setting(
-        INT, 4096, "Bytes of records between two entries of the message index.", at_least(0)
+        INT,
+        4096,
+        "Least bytes of records between two index entries. Small batches get one for each 64 KB or so.",
+        at_least(0),
     )
     internal_segment_bytes: int | None = setting(
         INT, None, "A segment size below the public minimum, for tests.", at_least(1), internal=True

@@ -151,7 +151,7 @@ class LogWriter:
         segment.size += header.size
 
     def _place_logged(self, segment: Segment, headers: list[BatchHeader], interval: int) -> None:
-        """Gives small batches one place in the index together. They have no gaps, and a reader skips them quickly."""
+        """Gives small batches one place in the index together, because a reader skips them quickly."""
         self._place(segment, headers[0], interval)
         for header in headers[1:]:
             if header.attributes & CONTROL:
