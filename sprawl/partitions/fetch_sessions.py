@@ -158,17 +158,17 @@ class FetchSession:
     def take_only(self, topics: list[FetchTopic]) -> None:
         """Takes over the partitions that a request names, in their order, and forgets all others."""
         before, was_due, sent_until = self.partitions, self.due, self._sent_until
-        self.partitions = partitions = {}
-        self.due = due = {}
+        self.partitions = {}
+        self.due = {}
         for topic in topics:
             for place in topic.partitions:
                 key = topic.topic, topic.topic_id, place.partition
-                wanted = before.pop(key, None) or partitions.get(key) or Wanted(self, *key)
-                partitions[key] = wanted
+                wanted = before.pop(key, None) or self.partitions.get(key) or Wanted(self, *key)
+                self.partitions[key] = wanted
                 is_known = wanted.room is not None and wanted not in was_due
                 if not is_known or not wanted.goes_on(place, sent_until.get(wanted, wanted.offset)):
                     wanted.fetch_from(place)
-                    due[wanted] = None
+                    self.due[wanted] = None
         sent_until.clear()
         for wanted in before.values():
             wanted.leave()
