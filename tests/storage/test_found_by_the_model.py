@@ -44,6 +44,7 @@ async def test_retention_spares_young_records_that_are_only_in_memory(disk: Disk
         append(log, timestamp=young - 2 * 3_600_000)
         log.write_pending()
         append(log, timestamp=young)
+        manager.may_tick.set()
         await eventually(lambda: log.written_offset == 2)
         assert await offsets(log) == [0, 1], "a segment with a young record stays whole"
 
