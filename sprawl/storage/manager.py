@@ -251,6 +251,8 @@ class LogManager:
             place=place,
             write_ahead=self._write_ahead,
         )
+        if found.read_bytes:
+            log.checkpoint(may_wait=True)  # or a node that dies again and again reads more at each start
         self._logs[key] = log
         if log.full:
             self._full[log] = None

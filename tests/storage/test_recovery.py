@@ -14,6 +14,7 @@ from sprawl.runtime.real.directories import RealFileSystem
 from sprawl.runtime.real.files import RealFile
 from sprawl.storage.index import Change, LogIndex
 from sprawl.storage.manager import INDEX_DIRECTORY, LogManager
+from sprawl.storage.recovery import recover
 from sprawl.storage.segment import DamagedError
 from sprawl.storage.syncing import LogSync
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -486,3 +487,21 @@ async def test_a_replica_that_returns_after_its_log_was_set_aside_begins_anew(di
         await manager.set_aside(former)
         log = await manager.open(TOPIC_ID, "orders", 0, config())
         assert (log.damaged, log.log_end_offset) == (None, 0)
+
+
+async def test_starts_between_repeated_kills_read_only_the_new_batches(disk: Disk, monkeypatch) -> None:
+    read_bytes = []
+
+    async def noting(*arguments, **named):
+        recovered = await recover(*arguments, **named)
+        read_bytes.append(recovered.read_bytes)
+        return recovered
+
+    monkeypatch.setattr("sprawl.storage.manager.recover", noting)
+    for _ in range(4):
+        async with disk.log(sprawl_durability="fsync") as log:
+            append(log, size=100_000)
+            await written(log)
+            size = log.size_bytes // log.log_end_offset
+            disk = disk.crashed()
+    assert read_bytes == [0, size, size, size]
