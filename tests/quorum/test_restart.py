@@ -355,11 +355,11 @@ def test_a_snapshot_is_written_once_the_log_up_to_it_is_on_the_disk() -> None:
         await member.create("orders")
         image, log = member.quorum.image, member.quorum._log
 
-        async def fails() -> None:
+        async def fails(*_: object) -> None:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, "the disk is gone")
 
         with pytest.MonkeyPatch.context() as patched:
-            patched.setattr(log._replica, "make_stable", fails)
+            patched.setattr(type(log._replica), "make_stable", fails)
             with pytest.raises(ApiError, match="the disk is gone"):
                 await log.write_snapshot(Snapshot(image, member.quorum.voters.to_record()))
         found = snapshots(node)
