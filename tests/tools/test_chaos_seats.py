@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -51,7 +52,8 @@ class Table:
 
         def missing() -> list[str]:
             for task in Path(f"/proc/{self.seat.member.pid}/task").iterdir():
-                found.extend([int(task.name)] * ((task / "comm").read_text().strip() == "rdk:main"))
+                with suppress(FileNotFoundError, ProcessLookupError):  # the thread has ended meanwhile
+                    found.extend([int(task.name)] * ((task / "comm").read_text().strip() == "rdk:main"))
             return [] if found else ["no main thread"]
 
         _, wrong = waited([missing], 30, self.seat.check)
