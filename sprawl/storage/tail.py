@@ -44,7 +44,7 @@ class _Piece:
         """None once the piece is evicted, so that it keeps no deleted log in memory."""
         self._offsets = array("q", [base_offset])
         self._positions = array("q", [0])
-        """Where each batch begins, and where the last one ends."""
+        """Start of each batch, then the end of the last batch: as offsets, and as positions in `data`."""
 
     def add(self, next_offset: int, size: int) -> memoryview:
         """Returns the next `size` bytes, which are a batch from now on."""

@@ -1,4 +1,4 @@
-"""What a node remembers of a consumer's last fetch saves work, and never changes an answer."""
+"""A fetch that continues the last one gets the same answer as a first fetch would."""
 
 from __future__ import annotations
 
