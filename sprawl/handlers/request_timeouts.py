@@ -1,7 +1,8 @@
 """Time limits of responses that nearly always come within milliseconds.
 
-A timer per request would cost more than everything else about waiting. So waiting requests are checked now and then,
-and only those that are still waiting get a timer. A timeout may come up to `_LOOK_SECONDS` late, but never early.
+Waiting requests are checked now and then, so a timeout may come up to `_LOOK_SECONDS` late, but never early. A timer
+for each would cost more than everything else about waiting. It would also keep the request in memory until its time is
+up, long after the answer: on a busy node those are millions of objects, which the garbage collector takes seconds for.
 """
 
 from __future__ import annotations
@@ -24,22 +25,26 @@ class Impatient(Protocol):
 
 class RequestTimeouts:
     def __init__(self) -> None:
-        self._young: list[Impatient] = []
+        self._watched: list[Impatient] = []
 
     def watch(self, waiting: Impatient, seconds: float) -> None:
         """Ends `waiting` with a timeout if it is not settled within `seconds`."""
         loop = asyncio.get_running_loop()
         waiting.deadline = loop.time() + max(seconds, 0.0)
-        if not self._young:
+        if not self._watched:
             loop.call_later(_LOOK_SECONDS, self._look)
-        self._young.append(waiting)
+        self._watched.append(waiting)
 
     def _look(self) -> None:
         loop = asyncio.get_running_loop()
-        young, self._young = self._young, []
-        for waiting in young:
-            if not waiting.settled:
-                loop.call_at(waiting.deadline, _give_up, waiting)
+        now = loop.time()
+        unsettled = [each for each in self._watched if not each.settled]
+        self._watched = [each for each in unsettled if each.deadline > now]
+        if self._watched:
+            loop.call_later(_LOOK_SECONDS, self._look)
+        for waiting in unsettled:
+            if waiting.deadline <= now:
+                loop.call_soon(_give_up, waiting)
 
 
 def _give_up(waiting: Impatient) -> None:
