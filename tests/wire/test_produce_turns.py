@@ -40,9 +40,10 @@ async def test_heartbeat_overtakes_producers_which_take_turns():
     node.clients[2].request(1, HeartbeatRequest(), 4)
     assert node.served == ["a", "heartbeat"]
     assert [client.transport.reading for client in node.clients] == [False, False, True]
-    for turn in range(1, 6):
-        await asyncio.sleep(0)
-        assert len(node.served) == 2 + turn
+    for served in range(2, 7):
+        for _ in range(5):
+            assert len(node.served) == served, "other work gets four turns to itself"
+            await asyncio.sleep(0)
     assert node.served[2:] == ["a", "b", "a", "b", "a"]
     assert all(client.transport.reading for client in node.clients)
 
@@ -52,5 +53,6 @@ async def test_producer_that_disconnects_in_line_holds_up_no_other():
     for connection, name in enumerate("abc"):
         node.flood(connection, name, 1)
     node.clients[1].connection.connection_lost(None)
-    await asyncio.sleep(0)
+    for _ in range(5):
+        await asyncio.sleep(0)
     assert node.served == ["a", "c"]
