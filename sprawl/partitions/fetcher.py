@@ -25,10 +25,10 @@ from sprawl.partitions.throttle import ReplicationThrottle
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.runtime.tasks import cancel_all
-from sprawl.runtime.turns import TURN
+from sprawl.storage.log import Log
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import PeerConnections
-from sprawl_protocol.batches import empty_batch
+from sprawl_protocol.batches import HEADER_SIZE, empty_batch
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import FetchResponse, PartitionData
 from sprawl_protocol.primitives import Buffer
@@ -43,6 +43,8 @@ _LONGEST_GAP: Final = 2**31 - 1
 """Offsets that one empty batch can take."""
 _AT_ONCE: Final = 500
 """Batches that are appended in one turn of the event loop: about 3 ms, however small they are."""
+_FEW_BATCHES: Final = _AT_ONCE * HEADER_SIZE
+"""Bytes in which there cannot be more."""
 _METADATA_DIFFERS: Final = frozenset(
     {
         ErrorCode.UNKNOWN_TOPIC_ID,
@@ -196,13 +198,23 @@ class ReplicaFetcher:
     # -- taking what came -------------------------------------------------------------------------------------------
 
     async def _take(self, answer: FetchResponse) -> None:
+        """Appends the batches of all partitions in one pass. Only what may have to wait takes its replica's lock."""
         failed: dict[object, list[tuple[Partition, Exception]]] = {}
-        for count, (key, partition, place, data) in enumerate(self._followed.answered(answer), 1):
-            if count % TURN == 0:
+        steps = 0
+        for key, partition, place, data in self._followed.answered(answer):
+            if steps >= _AT_ONCE:
+                steps = 0
                 await sleep(0)
+            steps += 2  # a partition takes as long as two batches
             try:
-                async with partition.replica.lock:
-                    await self._take_one(partition, place, data)
+                if not _only_appends(partition, data):
+                    async with partition.replica.lock:
+                        steps += await self._take_one(partition, place, data)
+                elif self._is_as_asked(partition, place):
+                    if data.records:
+                        self._throttle.took(partition, len(data.records))
+                        steps += _append_some(partition, memoryview(data.records), 0, fills_gaps=False)[1]
+                    partition.replica.take_offsets(data.high_watermark, data.log_start_offset)
             except (ApiError, ProtocolError, OSError, ValueError) as problem:
                 kind = problem.code if isinstance(problem, ApiError) else type(problem)
                 failed.setdefault(kind, []).append((partition, problem))
@@ -213,28 +225,34 @@ class ReplicaFetcher:
             level = logging.INFO if what in _METADATA_DIFFERS else logging.WARNING
             log.log(level, "%s%s: not fetched from the leader, retrying: %s", first, others, reason)
 
-    async def _take_one(self, partition: Partition, place: FetchPlace, data: PartitionData) -> None:
-        """Raises `ApiError`, `ProtocolError`, `OSError`."""
+    def _is_as_asked(self, partition: Partition, place: FetchPlace) -> bool:
+        """Returns False if the leader has changed since the request, or a full disk has taken records back."""
         replica = partition.replica
-        if (replica.leader, replica.leader_epoch) != (self._leader, place.leader_epoch) or partition.leading:
-            return  # the leader has changed since the request
-        if partition.log.log_end_offset != place.offset:
-            return  # the disk was full and records were removed: fetch again from the present log end
+        if replica.leader != self._leader or replica.leader_epoch != place.leader_epoch or replica.insync is not None:
+            return False
+        return partition.log.log_end_offset == place.offset
+
+    async def _take_one(self, partition: Partition, place: FetchPlace, data: PartitionData) -> int:
+        """Returns the number of batches that it has read. Raises `ApiError`, `ProtocolError`, `OSError`."""
+        if not self._is_as_asked(partition, place):
+            return 0
         if data.error_code:
             await self._refused(partition, data)
-            return
-        if data.diverging_epoch.epoch >= 0 or data.diverging_epoch.end_offset >= 0:
+            return 0
+        if _diverges(data):
             await self._cut(partition, data.diverging_epoch.epoch, data.diverging_epoch.end_offset)
-            return
-        if data.records is not None and len(data.records):
+            return 0
+        batches = 0
+        if data.records:
             self._throttle.took(partition, len(data.records))
             if partition.log.full:
                 # The leader's log start still counts: deleting records makes room.
                 self._followed.pause((partition.topic_id, partition.index))
             else:
                 await begin_with_batch(partition, data.records, data.log_start_offset)
-                await append_fetched(partition, data.records)
-        replica.take_offsets(data.high_watermark, data.log_start_offset)
+                batches = await append_fetched(partition, data.records)
+        partition.replica.take_offsets(data.high_watermark, data.log_start_offset)
+        return batches
 
     async def _refused(self, partition: Partition, data: PartitionData) -> None:
         """Raises `ApiError`, `OSError`."""
@@ -296,6 +314,22 @@ class ReplicaFetcher:
         await partition.replica.begin_behind_tier(beginning, max(data.log_start_offset, 0))
 
 
+def _only_appends(partition: Partition, data: PartitionData) -> bool:
+    """Returns True if an answer has at most a few batches for a log that can take them now, as nearly all do."""
+    log_ = partition.log
+    if data.error_code or _diverges(data) or log_.full or partition.replica.lock.locked():
+        return False
+    return len(data.records or b"") <= _FEW_BATCHES and _has_records(log_, data.log_start_offset)
+
+
+def _diverges(data: PartitionData) -> bool:
+    return data.diverging_epoch.epoch >= 0 or data.diverging_epoch.end_offset >= 0
+
+
+def _has_records(log_: Log, leader_start: int) -> bool:
+    return log_.log_start_offset < log_.log_end_offset > leader_start
+
+
 async def begin_with_batch(partition: Partition, records: Buffer, leader_start: int = -1) -> None:
     """Lets an empty log begin where its first batch does.
 
@@ -304,15 +338,15 @@ async def begin_with_batch(partition: Partition, records: Buffer, leader_start: 
     `ProtocolError`, `OSError`.
     """
     log_ = partition.log
-    if max(log_.log_start_offset, leader_start) < log_.log_end_offset:
+    if _has_records(log_, leader_start):
         return
     first = read_header(records)
     if 0 <= first.base_offset < log_.log_end_offset < first.next_offset and not _is_compacted_away(first):
         await partition.replica.reset_to(first.base_offset)
 
 
-async def append_fetched(partition: Partition, records: Buffer, *, fills_gaps: bool = False) -> None:
-    """Appends whole batches from the log end on, and skips earlier ones. Other tasks get turns in between.
+async def append_fetched(partition: Partition, records: Buffer, *, fills_gaps: bool = False) -> int:
+    """Appends whole batches from the log end on, and returns their number. Other tasks get turns in between.
 
     `fills_gaps`: Kafka's compaction leaves gaps between batches. An empty batch takes their place, as in compacted logs
     of this broker, so that the rest of the broker needs no rule for them.
@@ -320,38 +354,54 @@ async def append_fetched(partition: Partition, records: Buffer, *, fills_gaps: b
     Raises `ApiError`, `ProtocolError`: then the batches before the wrong one may be in the log.
     """
     held = memoryview(records)  # the log copies batches that would keep much more memory alive
-    end, position = partition.log.log_end_offset, 0
+    position = batches = 0
     while position < len(held):
-        if fills_gaps and (next_one := read_header(held, position).base_offset) > end:
-            fill_gap(partition, next_one)
-            end = next_one
-        begin = position
-        found: list[tuple[int, BatchHeader]] = []
-        while position < len(held) and len(found) < _AT_ONCE:
-            header = read_header(held, position)
-            if fills_gaps and header.base_offset > end:
-                break
-            if header.next_offset > end and not check_crc(held, position, header):
-                raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
-            if header.partition_leader_epoch > partition.leader_epoch:
-                # The sender follows another leader by now, and may have truncated records that are still here.
-                raise ApiError(
-                    ErrorCode.UNKNOWN_LEADER_EPOCH,
-                    f"the batch at offset {header.base_offset} is of the later leader epoch "
-                    f"{header.partition_leader_epoch}",
-                )
-            if header.base_offset < end < header.next_offset and _is_compacted_away(header):
-                _append_rest(partition, header)
-                end = header.next_offset
-            if header.next_offset > end:
-                found.append((position - begin, header))
-            else:
-                begin = position + header.size
-            position += header.size
-        if found:
-            partition.log.append_replicated(held[begin:position], found)
-        if position < len(held):
+        if position:
+            end = partition.log.log_end_offset
             await sleep(0)
+            if partition.log.log_end_offset != end:
+                break  # a full disk has taken records back: the next fetch brings them again
+        position, appended = _append_some(partition, held, position, fills_gaps=fills_gaps)
+        batches += appended
+    return batches
+
+
+def _append_some(partition: Partition, held: memoryview, position: int, *, fills_gaps: bool) -> tuple[int, int]:
+    """Appends up to `_AT_ONCE` batches, and skips those below the log end. Returns the next position and their number.
+
+    Raises as `append_fetched`."""
+    if fills_gaps:
+        fill_gap(partition, read_header(held, position).base_offset)
+    end, begin, leader_epoch = partition.log.log_end_offset, position, partition.replica.leader_epoch
+    found: list[tuple[int, BatchHeader]] = []
+    due = end
+    while position < len(held) and len(found) < _AT_ONCE:
+        header = read_header(held, position)
+        if fills_gaps and header.base_offset > due:
+            break
+        next_offset = header.next_offset
+        is_new = next_offset > end or bool(found)
+        if is_new and not check_crc(held, position, header):
+            raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
+        if header.partition_leader_epoch > leader_epoch:
+            # The sender follows another leader by now, and may have truncated records that are still here.
+            raise ApiError(
+                ErrorCode.UNKNOWN_LEADER_EPOCH,
+                f"the batch at offset {header.base_offset} is of the later leader epoch "
+                f"{header.partition_leader_epoch}",
+            )
+        if not found and header.base_offset < end < next_offset and _is_compacted_away(header):
+            _append_rest(partition, header)
+            is_new, end = False, next_offset
+        if is_new:
+            found.append((position - begin, header))
+        else:
+            begin = position + header.size
+        due = max(next_offset, end)
+        position += header.size
+    if found:
+        partition.log.append_replicated(held[begin:position], found)
+    return position, len(found)
 
 
 def fill_gap(partition: Partition, offset: int) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -57,20 +57,15 @@ class Sender(Leader):
             high_watermark=high_watermark,
             log_start_offset=log_start_offset,
         )
-        self._answers = [answer]
+        self.answers = [[answer]]
 
     async def request(self, node_id: int, request: FetchRequest, **more: Any) -> Any:
-        if not self._answers:
+        if not self.answers:
             return await super().request(node_id, request, **more)
-        return FetchResponse(responses=[FetchableTopicResponse(topic_id=TOPIC_ID, partitions=[self._answers.pop()])])
+        return FetchResponse(responses=[FetchableTopicResponse(topic_id=TOPIC_ID, partitions=self.answers.pop())])
 
 
 async def test_very_many_batches_are_appended_in_turns(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    one = build_batch([Record(0, 1_000, None, b"x")])
-    batches = []
-    for offset in range(1_200):
-        stamp(one, 0, offset, 3)
-        batches.append(bytes(one))
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         appended: list[int] = []
         append = type(found.log).append_replicated
@@ -80,11 +75,62 @@ async def test_very_many_batches_are_appended_in_turns(tmp_path: Path, monkeypat
             lambda log, data, some, **how: (appended.append(len(some)), append(log, data, some, **how)),
         )
         found.follow(image(4, (1, 2), (1, 2), leader=2))
-        sender = Sender(b"".join(batches))
+        sender = Sender(single_records(*range(1_200)))
         async with following(found, sender):
             assert await asyncio.wait_for(sender.asked, 30) == 1_200
         assert appended == [500, 500, 200]
         assert await offsets(found.log) == list(range(1_200))
+
+
+def single_records(*base_offsets, epoch=3):
+    batches = [build_batch([Record(0, 1_000, None, b"x")]) for _ in base_offsets]
+    for batch, offset in zip(batches, base_offsets, strict=True):
+        stamp(batch, 0, offset, epoch)
+    return b"".join(batches)
+
+
+async def test_small_answers_of_many_partitions_share_turns(tmp_path):
+    """Each has fewer batches than a turn may take, and all together have four times as many."""
+    async with AsyncExitStack() as stack:
+        followers = [await stack.enter_async_context(partition(tmp_path / str(n), (1, 2), (1, 2))) for n in range(8)]
+        answers = [PartitionData(partition_index=n, records=single_records(*range(1, 251))) for n in range(8)]
+        sender = Sender()
+        sender.answers = [answers]
+        for index, follower in enumerate(followers):
+            follower.index = index
+            send(follower)
+            follower.follow(image(4, (1, 2), (1, 2), leader=2))
+        appended = {0}
+        async with following(followers[0], sender, others=followers[1:]), asyncio.timeout(30):
+            while max(appended) < 2_000:
+                await asyncio.sleep(0)
+                appended.add(sum(each.log.log_end_offset - 1 for each in followers))
+        assert appended == {0, 500, 1_000, 1_500, 2_000}
+
+
+async def test_a_mirror_appends_batches_without_gaps_in_one_turn(tmp_path):
+    async with partition(tmp_path, (1, 2), (1, 2)) as copy:
+        appending = asyncio.create_task(append_fetched(copy, single_records(*range(300)), fills_gaps=True))
+        await asyncio.sleep(0)
+        assert copy.log.log_end_offset == 300
+        assert await appending == 300
+
+
+async def test_a_mirror_fills_no_gap_that_a_full_disk_has_left(tmp_path):
+    async with partition(tmp_path, (1, 2), (1, 2)) as copy:
+        appending = asyncio.create_task(append_fetched(copy, single_records(0, 1, 5), fills_gaps=True))
+        await asyncio.sleep(0)
+        copy.log.drop_unwritten(-1)
+        await appending
+        assert copy.log.log_end_offset == 0
+
+
+async def test_an_old_batch_behind_a_new_one_is_refused(tmp_path):
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        send(found)
+        with pytest.raises(ValueError, match="offset 0 cannot follow"):
+            await append_fetched(found, single_records(1, 0, 2))
+        assert found.log.log_end_offset == 1
 
 
 async def test_a_replica_goes_on_within_what_its_leader_has_compacted(tmp_path: Path) -> None:
@@ -103,14 +149,9 @@ async def test_a_replica_goes_on_within_what_its_leader_has_compacted(tmp_path: 
 
 async def test_gaps_that_kafkas_compaction_left_become_empty_batches(tmp_path: Path) -> None:
     """A replica of the copy would refuse a batch that does not begin where its log ends."""
-    batches = []
-    for offset in (5, 6, 9):
-        one = build_batch([Record(0, 1_000, None, b"x")])
-        stamp(one, 0, offset, 3)
-        batches.append(bytes(one))
     async with partition(tmp_path / "copy", (1, 2), (1, 2)) as copy, partition(tmp_path / "new", (1, 2), (1, 2)) as new:
         send(copy)
-        await append_fetched(copy, b"".join(batches), fills_gaps=True)
+        await append_fetched(copy, single_records(5, 6, 9), fills_gaps=True)
         assert await offsets(copy.log) == [0, 5, 6, 9]
         await append_fetched(new, b"".join((await copy.log.reader.read(0, 10_000, 10)).buffers))
         assert await offsets(new.log) == [0, 5, 6, 9]
@@ -233,12 +274,13 @@ async def test_a_copy_that_was_held_for_a_moment_goes_on(tmp_path: Path) -> None
 
 @asynccontextmanager
 async def following(
-    found: Partition, leader: Leader, throttle: ReplicationThrottle | None = None
+    found: Partition, leader: Leader, throttle: ReplicationThrottle | None = None, others=()
 ) -> AsyncIterator[Leader]:
     clock = RealRuntime().clock
     throttle = throttle or ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)
     fetcher = ReplicaFetcher(1, 2, leader, clock, lambda: 7, throttle, FetchPace())  # type: ignore[arg-type]
-    fetcher.add(found)
+    for each in (found, *others):
+        fetcher.add(each)
     running = asyncio.create_task(fetcher.run())
     yield leader
     running.cancel()

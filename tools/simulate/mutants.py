@@ -211,9 +211,9 @@ MUTANTS: Final = (
     Mutant("deposed-leader-leads-on", f"{_REPLICA}.follow", "self.insync = self.accepting = None", "pass"),
     Mutant(
         "no-epoch-check-on-what-was-fetched",
-        f"{_FETCHER}._take_one",
-        "if (replica.leader, replica.leader_epoch) != (self._leader, place.leader_epoch) or partition.leading:",
-        "if False:",
+        f"{_FETCHER}._is_as_asked",
+        "return False",
+        "pass",
     ),
     Mutant("truncation-skipped", f"{_FETCHER}._cut", "await partition.replica.truncate_to(target)", "pass"),
     Mutant(
