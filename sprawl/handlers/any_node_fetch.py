@@ -16,9 +16,9 @@ from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from sprawl.handlers.fetch import add_answers
+from sprawl.handlers.fetch import response_of
 from sprawl.handlers.forwarder import NOBODY, Forwarder
-from sprawl.partitions.fetch_sessions import INITIAL_EPOCH, NO_SESSION, FetchSession, Key, Wanted
+from sprawl.partitions.fetch_sessions import INITIAL_EPOCH, FetchSession, Key, Wanted
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext
 from sprawl_protocol.batches import select
@@ -80,11 +80,9 @@ class AnyNodeFetch:
             left = deadline - clock.monotonic()
             if settled or enough or left <= 0 or not all_wanted:
                 _keep_limit(request.max_bytes, (found[wanted.key] for wanted in all_wanted))
-                response, is_full = FetchResponse(session_id=session.id), request.session_epoch <= INITIAL_EPOCH
                 answers = [(wanted, found[wanted.key]) for wanted in all_wanted]
-                add_answers(response, session, answers, is_full=is_full)
-                if session.id == NO_SESSION:
-                    session.end()
+                response = response_of(session, answers, is_full=request.session_epoch <= INITIAL_EPOCH)
+                session.end_request()
                 return response
             if size:
                 await sleep(min(left, _SHARE_WAIT_MS / 1000))  # partitions with records do not wait for more

@@ -257,8 +257,7 @@ class FetchHandlers(ApiHandlers):
         finally:
             if session.news == news.set:
                 session.news = None
-            if session.id == NO_SESSION:
-                session.end()
+            session.end_request()
 
     def _finish(self, fetch: _Fetch) -> FetchResponse | Awaitable[FetchResponse]:
         response = self._response(fetch)
@@ -270,38 +269,35 @@ class FetchHandlers(ApiHandlers):
         return response
 
     def _response(self, fetch: _Fetch) -> FetchResponse:
-        session, verdicts = fetch.session, fetch.verdicts
+        session = fetch.session
         is_full = fetch.request.session_epoch <= INITIAL_EPOCH
-        answers = [
-            (wanted, verdicts.get(wanted) or _state_of(wanted, fetch))
-            for wanted in (session.partitions.values() if is_full else session.due)
-        ]
-        for wanted, answer in answers:
-            if wanted in fetch.records and wanted not in verdicts:
-                self._add_records(fetch, wanted, answer)
-        response = FetchResponse(session_id=session.id)
-        add_answers(response, session, answers, is_full=is_full)
+        named = tuple(session.partitions.values() if is_full else session.due)
+        answers = [(wanted, fetch.verdicts.get(wanted) or self._answer(fetch, wanted)) for wanted in named]
+        response = response_of(session, answers, is_full=is_full)
         if fetch.lender is not None and not fetch.has_awaited:
             fetch.lender.take_back(session)
-        elif session.id == NO_SESSION:
-            session.end()
+        else:
+            session.end_request()
         if self._hints is not None and fetch.settled:
             self._hints.add_to_fetch(fetch.context, response)
         return response
 
-    def _add_records(self, fetch: _Fetch, wanted: Wanted, answer: PartitionData) -> None:
-        partition, records = wanted.partition, fetch.records[wanted]
-        if partition is None:
-            return
+    def _answer(self, fetch: _Fetch, wanted: Wanted) -> PartitionData:
+        """Returns the state of a partition, with the records that were read."""
+        answer = _state_of(wanted, fetch)
+        partition, records = wanted.partition, fetch.records.get(wanted)
+        if partition is None or records is None:
+            return answer
         answer.records = records.as_one()
         if records.aborted:
             answer.aborted_transactions = list(records.aborted.values())
         if fetch.replica is not None:
             partition.gave(records.size, fetch.replica.node_id)
-            return
+            return answer
         partition.gave(records.size, None)
         if records.next_offset == answer.high_watermark and not fetch.has_awaited and self._nearest is None:
             fetch.session.is_sent(wanted, partition.waiting, records.next_offset)
+        return answer
 
     # -- looking at partitions ------------------------------------------------------------------------------------
 
@@ -632,8 +628,7 @@ class _WaitingFetch(Later):
         fetch = self._fetch
         if fetch is not None:
             self._end(fetch)
-            if fetch.session.id == NO_SESSION:
-                fetch.session.end()
+            fetch.session.end_request()
 
     def _end(self, fetch: _Fetch) -> None:
         self._timer.cancel()
@@ -698,22 +693,24 @@ def _state_of(wanted: Wanted, fetch: _Fetch) -> PartitionData:
     )
 
 
-def add_answers(
-    response: FetchResponse, session: FetchSession, answers: Iterable[tuple[Wanted, PartitionData]], *, is_full: bool
-) -> None:
-    """Adds the answers for partitions, and notes them in a session. Unless `is_full`, leaves out those without news."""
+def response_of(
+    session: FetchSession, answers: Iterable[tuple[Wanted, PartitionData]], *, is_full: bool
+) -> FetchResponse:
+    """Notes the answers for partitions in their session. Unless `is_full`, leaves out those without news."""
+    response = FetchResponse(session_id=session.id)
     in_session = session.id != NO_SESSION
     current: FetchableTopicResponse | None = None
     for wanted, answer in answers:
         if in_session:
             if not _note_told(wanted, answer) and not is_full:
                 continue
-            if wanted in session.due and answer.records:
+            if answer.records:
                 session.had_news(wanted)
         if current is None or (current.topic, current.topic_id) != (wanted.topic, wanted.topic_id):
             current = FetchableTopicResponse(topic=wanted.topic, topic_id=wanted.topic_id)
             response.responses.append(current)
         current.partitions.append(answer)
+    return response
 
 
 def _note_told(wanted: Wanted, answer: PartitionData) -> bool:

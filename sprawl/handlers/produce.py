@@ -193,6 +193,7 @@ class ProduceHandlers(ApiHandlers):
         checks.begin_request()
         version, now_ms = context.api_version, self._now_ms()
         is_import = request.transactional_id == IMPORT
+        is_single = len(request.topic_data) == 1 == len(request.topic_data[0].partition_data)
         batches = records = size = 0
         for topic_data in request.topic_data:
             answers: list[PartitionProduceResponse] = []
@@ -223,7 +224,7 @@ class ProduceHandlers(ApiHandlers):
                             yield Wait(rest)
                         records += header.record_count
                         size += header.size
-                        appended = self._append(context, request, partition, batch, header)
+                        appended = self._append(context, request, partition, batch, header, is_single)
                 except ApiError as error:
                     answers.append(answer.refusal(data.index, error))
                 else:
@@ -260,8 +261,11 @@ class ProduceHandlers(ApiHandlers):
         partition: Partition,
         batch: memoryview,
         header: BatchHeader,
+        is_single: bool,
     ) -> Appended:
-        """Appends a checked batch, or passes it on to another cluster. Raises `ApiError`."""
+        """Appends a checked batch, or passes it on to another cluster. `is_single`: its request has no other one.
+
+        Raises `ApiError`."""
         if header.attributes & TRANSACTIONAL and request.transactional_id is None:
             raise ApiError(
                 ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
@@ -271,7 +275,7 @@ class ProduceHandlers(ApiHandlers):
             append = partial(self._append_here, partition, batch, header, request.acks, False)
             return self._pass_on(partition, batch, header, append, request.timeout_ms / 1000, context) or append()
         is_lone = False
-        if len(request.topic_data[0].partition_data) == 1 == len(request.topic_data):
+        if is_single:
             is_lone = partition.latest_producer == context.connection_id
             partition.latest_producer = context.connection_id
         return self._append_here(partition, batch, header, request.acks, is_lone)

@@ -38,8 +38,8 @@ class RequestTimeouts:
     def _look(self) -> None:
         loop = asyncio.get_running_loop()
         now = loop.time()
-        unsettled = [each for each in self._watched if not each.settled]
-        self._watched = [each for each in unsettled if each.deadline > now]
+        unsettled = [waiting for waiting in self._watched if not waiting.settled]
+        self._watched = [waiting for waiting in unsettled if waiting.deadline > now]
         if self._watched:
             loop.call_later(_LOOK_SECONDS, self._look)
         for waiting in unsettled:

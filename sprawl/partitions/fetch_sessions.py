@@ -200,8 +200,14 @@ class FetchSession:
 
     def had_news(self, wanted: Wanted) -> None:
         """A partition that returned data goes to the end of the line, so that the next one gets its turn."""
-        del self.due[wanted]
-        self.due[wanted] = None
+        if wanted in self.due:
+            del self.due[wanted]
+            self.due[wanted] = None
+
+    def end_request(self) -> None:
+        """Ends a session that was made for one request."""
+        if self.id == NO_SESSION:
+            self.end()
 
     def end(self) -> None:
         for wanted in self.partitions.values():

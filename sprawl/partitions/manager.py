@@ -96,7 +96,8 @@ class PartitionManager:
         self._unconfirmed: dict[Replica, None] = {}
         """Partitions with requests that wait until this node surely leads."""
         self._by_name: dict[tuple[str, int], Partition] = {}
-        self._by_id: dict[tuple[UUID, int], Partition] = {}
+        self._by_id: dict[tuple[int, int], Partition] = {}
+        """By the number of the topic's id, because Python code hashes and compares a `UUID`, for each batch."""
         self._unopenable: dict[tuple[UUID, int], ApiError] = {}
         self._awaited: dict[TopicIdPartition, asyncio.Future[None]] = {}
         """Partitions with requests that wait until this node leads them."""
@@ -116,7 +117,7 @@ class PartitionManager:
         return self._by_name.get((topic, index))
 
     def find_by_id(self, topic_id: UUID, index: int) -> Partition | None:
-        return self._by_id.get((topic_id, index))
+        return self._by_id.get((topic_id.int, index))
 
     def was_deleted(self, topic: str | UUID) -> bool:
         """Returns whether a topic with this name or id was deleted recently."""
@@ -152,17 +153,17 @@ class PartitionManager:
 
     def opened(self, partition: Partition) -> None:
         """Requests find the partition from now on."""
-        self._by_id[partition.topic_id, partition.index] = partition
+        self._by_id[partition.topic_id.int, partition.index] = partition
         self._by_name[partition.topic, partition.index] = partition
 
     def closed(self, partition: Partition) -> None:
-        self._by_id.pop((partition.topic_id, partition.index), None)
+        self._by_id.pop((partition.topic_id.int, partition.index), None)
         if self._by_name.get((partition.topic, partition.index)) is partition:
             del self._by_name[partition.topic, partition.index]
 
     def high_watermark_of(self, log: Log) -> int:
         """Returns the high watermark of the log's partition; 0 if there is none yet."""
-        partition = self._by_id.get((log.topic_id, log.partition))
+        partition = self.find_by_id(log.topic_id, log.partition)
         return partition.high_watermark if partition is not None and partition.log is log else 0
 
     # -- following the image --------------------------------------------------------------------------------
@@ -214,7 +215,7 @@ class PartitionManager:
         """Returns once other replicas may lead these partitions without a loss, also of records with acks=1."""
         commits = []
         async for key in in_turns(partitions):
-            partition = self._by_id.get(key)
+            partition = self.find_by_id(*key)
             if partition is not None and partition.replica.takes_records(all_replicas=True):
                 end = partition.replica.hand_over()
                 commits.append(partition.replica.commit_of(end - 1, all_replicas=True))
@@ -328,7 +329,7 @@ class PartitionManager:
         to_open: dict[TopicIdPartition, tuple[TopicImage, PartitionImage]] = {}
         async for topic, partition in in_turns(mine, _ROLES_AT_ONCE):
             key = (topic.id, partition.index)
-            known = self._by_id.get(key)
+            known = self.find_by_id(*key)
             if known is None or known.replica.lock.locked():
                 to_open[key] = topic, partition
             else:
@@ -351,7 +352,7 @@ class PartitionManager:
 
     async def _open_or_change(self, image: MetadataImage, topic: TopicImage, wanted: PartitionImage) -> None:
         key, config = (topic.id, wanted.index), self._config_of(image, topic.name)
-        partition = self._by_id.get(key)
+        partition = self.find_by_id(*key)
         if partition is not None:
             await self._take_role(partition, wanted, config)
             return
@@ -434,7 +435,7 @@ class PartitionManager:
 
     def _close(self, topic: TopicImage, index: int, why: ApiError) -> Partition | None:
         """Ends the service of a partition. Returns the partition if it was open; its log still is."""
-        partition = self._by_id.get((topic.id, index))
+        partition = self.find_by_id(topic.id, index)
         self._unopenable.pop((topic.id, index), None)
         if partition is not None:
             self.closed(partition)

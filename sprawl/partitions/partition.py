@@ -116,12 +116,10 @@ class Partition:
         log, replica = self.log, self.replica
         if not replica.takes_records(all_replicas=all_replicas):
             self._refuse(header)
-        is_idempotent = header.producer_id >= 0
-        if is_idempotent and (duplicate := self._earlier(header)) is not None:
+        if header.producer_id >= 0 and (duplicate := self._earlier(header)) is not None:
             return self._repeated(duplicate, all_replicas=all_replicas)
         at_once = at_once and replica.may_write_at_once
-        stamps_time = log.config.log_append_time
-        now_ms = self._clock.agreed_ms() if is_idempotent or stamps_time else 0
+        now_ms = self._clock.agreed_ms() if log.config.log_append_time else -1
         log.append_batch(batch, header, replica.leader_epoch, now_ms)
         if self.rejected.refused:
             self.rejected.taken(header)
@@ -133,7 +131,7 @@ class Partition:
         commit = replica.commit_of(log.log_end_offset - 1, all_replicas=all_replicas)
         if at_once:
             log.write_pending()
-        return Appended(header.base_offset, now_ms if stamps_time else -1, log.log_start_offset, commit)
+        return Appended(header.base_offset, now_ms, log.log_start_offset, commit)
 
     def _repeated(self, duplicate: Batch | Forgotten, *, all_replicas: bool) -> Appended:
         """Returns the first place of a batch that the producer has sent again."""

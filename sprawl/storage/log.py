@@ -323,7 +323,7 @@ class Log:
     def append_batch(self, batch: memoryview, header: BatchHeader, leader_epoch: int, now_ms: int) -> None:
         """Assigns offsets to a validated batch, in place and in `header`. May keep a reference to `batch`.
 
-        `now_ms` is needed for batches with a producer id, and for topics with the time of the append.
+        `now_ms` is needed for topics with the time of the append.
 
         Raises `ApiError` KAFKA_STORAGE_ERROR without any change if the log accepts nothing now. The same error is
         raised if the log has records of a newer epoch: either they are damaged, or the leader of this epoch has a
@@ -341,7 +341,7 @@ class Log:
         stamp(batch, 0, offset, leader_epoch)
         header.base_offset = offset
         header.partition_leader_epoch = leader_epoch
-        self._take(batch, header, now_ms)
+        self._take(batch, header)
 
     def append_replicated(
         self, buffer: memoryview, batches: list[tuple[int, BatchHeader]], *, after_gap: bool = False
@@ -370,20 +370,19 @@ class Log:
                 read_marker(buffer, pos, header)
             due, epoch = header.next_offset, header.partition_leader_epoch
             gap = True
-        now_ms = self._clock.wall_ms()
         for pos, header in batches:
             if header.base_offset != self.log_end_offset:
                 self._writes_directly = True  # only a checkpoint confirms a gap (`syncing.py`)
             self.epochs.assign(header.partition_leader_epoch, header.base_offset)
-            self._take(buffer[pos : pos + header.size], header, now_ms)
+            self._take(buffer[pos : pos + header.size], header)
 
-    def _take(self, batch: memoryview, header: BatchHeader, now_ms: int) -> None:
+    def _take(self, batch: memoryview, header: BatchHeader) -> None:
         self._changed = True
         end = self.log_end_offset = header.base_offset + header.last_offset_delta + 1
         self._writer.add(header, batch, end)
         if header.producer_id >= 0:
             # A right clock would expire at once a producer that a wrong one dated.
-            heard_ms = 0 if self._clock.in_doubt else now_ms
+            heard_ms = self._clock.expiry_ms()
             if not header.attributes & CONTROL:
                 self.producers.update(header, heard_ms)
             elif (aborted := self.producers.note(header, batch, 0, heard_ms)) is not None:

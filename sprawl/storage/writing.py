@@ -110,11 +110,12 @@ class LogWriter:
         active = self._segments.active
         written = active.file.append([view for _, view in run])
         active.modified_ms = self._clock.wall_ms()
-        if self._logged:
-            self._place_logged(active, [header for header, _ in run], config.index_interval_bytes)
-        else:
-            for header, _ in run:
+        for number, (header, _) in enumerate(run):
+            # Logged batches get one place in the index together, because a reader skips small ones quickly.
+            if not (number and self._logged) or header.attributes & CONTROL:
                 self._place(active, header, config.index_interval_bytes)
+            active.note(header)
+            active.size += header.size
         self._tail.written_offset = active.next_offset
         del self._pending[: len(run)]
         self._logged = self.logged_bytes = 0
@@ -147,18 +148,6 @@ class LogWriter:
         if header.attributes & CONTROL and (aborted := self._aborted.ended_at(header.base_offset)) is not None:
             self._changes.append(self._index.aborted(aborted))
             self._index_is_due = True
-        segment.note(header)
-        segment.size += header.size
-
-    def _place_logged(self, segment: Segment, headers: list[BatchHeader], interval: int) -> None:
-        """Gives small batches one place in the index together, because a reader skips them quickly."""
-        self._place(segment, headers[0], interval)
-        for header in headers[1:]:
-            if header.attributes & CONTROL:
-                self._place(segment, header, interval)
-            else:
-                segment.note(header)
-                segment.size += header.size
 
     def roll(self) -> None:
         """Begin a new segment where the old one ends, also if the next batch leaves a gap behind it. Raises `OSError`.
