@@ -63,8 +63,10 @@ _BACKOFF: Final = 0.5
 """Seconds until a partition is fetched again after an error."""
 _MAX_BYTES: Final = 16 * 1024 * 1024
 _PARTITION_MAX_BYTES: Final = 1024 * 1024
-_LARGE: Final = 256 * 1024
-"""Size of a partition's records before which other tasks get a turn. A megabyte takes about 3 ms."""
+_TURN_BYTES: Final = 64 * 1024
+"""Records after which other tasks get a turn. In the smallest batches, they take about 5 ms."""
+_PARTITION_BYTES: Final = 512
+"""Records that take as long as a partition without any."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -225,8 +227,11 @@ class MirrorFetcher:
         for topic in answer.responses:
             if topic.topic:  # Kafka before 3.1 answers with names
                 topic.topic_id = self._ids[topic.topic]
+        size = 0
         for key, mirror, place, data in self._followed.answered(answer):
-            if len(data.records or b"") > _LARGE:
+            size += _PARTITION_BYTES + len(data.records or b"")
+            if size > _TURN_BYTES:
+                size = 0
                 await sleep(0)
             partition = mirror.partition
             try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -142,3 +143,34 @@ async def test_a_silent_source_holds_up_no_change_of_a_partition(tmp_path: Path)
             await asked.wait()
         assert not found.replica.lock.locked()
         running.cancel()
+
+
+async def test_partitions_of_an_answer_share_turns(tmp_path):
+    """Each has less than a turn may take, and all together have several times as much."""
+    batch = build_batch([Record(0, 1_000, None, bytes(30_000))])
+    stamp(batch, 0, 0, 3)
+
+    async def nothing(*_): ...
+
+    class Busy:
+        async def ask(self, request, expect, broker, **_):
+            if request.session_id:
+                await asyncio.Event().wait()
+            answers = [PartitionData(partition_index=index, high_watermark=1, records=batch) for index in range(6)]
+            return FetchResponse(
+                session_id=3, responses=[FetchableTopicResponse(topic_id=TOPIC_ID, partitions=answers)]
+            )
+
+    events = MirrorEvents(lambda key: None, nothing, nothing, lambda *note: None, lambda topic: False, nothing, nothing)
+    fetcher = MirrorFetcher(Busy(), 1, events, RealRuntime().clock, LinkRate(-1))
+    async with AsyncExitStack() as stack, asyncio.timeout(30):
+        mirrors = [await stack.enter_async_context(partition(tmp_path / str(index))) for index in range(6)]
+        for index, mirror in enumerate(mirrors):
+            mirror.log.config = replace(mirror.log.config, sprawl_link="old")
+            fetcher.follow((TOPIC_ID, index), MirrorPartition(mirror, source_epoch=3))
+        stack.callback(asyncio.create_task(fetcher.run()).cancel)
+        copied = {0}
+        while max(copied) < 6:
+            await asyncio.sleep(0)
+            copied.add(sum(mirror.log.log_end_offset for mirror in mirrors))
+    assert copied == {0, 2, 5, 6}
