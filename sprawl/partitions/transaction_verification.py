@@ -127,9 +127,11 @@ class Verifications:
                 f"producer {header.producer_id} has no open transaction in this partition, and the transaction "
                 "coordinator has not confirmed a new one",
             )
+        if known:
+            return  # the log has checked the sequence, and the lowest one here may be that of a repeated batch
         first = found.lowest_sequence
         overtakes = is_later(header.base_sequence, first)
-        if not known and found.support is TransactionSupport.ADDED:
+        if found.support is TransactionSupport.ADDED:
             first, overtakes = 0, header.base_sequence > 0
         if overtakes:
             raise ApiError(

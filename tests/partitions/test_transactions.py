@@ -273,6 +273,24 @@ async def test_a_producer_of_version_2_begins_with_sequence_0(tmp_path: Path) ->
         await begin(led, VERIFIED, sequence=3, producer=8)
 
 
+@pytest.mark.parametrize("support", [VERIFIED, ADDED])
+async def test_a_transaction_goes_on_behind_a_batch_that_is_repeated_to_a_new_leader(tmp_path, support):
+    async with partition(tmp_path) as led:
+        await begin(led, support)
+        led.lead(image(4, (1,), (1,)))
+        assert (await begin(led, support, sequence=0)).base_offset == 0
+        assert (await begin(led, support, sequence=1)).base_offset == 1
+        assert refused(led, sequence=3) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+
+
+async def test_a_late_copy_of_a_batch_does_not_hold_up_the_next_transaction(tmp_path):
+    async with partition(tmp_path) as led:
+        await begin(led)
+        end(led)
+        assert (await begin(led, sequence=0)).base_offset == 0
+        assert (await begin(led, sequence=1)).base_offset == 2
+
+
 async def test_a_stale_epoch_is_told_before_a_missing_verification(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         end(led, epoch=5)
@@ -298,9 +316,9 @@ def test_the_first_batch_of_a_transaction_may_have_the_last_sequence() -> None:
     verifications, last = Verifications(), 2**31 - 1
     for sequence in (last, 0):
         verifications.begin(header(sequence=sequence), VERIFIED).verified = True
-    verifications.check(header(sequence=last), known=True)
+    verifications.check(header(sequence=last), known=False)
     with pytest.raises(ApiError, match=f"sent sequence 0 before {last}"):
-        verifications.check(header(sequence=0), known=True)
+        verifications.check(header(sequence=0), known=False)
 
 
 async def test_a_refused_batch_is_told_its_reason_while_the_coordinator_is_asked_about_the_next(tmp_path: Path) -> None:

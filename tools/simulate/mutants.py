@@ -468,6 +468,14 @@ MUTANTS: Final = (
         also=_LATE_VERIFICATION,
     ),
     Mutant(
+        "repeated-batch-blocks-its-transaction",
+        "sprawl.partitions.transaction_verification:Verifications.check",
+        "if known:",
+        "if False:",
+        kinds=_OF_COORDINATORS,
+        world=_TRANSACTIONS,
+    ),
+    Mutant(
         "transactions-not-verified",
         "sprawl.partitions.transaction_verification:TransactionGuard.admit",
         "verification.verified = code is ErrorCode.NONE",

@@ -37,6 +37,8 @@ _LONGEST_SILENCE: Final = 3.0
 """Relative to the timeout of the transaction."""
 _IN_VAIN_SECONDS: Final = (0.001, 0.01, 0.1)
 """Average times after which a producer forgets a batch, because worlds differ in their latency."""
+_BATCHES_IN_A_ROW: Final = 5
+"""Batches to one partition in a transaction that is given up, so that a new leader gets some behind a repeated one."""
 _LONGEST_REST: Final = 1.0
 """Seconds from a transaction that was given up to the next start of its producer. The start fences late batches.
 Before it, only the verification with the coordinator keeps them out."""
@@ -148,7 +150,8 @@ class Transfers:
         number = self._history.begin(_PARTITIONS)
         rng = self._runtime.rng
         first, second = rng.sample(_PARTITIONS, 2)
-        await producer.write(first, b"%d" % number)
+        for _ in range(_BATCHES_IN_A_ROW):
+            await producer.write(first, b"%d" % number)
         await producer.write_in_vain(second, b"%d" % number, rng.expovariate(1 / rng.choice(_IN_VAIN_SECONDS)))
         await producer.end(commit=False)
 
