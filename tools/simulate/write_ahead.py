@@ -163,7 +163,9 @@ class _LogUser:
         if expected.end - 1 in stored:
             assert log.producers[_PRODUCER].batches[-1].last_offset == expected.end - 1, f"W4: producers of {log}"
         expected.values = stored
-        expected.removable = {}
+        # Until the power has failed once, a segment that retention has removed may come back.
+        trimmed = {at: value for at, value in expected.removable.items() if at < log.log_start_offset}
+        expected.removable = {} if power_failed else trimmed
         expected.after_kill = expected.after_power_failure = expected.end
 
     async def _read_all(self) -> dict[int, bytes]:
