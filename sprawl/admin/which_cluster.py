@@ -23,6 +23,7 @@ from sprawl.admin.output import shows_styles
 from sprawl.admin.target import PROFILE_VARIABLE, VARIABLE, bootstrap_servers
 
 _ANYWHERE: Final = ("--profile", "--command-config")
+_OUTPUT: Final = ("-o", "--output")
 SCREENS: Final = "tui"
 """The command that is meant where none is named."""
 _OF_ITSELF: Final = frozenset(("--help", "--version", "--install-completion", "--show-completion"))
@@ -65,6 +66,8 @@ class Root(ModuleGroup):
                 early = []
             elif name in _ANYWHERE or (name in _BOOTSTRAP and (not others or ctx.resilient_parsing)):
                 (own if name in _ANYWHERE else early).extend([word] if given else [word, *islice(words, 1)])
+            elif name in _OUTPUT and not others and not ctx.resilient_parsing:
+                early.extend([word] if given else [word, *islice(words, 1)])
             else:
                 others.append(word)
         first = next(iter(others), "-")

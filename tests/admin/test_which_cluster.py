@@ -280,3 +280,8 @@ def test_names_are_completed_from_the_typed_cluster(
         words = f"sprawl-admin topic describe {option} "
         asked = {"_SPRAWL_ADMIN_COMPLETE": "complete_bash", "COMP_WORDS": words, "COMP_CWORD": "5"}
         assert CliRunner().invoke(cli.app, [], env=asked, prog_name="sprawl-admin").stdout.split() == ["orders"]
+
+
+def test_the_output_format_may_be_named_before_the_command(cluster):
+    done = admin("-o", "csv", "-b", cluster.bootstrap_servers, "broker", "list")
+    assert done.stdout.startswith("id,host,port,")
