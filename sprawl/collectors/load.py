@@ -39,7 +39,9 @@ class NodeLoadMetrics:
             "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
         ):
             registry.gauge(name, "Idle part of the event loop, 0 to 1.", self._idle)
-        self._batches = registry.counter("sprawl_produced_batches_total", "Batches that producers have sent.")
+        registry.counter(
+            "sprawl_produced_batches_total", "Batches that producers have sent.", lambda: producers.batches
+        )
         for name, field, text in (
             ("cost_ratio", "cost", "Estimated part of the work that all producers give this node"),
             ("batches_per_second", "batches_per_second", "Batches a second"),
@@ -61,7 +63,6 @@ class NodeLoadMetrics:
         producers = self._producers.end_period()
         produce_times = self._traffic.take_times(ApiKey.PRODUCE)
         batches = sum(counts.batches for counts in producers)
-        self._batches.add(batches)
         use = self._loop_use()
         self.small_batches = SmallBatches.among(producers, seconds, use.cores)
         self.latest = NodeLoad(

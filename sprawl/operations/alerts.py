@@ -17,6 +17,7 @@ from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import alter_settings, setting_of
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError
 from sprawl.operations.events import read_events, time_text
+from sprawl.operations.listings import registered_brokers
 from sprawl.reporting.alerts import NODE, Severity
 from sprawl.reporting.conditions import built_in
 
@@ -96,11 +97,16 @@ async def list_alerts(cluster: ClusterQueries) -> list[dict[str, Any]]:
 
 
 async def unknown_alerts(cluster: ClusterQueries) -> str:
-    """Names the brokers whose alerts are missing in the list, because they do not answer; empty if there are none."""
-    silent = await cluster.silent(await cluster.brokers())
-    if not silent:
-        return ""
-    return f"without the alerts of broker {', '.join(map(str, silent))}, which does not answer"
+    """Names the brokers whose alerts are missing in the list; empty if there are none."""
+    _, brokers = await registered_brokers(cluster)
+    fenced = [broker.broker_id for broker in brokers if broker.is_fenced]
+    silent = await cluster.silent([broker.broker_id for broker in brokers if not broker.is_fenced])
+    missing = [
+        f"broker {', '.join(map(str, nodes))}, which {state}"
+        for nodes, state in ((silent, "does not answer"), (fenced, "is fenced"))
+        if nodes
+    ]
+    return f"without the alerts of {', and of '.join(missing)}" if missing else ""
 
 
 async def silence_alert(cluster: ClusterQueries, name: str, subject: str, minutes: int) -> int | None:
@@ -137,7 +143,7 @@ async def alert_history(cluster: ClusterQueries, limit: int) -> list[dict[str, A
             "name": change.get("alert"),
             "severity": change.get("severity", str(Severity.CRITICAL)),
             "subject": change["subject"],
-            "text": change["reason"],
+            "text": change["reason"] if change["kind"] == STARTED else f"no longer so: {change['reason']}",
         }
         async for change in changes
     ]

@@ -418,6 +418,10 @@ def _alerts(facts: Facts, found: Container[str]) -> Iterator[Finding]:
     for each in facts.alerts:
         if each.get("silenced_until") is None and _SAME.get(each["name"]) not in found:
             by_name.setdefault(each["name"], []).append(each)
+    covered = sorted({alert["name"] for alert in facts.alerts if _SAME.get(alert["name"]) in found})
+    if covered and not by_name:
+        text = f"other findings tell the causes of {', '.join(covered)}"
+        yield Finding("alerts", Level.ADVICE, "-", text, "follow their steps", PAGES["alerts"])
     for name, alerts in by_name.items():
         nodes: dict[str, list[int]] = {}
         for each in alerts:

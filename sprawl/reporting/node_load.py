@@ -20,6 +20,8 @@ _SECONDS_PER_BYTE: Final = 2.2e-9
 """CPU time for records in large batches."""
 _NOTABLE_PART: Final = 0.1
 """Part of the node's CPU time from which small batches are worth the advice. The estimate is rough, and low."""
+_ALIKE_PART: Final = 0.1
+"""Part of the costliest producer's cost from which another one is worth the same advice."""
 _STARVED_PART: Final = 0.5
 """A loop that computes for less of its busy time waits for a core or a disk."""
 
@@ -95,6 +97,7 @@ class SmallBatches:
 
     costliest: ClientLoad
     clients: int
+    """Number of those that cost about as much, with the costliest one."""
 
     @classmethod
     def among(cls, producers: Sequence[ProducerCounts], seconds: float, cores: float | None) -> SmallBatches | None:
@@ -105,7 +108,8 @@ class SmallBatches:
             return None
         if cost * _SECONDS_PER_BYTE < _NOTABLE_PART * seconds * (1.0 if cores is None else cores):
             return None
-        return cls(costliest(named, seconds)[0], len(named))
+        most = max(counts.cost for counts in named)
+        return cls(costliest(named, seconds)[0], sum(counts.cost >= _ALIKE_PART * most for counts in named))
 
 
 def overload_text(busy: float, cores: float | None, small: SmallBatches | None) -> str:
@@ -122,6 +126,6 @@ def overload_text(busy: float, cores: float | None, small: SmallBatches | None) 
         name = repr(client.client_id).replace(": ", ":").replace("; ", ";")  # `cause_and_step` splits at these
         steps.append(f"raise linger.ms of client {name}, for example to 100")
     if cores is not None and cores < _STARVED_PART * busy:
-        causes.append(f"The node gets only {cores:.0%} of a core, or waits for its disk")
+        causes.append(f"The node gets only {cores:.0%} of a core, was paused, or waits for its disk")
         steps.append("give the node a whole core")
     return f"{'. '.join(causes)}: {', or '.join([*steps, 'add nodes'])}"

@@ -54,6 +54,8 @@ class ProducerCounts:
 class ProducerTraffic:
     def __init__(self) -> None:
         self._counts: dict[tuple[str, Hashable] | None, ProducerCounts] = {}
+        self.batches = 0
+        """Of all clients, since the start."""
 
     def produced(self, client: ProducingClient, batches: int, records: int, size: int) -> None:
         """Counts one Produce request with `size` bytes of batches."""
@@ -64,6 +66,7 @@ class ProducerTraffic:
                 counts = self._counts[key] = ProducerCounts(key[0], str(client.principal), client.client_host)
             else:
                 counts = self._counts.setdefault(None, ProducerCounts(None))
+        self.batches += batches
         counts.requests += 1
         counts.batches += batches
         counts.records += records

@@ -169,10 +169,13 @@ def test_a_group_without_members_is_no_problem() -> None:
     assert (finding.check, finding.level, finding.subject) == ("lag", Level.ADVICE, "left")
 
 
-def test_doctor_omits_silenced_alerts_and_alerts_explained_by_a_check() -> None:
+def test_doctor_omits_silenced_alerts_and_only_names_those_that_a_check_explains() -> None:
     lost = {**ALERT, "name": "SprawlBrokerLost", "severity": "critical", "subject": "broker 4"}
     facts = replace(WELL, fenced=(4,), alerts=(lost, {**ALERT, "silenced_until": 1}))
-    assert [each.check for each in found(facts)] == ["brokers"]
+    brokers, alerts = found(facts)
+    assert (brokers.check, alerts.check, alerts.level) == ("brokers", "alerts", Level.ADVICE), "it fires, so not ok"
+    assert "SprawlBrokerLost" in str(alerts)
+    assert ALERT["name"] not in str(alerts)
     assert [each.check for each in found(replace(facts, fenced=()))] == ["alerts"]
 
 

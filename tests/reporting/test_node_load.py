@@ -68,6 +68,18 @@ def test_the_step_fits_the_cause(producers, cores, step):
     assert cause_and_step({"name": "SprawlNodeOverloaded", "text": text})[1] == step
 
 
+def test_only_clients_that_cost_about_as_much_count_as_such_clients():
+    assert SmallBatches.among([SINGLE, RARE, SINGLE, RARE], 10.0, 0.95).clients == 2
+
+
+def test_the_total_of_batches_is_current_within_a_period():
+    traffic = ProducerTraffic()
+    traffic.produced(client("a"), 3, 3, 300)
+    traffic.end_period()
+    traffic.produced(client("b"), 2, 2, 200)
+    assert traffic.batches == 5
+
+
 def test_the_alert_ignores_the_start_fires_at_once_and_does_not_flap():
     alerts = Alerts(built_in())
     firing = []

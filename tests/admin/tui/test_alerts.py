@@ -11,6 +11,7 @@ from sprawl.admin.tui.listing import Tone
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.alerts import AlertsView
 from sprawl.operations.errors import ClusterRefusedError
+from sprawl_protocol.messages import DescribeClusterBroker, DescribeClusterResponse
 
 ALERT = {
     "node": 2,
@@ -23,23 +24,26 @@ ALERT = {
 }
 
 
-def access(alerts: list[dict[str, Any]] | None, *, silent: tuple[int, ...] = ()) -> ClusterAccess:
+def access(alerts: list[dict[str, Any]] | None, *, silent: tuple[int, ...] = (), fenced=()) -> ClusterAccess:
     async def firing() -> Any:
         return alerts
 
-    async def brokers() -> list[int]:
-        return [1, 2, 3]
+    async def ask(*_):
+        brokers = [DescribeClusterBroker(broker_id=node, is_fenced=node in fenced) for node in (1, 2, 3)]
+        return DescribeClusterResponse(brokers=brokers)
 
     async def without_answer(_: list[int]) -> list[int]:
         return list(silent)
 
-    session = SimpleNamespace(alerts=firing, brokers=brokers, silent=without_answer)
+    session = SimpleNamespace(alerts=firing, ask=ask, silent=without_answer)
     return cast("ClusterAccess", SimpleNamespace(session=session))
 
 
 async def test_a_broker_whose_alerts_are_missing_is_named() -> None:
     found = await AlertsView().look(access([], silent=(2,)))
     assert [note.text for note in found.notes] == ["without the alerts of broker 2, which does not answer"]
+    (note,) = (await AlertsView().look(access([], silent=(2,), fenced=(3,)))).notes
+    assert note.text == "without the alerts of broker 2, which does not answer, and of broker 3, which is fenced"
     assert (await AlertsView().look(access([]))).notes == ()
 
 
