@@ -24,8 +24,13 @@ from tools.bench.versus_kafka.contenders import Contender
 from tools.keyed.load import KeyedClients, KeyedLoad
 
 _TOPIC: Final = "orders"
-_QUICK_RECONNECTS: Final = {"reconnect.backoff.max.ms": "100", "retry.backoff.max.ms": "100"}
-"""With the defaults, clients would wait for up to a second after each start."""
+_CLIENT_SETTINGS: Final = {
+    "reconnect.backoff.max.ms": "100",
+    "retry.backoff.max.ms": "100",
+    "delivery.timeout.ms": "600000",
+}
+"""With the defaults, clients would wait for up to a second after each start. And the node is down most of the time, so
+the backlog of the busiest partition can be older than two minutes. A partition that takes nothing still fails."""
 _KILLED_WHILE_STARTING: Final = 0.2
 """Part of the starts that are killed, too, so that some kills hit the recovery."""
 _SECONDS_A_KILL: Final = 15
@@ -59,7 +64,7 @@ def run(options: argparse.Namespace, directory: Path) -> bool:
         admin = Contender("Sprawl", server).admin()
         admin.create_topics([NewTopic(_TOPIC, load.partitions, 1)])[_TOPIC].result()
         del admin  # it would log each lost connection
-        words = load.words(_TOPIC, {"bootstrap.servers": server.bootstrap, **_QUICK_RECONNECTS})
+        words = load.words(_TOPIC, {"bootstrap.servers": server.bootstrap, **_CLIENT_SETTINGS})
         clients.order({**words, "most": load.rate * _SECONDS_A_KILL * (options.kills + 4)})
         kill_repeatedly(server, clients, options)
         seconds = time.monotonic() - began
