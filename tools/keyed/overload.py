@@ -42,6 +42,8 @@ _THROTTLE_PERIOD: Final = 0.1
 """That of a cgroup's CPU limit."""
 _PATIENCE: Final = 120.0
 _CATCH_UP_SECONDS: Final = 3.0
+_MOST_GROWTH_MB: Final = 200
+"""Of each node: 64 MB of recent records, the requests of 120 connections, and the process of the forecasts."""
 _GROUPS: Final = {"classic": {"session.timeout.ms": "10000"}, "consumer": {"group.protocol": "consumer"}}
 
 Offsets = tuple[float, list[int]]
@@ -185,7 +187,7 @@ class OverloadTrial:
             size / 1e6 for size in (self._memory[0], max(self._memory[:half]), max(self._memory[half:]))
         )
         memory = f"memory: {start:.0f} MB before, at most {early:.0f} in the first half and {late:.0f} in the second"
-        yield late <= 1.25 * early, memory
+        yield max(early, late) - start <= _MOST_GROWTH_MB * len(self._http_ports), memory
         if self._alert is None:
             yield False, "no alert about the overload"
         else:
