@@ -372,7 +372,7 @@ def _append_some(partition: Partition, held: memoryview, position: int, *, fills
     Raises as `append_fetched`."""
     if fills_gaps:
         fill_gap(partition, read_header(held, position).base_offset)
-    end, begin, leader_epoch = partition.log.log_end_offset, position, partition.replica.leader_epoch
+    end, begin, leader_epoch = partition.log.log_end_offset, position, partition.leader_epoch
     found: list[tuple[int, BatchHeader]] = []
     due = end
     while position < len(held) and len(found) < _AT_ONCE:
