@@ -24,7 +24,7 @@ METADATA_FILE: Final = "partition.metadata"
 DELETED: Final = "-delete"
 STRAY: Final = "-stray"
 _LONGEST_PREFIX: Final = 200
-"""Part of its name that a renamed directory keeps. File systems allow 255 bytes, and a topic may have 249."""
+"""Part of the topic's name that a renamed directory keeps. File systems allow 255 bytes, and a topic may have 249."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,11 +73,13 @@ def claim(files: FileSystem, path: str, topic_id: UUID) -> None:
 def set_aside(files: FileSystem, path: str, topic_id: UUID, ending: str) -> str:
     """Renames a directory durably to a unique name, and returns that name.
 
-    A replica may come and go again before its former directory is deleted.
+    A replica may come and go again before its former directory is deleted. The name keeps the partition's number,
+    because other threads rename the topic's other partitions meanwhile.
     """
     parent, own_name = posixpath.split(path)
-    name = posixpath.join(parent, f"{own_name[:_LONGEST_PREFIX]}.{text_of(topic_id)}")
-    names = itertools.chain([name + ending], (f"{name}.{number}{ending}" for number in itertools.count(1)))
+    topic, dash, number = own_name.rpartition("-")
+    name = posixpath.join(parent, f"{topic[:_LONGEST_PREFIX]}{dash}{number}.{text_of(topic_id)}")
+    names = itertools.chain([name + ending], (f"{name}.{count}{ending}" for count in itertools.count(1)))
     aside = next(candidate for candidate in names if not files.exists(candidate))
     files.rename(path, aside)
     files.sync_dir(posixpath.dirname(path))

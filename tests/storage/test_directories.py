@@ -7,7 +7,8 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.storage.directories import claim, read_metadata
+from sprawl.storage.directories import claim, read_metadata, set_aside
+from sprawl.storage.kept_logs import KEPT
 from tools.simulated_runtime import Simulation
 
 PATH = "/data/topic-0"
@@ -56,3 +57,15 @@ def test_directory_of_deleted_topic_with_same_name_is_moved_away() -> None:
         claim(files, PATH, OTHER)
         assert read_metadata(files, PATH) == OTHER
         assert len(files.list("/data")) == 2
+
+
+def test_partitions_of_a_topic_with_the_longest_name_never_want_the_same_new_name():
+    """Threads rename them at the same time, so neither sees the other's new name."""
+    names = set()
+    for partition in (0, 99_999):
+        with Simulation(1) as world:
+            files = world.node("a").runtime.files
+            files.make_dirs(path := f"/data/{'x' * 249}-{partition}")
+            names.add(set_aside(files, path, TOPIC, KEPT).removeprefix("/data/"))
+    assert len(names) == 2
+    assert max(map(len, names)) <= 250
