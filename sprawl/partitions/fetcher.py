@@ -327,7 +327,7 @@ def _diverges(data: PartitionData) -> bool:
 
 
 def _has_records(log_: Log, leader_start: int) -> bool:
-    return log_.log_start_offset < log_.log_end_offset > leader_start
+    return max(log_.log_start_offset, leader_start) < log_.log_end_offset
 
 
 async def begin_with_batch(partition: Partition, records: Buffer, leader_start: int = -1) -> None:
