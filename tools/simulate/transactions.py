@@ -85,6 +85,8 @@ class TransactionWriter:
         self._keyed = keyed
         self._sequences: dict[int, int] = {}
         self._added: set[int] = set()
+        self._acknowledged: dict[int, ProduceRequest] = {}
+        """The latest request for each partition."""
         self.producer_id = self.epoch = -1
 
     async def start(self) -> None:
@@ -107,12 +109,21 @@ class TransactionWriter:
                 code = ErrorCode(result.error_code)
                 if code in (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER):
                     self._sequences[partition] = first + len(values)
+                    self._acknowledged[partition] = request
                     return int(result.base_offset)
                 if not code.retriable:
                     raise TransactionError(code)
             except (ClientError, OSError, TimeoutError, KeyError):
                 pass
             await asyncio.sleep(PAUSE)
+
+    async def repeat(self, partition: int) -> None:
+        """Lets a copy of the partition's latest batch arrive late, as one may by a former connection."""
+        request = self._acknowledged.get(partition)
+        if request is not None and partition in self._sequences:
+            with suppress(ClientError, OSError, TimeoutError, KeyError):
+                async with asyncio.timeout(_ANSWER_SECONDS):
+                    await self._produce(await self._leader_of(partition), request)
 
     async def write_in_vain(self, partition: int, value: bytes, seconds: float) -> None:
         """Sends a batch and forgets it after `seconds`, as clients do at their time limit. It may arrive later.

@@ -150,6 +150,7 @@ class Transfers:
         number = self._history.begin(_PARTITIONS)
         rng = self._runtime.rng
         first, second = rng.sample(_PARTITIONS, 2)
+        await producer.repeat(first)
         for _ in range(_BATCHES_IN_A_ROW):
             await producer.write(first, b"%d" % number)
         await producer.write_in_vain(second, b"%d" % number, rng.expovariate(1 / rng.choice(_IN_VAIN_SECONDS)))
