@@ -237,8 +237,8 @@ MUTANTS: Final = (
     Mutant(
         "records-expire-by-a-wrong-clock",
         "sprawl.runtime.clock:Clock.expiry_ms",
-        "return 0 if self._doubts(wall_ms) else wall_ms",
-        "return wall_ms",
+        "return 0 if self.in_doubt else self.wall_ms()",
+        "return self.wall_ms()",
         kinds=(FaultKind.CLOCK,),
     ),
     # -- producers
