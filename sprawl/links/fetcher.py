@@ -64,9 +64,9 @@ _BACKOFF: Final = 0.5
 _MAX_BYTES: Final = 16 * 1024 * 1024
 _PARTITION_MAX_BYTES: Final = 1024 * 1024
 _TURN_BYTES: Final = 64 * 1024
-"""Records after which other tasks get a turn. In the smallest batches, they take about 5 ms."""
+"""Bytes of records after which other tasks get a turn. In the smallest batches, they take about 5 ms."""
 _PARTITION_BYTES: Final = 512
-"""Records that take as long as a partition without any."""
+"""Bytes that each partition counts beside its records, because an empty answer takes time, too."""
 
 
 @dataclass(frozen=True, slots=True)

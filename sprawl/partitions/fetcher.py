@@ -44,7 +44,7 @@ _LONGEST_GAP: Final = 2**31 - 1
 _AT_ONCE: Final = 500
 """Batches that are appended in one turn of the event loop: about 3 ms, however small they are."""
 _FEW_BATCHES: Final = _AT_ONCE * HEADER_SIZE
-"""Bytes in which there cannot be more."""
+"""Bytes of records that cannot hold more than `_AT_ONCE` batches."""
 _METADATA_DIFFERS: Final = frozenset(
     {
         ErrorCode.UNKNOWN_TOPIC_ID,

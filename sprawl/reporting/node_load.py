@@ -97,7 +97,7 @@ class SmallBatches:
 
     costliest: ClientLoad
     clients: int
-    """Number of those that cost about as much, with the costliest one."""
+    """Number of producers with small batches that cost at least `_ALIKE_PART` of the costliest one."""
 
     @classmethod
     def among(cls, producers: Sequence[ProducerCounts], seconds: float, cores: float | None) -> SmallBatches | None:

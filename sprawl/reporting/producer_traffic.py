@@ -55,7 +55,7 @@ class ProducerTraffic:
     def __init__(self) -> None:
         self._counts: dict[tuple[str, Hashable] | None, ProducerCounts] = {}
         self.batches = 0
-        """Of all clients, since the start."""
+        """Batches that all producers have sent since the node started."""
 
     def produced(self, client: ProducingClient, batches: int, records: int, size: int) -> None:
         """Counts one Produce request with `size` bytes of batches."""

@@ -82,10 +82,10 @@ async def test_very_many_batches_are_appended_in_turns(tmp_path: Path, monkeypat
         assert await offsets(found.log) == list(range(1_200))
 
 
-def single_records(*base_offsets, epoch=3):
+def single_records(*base_offsets):
     batches = [build_batch([Record(0, 1_000, None, b"x")]) for _ in base_offsets]
     for batch, offset in zip(batches, base_offsets, strict=True):
-        stamp(batch, 0, offset, epoch)
+        stamp(batch, 0, offset, 3)
     return b"".join(batches)
 
 
@@ -104,7 +104,7 @@ async def test_small_answers_of_many_partitions_share_turns(tmp_path):
         async with following(followers[0], sender, others=followers[1:]), asyncio.timeout(30):
             while max(appended) < 2_000:
                 await asyncio.sleep(0)
-                appended.add(sum(each.log.log_end_offset - 1 for each in followers))
+                appended.add(sum(follower.log.log_end_offset - 1 for follower in followers))
         assert appended == {0, 500, 1_000, 1_500, 2_000}
 
 
@@ -279,8 +279,8 @@ async def following(
     clock = RealRuntime().clock
     throttle = throttle or ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)
     fetcher = ReplicaFetcher(1, 2, leader, clock, lambda: 7, throttle, FetchPace())  # type: ignore[arg-type]
-    for each in (found, *others):
-        fetcher.add(each)
+    for follower in (found, *others):
+        fetcher.add(follower)
     running = asyncio.create_task(fetcher.run())
     yield leader
     running.cancel()

@@ -43,7 +43,7 @@ _THROTTLE_PERIOD: Final = 0.1
 _PATIENCE: Final = 120.0
 _CATCH_UP_SECONDS: Final = 3.0
 _MOST_GROWTH_MB: Final = 200
-"""Of each node: 64 MB of recent records, the requests of 120 connections, and the process of the forecasts."""
+"""Memory that each node may gain: 64 MB of recent records, the requests of 120 connections, and the forecaster."""
 _GROUPS: Final = {"classic": {"session.timeout.ms": "10000"}, "consumer": {"group.protocol": "consumer"}}
 
 Offsets = tuple[float, list[int]]
