@@ -17,9 +17,11 @@ from sprawl.config.text_files import decode_text
 from sprawl.links.login import EXTENSION
 from sprawl.links.settings import LINK_DEFINITIONS, in_usual_case
 from sprawl.security.key_stores import KeyStoreError, pem_of, read_key_store, read_trust_store
-from sprawl.wire.sasl import AWS_MSK_IAM, jaas_options
+from sprawl.wire.sasl import AWS_MSK_IAM, OAUTHBEARER, jaas_options
 
 _JAAS: Final = "sasl.jaas.config"
+_HANDLERS: Final = ("sasl.login.callback.handler.class", "sasl.client.callback.handler.class")
+_AMAZON_HANDLER: Final = ".IAMOAuthBearerLoginCallbackHandler"
 _JAVA_FORMATS: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
 """The first bytes of JKS and JCEKS."""
 _STRIMZI_OPTIONS: Final = {
@@ -51,7 +53,9 @@ def _login(client: Mapping[str, str]) -> dict[str, str]:
     jaas = client.get(_JAAS, "")
     options = jaas_options(client)
     settings = {name: options[option] for option, name in _STRIMZI_OPTIONS.items() if option in options}
-    if "IAMOAuthBearerLoginModule" in jaas:
+    if client.get("sasl.mechanism", "").upper() == OAUTHBEARER and any(
+        client.get(handler, "").endswith(_AMAZON_HANDLER) for handler in _HANDLERS
+    ):
         settings["sasl.mechanism"] = AWS_MSK_IAM  # Amazon's brokers take both mechanisms on one port
     added: dict[str, str] = {}
     if not jaas and "sasl.username" in client and "sasl.password" in client:

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from sprawl.config.named_files import read_file
 from sprawl.links.client_file import link_settings_of
-from sprawl.links.login import TokenGrant, login_in
+from sprawl.links.login import AwsIdentity, TokenGrant, login_in
 from sprawl.links.settings import LinkSettings
 from tests.security.test_key_stores import CA, MINE
 
@@ -56,6 +56,16 @@ def test_a_login_by_token_keeps_its_extensions(login: str) -> None:
     settings = taken(f"security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\n{login}")
     extensions = {"logicalCluster": "lkc-1", "identityPoolId": "pool-1"}
     assert login_in(settings.for_client()) == TokenGrant("https://127.0.0.1/token", "a", "b", "", extensions)
+
+
+@pytest.mark.parametrize("handler", ["sasl.login.callback.handler.class", "sasl.client.callback.handler.class"])
+def test_amazons_file_for_oauthbearer_logs_in_by_iam(handler: str) -> None:
+    settings = taken(
+        "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\n"
+        'sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required awsRegion="x";\n'
+        f"{handler}=software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler"
+    )
+    assert login_in(settings.for_client()) == AwsIdentity({"awsRegion": "x"})
 
 
 def test_authorities_may_be_in_a_folder(tmp_path: Path) -> None:
