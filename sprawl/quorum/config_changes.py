@@ -34,7 +34,7 @@ from sprawl.quorum.image import CLUSTER_WIDE, INTERNAL_TOPICS, ConfigKind, Metad
 from sprawl.quorum.mirrors import check_mirror_settings, kept_settings
 from sprawl.quorum.records import ConfigRecord, MetadataRecord
 from sprawl.quorum.settings import obeys
-from sprawl.quorum.topic_policy import check_protection, check_validation
+from sprawl.quorum.topic_policy import check_protection, check_validation, without_repeated_defaults
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _DEFINITIONS: Final[Mapping[ConfigKind, Mapping[str, Definition]]] = {
@@ -160,13 +160,15 @@ def _records(
     image: MetadataImage, static: BrokerConfig, target: ConfigTarget, wanted: Mapping[str, str]
 ) -> list[MetadataRecord]:
     wanted = {name: value.strip() for name, value in wanted.items()}
+    present = image.config(target.kind, target.name)
+    if target.kind is ConfigKind.TOPIC:
+        wanted = without_repeated_defaults(static, present, wanted)
     if target.kind is ConfigKind.CLIENT_METRICS:
         for key, value in wanted.items():
             check_client_metrics_config(key, value)
     else:
         checks = {ConfigKind.TOPIC: _check_topic, ConfigKind.BROKER: _check_broker, ConfigKind.GROUP: _check_group}
         checks[target.kind](image, static, target.name, wanted)
-    present = image.config(target.kind, target.name)
     changed = {name: value for name, value in wanted.items() if present.get(name) != value}
     for name, value in changed.items():
         if len(value.encode()) > _BYTES_MOST:

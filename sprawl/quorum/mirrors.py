@@ -22,6 +22,8 @@ STALE: Final = "sprawl.link.stale"
 BEGUN: Final = "sprawl.link.begun"
 LINKS_OWN: Final = frozenset({LINK, STOPPED, PROMOTED, EPOCHS, STALE, BEGUN})
 """Settings that only links change."""
+HISTORY: Final = frozenset({PROMOTED, EPOCHS, BEGUN})
+"""Settings of links that a topic keeps after its promotion."""
 FOLLOWED: Final = frozenset(
     {
         "cleanup.policy",

@@ -35,10 +35,10 @@ from sprawl.quorum.image import (
     PartitionImage,
     TopicImage,
 )
-from sprawl.quorum.mirrors import check_mirror_settings
+from sprawl.quorum.mirrors import HISTORY, check_mirror_settings
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord
 from sprawl.quorum.snapshots import partition_record
-from sprawl.quorum.topic_policy import check_protection, check_unprotected, check_validation
+from sprawl.quorum.topic_policy import check_protection, check_unprotected, check_validation, without_repeated_defaults
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _DISKLESS: Final = "diskless.enable"
@@ -172,7 +172,9 @@ def _checked_configs(ground: Ground, request: WantedTopic) -> dict[str, str]:
     missing = sorted(name for name, value in request.configs.items() if value is None)
     if missing:
         raise ApiError(ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {', '.join(missing)}.")
-    configs = {name: value for name, value in request.configs.items() if value is not None}
+    # The settings may be a copy of those of a promoted topic. Its history does not concern the new topic.
+    configs = {name: value for name, value in request.configs.items() if value is not None and name not in HISTORY}
+    configs = without_repeated_defaults(ground.broker, {}, configs)
     check_mirror_settings(request.name, {}, configs)
     configs = new_delay_topic(ground.image, request.name, configs)
     internal = request.name in INTERNAL_TOPICS

@@ -6,15 +6,39 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from sprawl.config.broker import BrokerConfig
+from sprawl.config.definitions import InvalidValueError
+from sprawl.config.delays import DELIVER_AFTER, DELIVER_TO
+from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.config.validation import SWITCHES
 from sprawl.quorum.features import VALIDATION, without_undelete
 from sprawl.quorum.image import INTERNAL_TOPICS, BrokerImage, ConfigKind, MetadataImage
+from sprawl.quorum.mirrors import FOLLOWED, LINK, LINKS_OWN
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, PartitionRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 PROTECTION: Final = "sprawl.delete.protection"
 _OWN_TOPICS: Final = INTERNAL_TOPICS | {"_schemas"}
 """Nodes create these topics and write to them, also while a cluster has only one node."""
+
+
+def without_repeated_defaults(
+    broker: BrokerConfig, present: Mapping[str, str], wanted: Mapping[str, str]
+) -> dict[str, str]:
+    """Returns `wanted` without the defaults of settings that clients may not add to this topic.
+
+    Tools describe a topic and send all its values back, to change one value or to create the topic again."""
+    guarded = {*LINKS_OWN, DELIVER_TO, DELIVER_AFTER, *(FOLLOWED if LINK in present else ())} - present.keys()
+    if guarded.isdisjoint(wanted):
+        return dict(wanted)
+    defaults = TopicConfig.accepted({}, broker)
+    return {name: text for name, text in wanted.items() if not (name in guarded and _is_default(defaults, name, text))}
+
+
+def _is_default(defaults: TopicConfig, name: str, text: str) -> bool:
+    try:
+        return bool(TOPIC_DEFINITIONS[name].parse(text) == defaults.value_of(name))
+    except InvalidValueError:
+        return False
 
 
 def check_new_topic(broker: BrokerConfig, name: str, records: Sequence[MetadataRecord]) -> None:
