@@ -79,8 +79,8 @@ class AnyNodeFetch:
             enough = size >= request.min_bytes or any(_has_more(wanted, found[wanted.key]) for wanted in all_wanted)
             left = deadline - clock.monotonic()
             if settled or enough or left <= 0 or not all_wanted:
-                _keep_limit(request.max_bytes, (found[wanted.key] for wanted in all_wanted))
                 answers = [(wanted, found[wanted.key]) for wanted in all_wanted]
+                _keep_limits(request.max_bytes, answers)
                 response = response_of(session, answers, is_full=request.session_epoch <= INITIAL_EPOCH)
                 session.end_request()
                 return response
@@ -187,14 +187,14 @@ class AnyNodeFetch:
                     found[place] = data
 
 
-def _keep_limit(max_bytes: int, answers: Iterable[PartitionData]) -> None:
-    """Removes the records beyond `max_bytes`, because each leader keeps the limit for itself alone.
+def _keep_limits(max_bytes: int, answers: Iterable[tuple[Wanted, PartitionData]]) -> None:
+    """Removes the records beyond the request's limits, because each leader keeps them for itself alone.
 
-    The client asks for them again. Like a leader, always leaves the records of one partition."""
+    The client asks for these records again. Only the first batch of the whole response may be larger (KIP-74)."""
     size = 0
-    for data in answers:
+    for wanted, data in answers:
         more = len(data.records or b"")
-        if size and size + more > max_bytes:
+        if size and (size + more > max_bytes or more > wanted.max_bytes):
             data.records = b""
         else:
             size += more

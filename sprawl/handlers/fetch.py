@@ -478,7 +478,7 @@ class FetchHandlers(ApiHandlers):
         if records.next_offset == until:
             return None
         minimum_one = fetch.found_bytes == 0
-        room = min(room, wanted.max_bytes - records.size)
+        limit = room = min(room, wanted.max_bytes - records.size)
         committed = fetch.is_read_committed
         scarce = False
         if replica is None:
@@ -497,7 +497,7 @@ class FetchHandlers(ApiHandlers):
             fetch.gives_way_from = fetch.found_bytes + PASS_BYTES
             return partial(self._read_slowly, fetch, wanted, partition, until, room, gives_way=True)
         if scarce:  # small batches are always sent
-            read = partition.read_now(records.next_offset, _MUCH, until, False, committed)
+            read = partition.read_now(records.next_offset, min(limit, _MUCH), until, False, committed)
         else:
             read = partition.read_now(records.next_offset, room, until, minimum_one, committed)
         if read is None or (scarce and not read.size and read.next_offset == records.next_offset):
@@ -523,7 +523,7 @@ class FetchHandlers(ApiHandlers):
             return None
         if not short and (room < _MUCH or connection.certificate_hash):
             return None  # to encrypt records from memory takes less time
-        part = partition.part_now(offset, room, until, committed, verify=short and minimum_one)
+        part = partition.part_now(offset, room, until, minimum_one, committed, verify=short and minimum_one)
         return None if isinstance(part, LogPart) and not connection.takes_files() else part
 
     async def _read_slowly(

@@ -254,7 +254,8 @@ class ShareFetchHandlers(ApiHandlers):
 
         Removes partitions whose share coordinator is away: the next fetch tries to load them again.
         """
-        max_records, max_bytes = request.max_records, min(request.max_bytes, self._max_response_bytes)
+        max_records = request.max_records
+        limit = max_bytes = min(request.max_bytes, self._max_response_bytes)
         settings = self._shares.settings(member.group_id)
         for partition, share in tuple(shares.items()):
             if share.is_loading:
@@ -262,8 +263,9 @@ class ShareFetchHandlers(ApiHandlers):
             room = min(max_bytes, max(self._memory.room, 1))
             if max_records <= 0 or max_bytes <= 0:
                 return
+            exact = request.share_acquire_mode == EXACT
             limits = DeliveryLimits(
-                max_records, room, max(request.batch_size, 1), exact=request.share_acquire_mode == EXACT
+                max_records, room, max(request.batch_size, 1), exact, minimum_one=max_bytes == limit
             )
             try:
                 await share.loaded()

@@ -287,11 +287,12 @@ class Partition:
         return self.log.tail.newest(offset, until) if offset >= self.log.log_start_offset else None
 
     def part_now(
-        self, offset: int, max_bytes: int, until: int, with_aborted: bool = False, verify: bool = False
+        self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool, verify: bool
     ) -> LogPart | LogRead | None:
         """Returns what `UnifiedLog.part_now` does, while the partition is kept here."""
         self.replica.refuse_if_closed()
-        return self.whole_log.part_now(offset, max_bytes, until, self._clock.wall_ms(), with_aborted, verify)
+        now_ms = self._clock.wall_ms()
+        return self.whole_log.part_now(offset, max_bytes, until, now_ms, minimum_one, with_aborted, verify)
 
     async def read(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False

@@ -52,12 +52,12 @@ class UnifiedLog:
         return None if behind_gap else read
 
     def part_now(
-        self, offset: int, max_bytes: int, until: int, now_ms: int, with_aborted: bool = False, verify: bool = False
+        self, offset: int, max_bytes: int, until: int, now_ms: int, minimum_one: bool, with_aborted: bool, verify: bool
     ) -> LogPart | LogRead | None:
         """Returns records as `LogReader.part_now` does; None if `read_now` must read them."""
         if self._cold_at(offset) is not None:
             return None
-        found = self._reader.part_now(offset, max_bytes, until, now_ms, verify=verify)
+        found = self._reader.part_now(offset, max_bytes, until, now_ms, minimum_one=minimum_one, verify=verify)
         if with_aborted and found is not None:
             self._add_aborted(found, offset)
         return found

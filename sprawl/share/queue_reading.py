@@ -170,6 +170,8 @@ class QueueReader:
         most_reads = _MOST_READS
         while records is not None and (offsets := records.next_records(limits.max_records)):
             delivered, reads = await self._gather(records, offsets, limits.max_bytes, most_reads)
+            if delivered.size > limits.max_bytes and not limits.minimum_one:
+                break
             offsets = offsets[: delivered.records]
             if offsets and share.records is records and (not reads or records.next_records(len(offsets)) == offsets):
                 if not share.partition.replica.may_share_records():
@@ -206,8 +208,11 @@ class QueueReader:
                 for offset in lost:
                     records.lose_until(offset, batch.first_from(offset))
                 break
-            delivered.buffers.append(batch.with_only(wanted))
-            delivered.size += len(delivered.buffers[-1])
+            buffer = batch.with_only(wanted)
+            if delivered.size and delivered.size + len(buffer) > max_bytes:
+                break
+            delivered.buffers.append(buffer)
+            delivered.size += len(buffer)
             delivered.records += len(wanted)
         return delivered, reads
 

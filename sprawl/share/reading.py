@@ -27,6 +27,8 @@ class DeliveryLimits:
     batch_size: int
     exact: bool
     """Never more than `max_records` (KIP-1206)."""
+    minimum_one: bool
+    """The first batch may exceed `max_bytes`, because it is the first of the response (KIP-74)."""
 
 
 @dataclass(slots=True)
@@ -76,7 +78,7 @@ async def deliver(
             await reader_may()
             read = await partition.read(offset, room, until, not found.size, read_committed)
             await share.loaded()  # the leadership may have changed meanwhile
-        if not partition.replica.may_share_records():
+        if not partition.replica.may_share_records() or (read.size > limits.max_bytes and not limits.minimum_one):
             break
         batches = [(buffer, *each) for buffer in read.buffers for each in headers(buffer)]
         acquired = share.acquire(

@@ -97,12 +97,12 @@ class LogReader:
             raise self._unreadable(error) from None
 
     def part_now(
-        self, offset: int, max_bytes: int, until: int, now_ms: int, *, verify: bool = False
+        self, offset: int, max_bytes: int, until: int, now_ms: int, *, minimum_one: bool, verify: bool = False
     ) -> LogPart | LogRead | None:
         """Returns whole batches as a part of a file, if they were written lately; None if `read_now` must read them.
 
         Between two places where parts begin, it returns the batches up to the next one. With `verify`, it reads and
-        verifies all other batches, too, and returns at least one, whatever its size. Raises as `read_now`.
+        verifies all other batches, too. Keeps the limits of `read_now`, and raises as it does.
         """
         self._check_offset(offset)
         if self._log.damaged is not None:
@@ -110,20 +110,20 @@ class LogReader:
         try:
             part = self._files.part_now(offset, max_bytes, until, now_ms)
             if part is None and verify:
-                part = self._verified_part_now(offset, max_bytes, until)
+                part = self._verified_part_now(offset, max_bytes, until, minimum_one)
         except ValueError as error:
             raise self._unreadable(error) from None
         if part is not None or verify:
             return part
         place = self._files.recent.next_after(offset)
-        return None if place is None or place >= until else self.read_now(offset, max_bytes, place)
+        return None if place is None or place >= until else self.read_now(offset, max_bytes, place, minimum_one)
 
-    def _verified_part_now(self, offset: int, max_bytes: int, until: int) -> LogPart | None:
+    def _verified_part_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogPart | None:
         log = self._log
         if offset >= log.written_offset:
             return None
         try:
-            found = self._files.read_now(offset, max_bytes, min(until, log.written_offset), minimum_one=True)
+            found = self._files.read_now(offset, max_bytes, min(until, log.written_offset), minimum_one)
         except DamagedError as error:
             raise log.note_damage(error) from None
         except OSError as error:

@@ -84,6 +84,10 @@ async def test_the_answers_of_all_leaders_together_keep_the_limit_of_the_request
         )
         sizes.append([bool(data.records) for data in answer.responses[0].partitions])
     assert sizes == [[True, False], [True, True]]
+    small = [FetchPartition(partition=index, partition_max_bytes=1) for index in (1, 2)]
+    request = FetchRequest(min_bytes=1, max_bytes=1 << 20, topics=[FetchTopic(topic="orders", partitions=small)])
+    answer = await fetch.handle(context, request)
+    assert [bool(data.records) for data in answer.responses[0].partitions] == [True, False]
 
 
 class NoLeaders(Leaders):

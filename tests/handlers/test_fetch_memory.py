@@ -43,6 +43,26 @@ async def test_while_memory_is_short_large_batches_are_sent_from_their_file(in_m
         assert [header.base_offset for _, header in headers(records.read())] == [0]
 
 
+@pytest.mark.parametrize("takes_files", [None, False, True])
+@pytest.mark.parametrize("state", ["in memory", "in files", "memory is short"])
+async def test_only_the_first_batch_of_a_response_exceeds_its_limits(takes_files, state: str, tmp_path: Path) -> None:
+    async with partition(tmp_path / "a") as first, partition(tmp_path / "b") as second:
+        for led in (first, second):
+            for _ in range(8):
+                await write(led, LARGE)
+            if state != "in memory":
+                led.log.tail.clear()
+        batch = first.log.size_bytes // 8
+        memory = AnswerMemory(100 * LARGE)
+        if state == "memory is short":
+            memory.take(80 * LARGE)
+        consumer = Consumer(first, second, memory=memory, max_bytes=1 << 30)
+        consumer.takes_files = takes_files
+        assert await consumer.fetch(min_bytes=1, max_bytes=batch + 100_000, of_each=1 << 30) == [batch, 0]
+        assert await consumer.fetch(min_bytes=1, max_bytes=1 << 30, of_each=100_000) == [batch, 0]
+        assert await consumer.fetch(min_bytes=1, max_bytes=1 << 30, of_each=batch) == [batch, batch]
+
+
 async def test_without_files_a_large_batch_waits_for_memory_and_a_small_one_does_not(tmp_path: Path) -> None:
     async with partition(tmp_path / "a") as large, partition(tmp_path / "b") as small:
         await write(large, LARGE)

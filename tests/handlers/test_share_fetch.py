@@ -39,7 +39,7 @@ from sprawl_protocol.messages.share_groups import (
     ShareFetchRequestFetchPartition,
     ShareFetchRequestFetchTopic,
 )
-from sprawl_protocol.records import headers
+from sprawl_protocol.records import Record, build_batch, headers, read_header
 from tests.groups.fakes import FakeClock, on_virtual_time
 from tests.partitions.test_partition import partition, send, woken
 from tests.partitions.test_transactions import begin, end
@@ -395,6 +395,17 @@ async def test_new_offsets_of_an_empty_group_apply_to_its_next_member(tmp_path: 
         assert await member.acknowledge(epoch=CLOSING) is ErrorCode.NONE
         await node.states.client.initialize("g", 2, {(TOPIC, 0): 0})
         assert await Member(node, "m2", 2).fetch() == [(0, 1, 1)]
+
+
+@pytest.mark.parametrize("order", ["off", "strict"])
+async def test_only_the_first_batch_exceeds_the_limit_of_bytes(tmp_path: Path, order: str) -> None:
+    async with shared(tmp_path, **{"share.key.order.mode": order}) as node:
+        for key in b"abc":
+            view = memoryview(build_batch([Record(0, 1_000, bytes([key]), bytes(1000))]))
+            await node.led.append(view, read_header(view), all_replicas=True).commit.wait()
+        member = Member(node)
+        assert await member.fetch(max_bytes=1500) == [(0, 0, 1)]
+        assert await member.fetch(max_bytes=1) == [(1, 1, 1)]
 
 
 async def test_only_batches_with_acquired_records_are_sent(tmp_path: Path) -> None:

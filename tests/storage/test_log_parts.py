@@ -26,7 +26,7 @@ def append(log: Log, batches: int) -> None:
 
 
 def read(log: Log, offset: int, until: int = END) -> bytes | None:
-    found = log.reader.part_now(offset, 1 << 20, until, log.segments.active.modified_ms)
+    found = log.reader.part_now(offset, 1 << 20, until, log.segments.active.modified_ms, minimum_one=True)
     if found is None:
         return None
     return b"".join(each.read() for each in found.buffers) if isinstance(found, LogPart) else b"".join(found.buffers)
