@@ -37,7 +37,7 @@ from sprawl_protocol.batches import (
     stamp_max_timestamp,
 )
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, TooLargeError, compress
-from sprawl_protocol.contents import LEAST_RECORD, Contents, read_contents
+from sprawl_protocol.contents import LEAST_RECORD, Contents, read_contents, read_varint
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, Buffer
 from sprawl_protocol.records import content_of
@@ -64,6 +64,10 @@ _CODECS: Final[Mapping[str, Codec | None]] = {
 """Codecs by `compression.type`. None keeps the producer's choice."""
 
 _NO_LIMIT: Final = INT64_MAX
+_ANY_RECORD: Final = 2_147_483_639
+"""The default of `max.decompressed.message.bytes`, which limits nothing."""
+_SIZE_BYTES: Final = 5
+"""Most bytes of the size in front of a record."""
 _UNASKED: Final = 4 * 1024 * 1024
 """Decompressed size up to which a batch is compared with its header although no setting needs that."""
 _MOST_TOLD: Final = 10_000
@@ -192,6 +196,7 @@ def must_look_inside(header: BatchHeader, rules: TopicRules, now_ms: int) -> boo
     return (
         rules.compacts
         or changes_codec(header, rules)
+        or (header.codec_number != Codec.NONE and rules.max_decompressed_message_bytes < _ANY_RECORD)
         or (
             not rules.log_append_time
             and (
@@ -202,11 +207,6 @@ def must_look_inside(header: BatchHeader, rules: TopicRules, now_ms: int) -> boo
     )
 
 
-def limit_of(rules: TopicRules) -> int:
-    """Returns the largest decompressed size of a batch."""
-    return min(MAX_DECOMPRESSED, rules.max_decompressed_message_bytes)
-
-
 def check_records(
     buf: memoryview, header: BatchHeader, rules: TopicRules, now_ms: int, content: memoryview | None = None
 ) -> tuple[memoryview, BatchHeader]:
@@ -215,23 +215,46 @@ def check_records(
     `content`: its records, if they are decompressed already. Raises `ApiError`.
     """
     must = True
+    most_of_all_records = header.record_count * (_SIZE_BYTES + rules.max_decompressed_message_bytes)
     try:
         if content is None:
             must = must_look_inside(header, rules, now_ms)
-            content = content_of(buf, 0, header, limit_of(rules) if must else min(_UNASKED, limit_of(rules)))
+            content = content_of(buf, 0, header, min(MAX_DECOMPRESSED, most_of_all_records) if must else _UNASKED)
         found = read_contents(content, header.record_count)
     except TooLargeError as error:
         if not must:
             return buf, header
+        if most_of_all_records <= MAX_DECOMPRESSED:
+            raise _too_large_record("a record", rules) from None
         raise ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{error}: send smaller batches") from None
     except ProtocolError as error:
         raise ApiError(ErrorCode.INVALID_RECORD, f"the batch's content is not valid: {error}") from None
+    if header.codec_number and len(content) > rules.max_decompressed_message_bytes:
+        _check_record_sizes(content, header.record_count, rules)
     newest = _check_contents(found, header, rules, now_ms)
     if rules.compression_type != "producer" and changes_codec(header, rules):
         return _with_codec(_CODECS[rules.compression_type] or Codec.NONE, content, header, rules, newest)
     if newest != header.max_timestamp:
         stamp_max_timestamp(buf, 0, header, newest)
     return buf, header
+
+
+def _check_record_sizes(content: memoryview, count: int, rules: TopicRules) -> None:
+    """Limits each record of a compressed batch, as Kafka does. `content` is well-formed. Raises `ApiError`."""
+    at = 0
+    for index in range(count):
+        size, at = read_varint(content, at)
+        if size > rules.max_decompressed_message_bytes:
+            raise _too_large_record(f"record {index}", rules)
+        at += size
+
+
+def _too_large_record(record: str, rules: TopicRules) -> ApiError:
+    return ApiError(
+        ErrorCode.INVALID_RECORD,
+        f"{record} of the batch is larger than max.decompressed.message.bytes={rules.max_decompressed_message_bytes} "
+        "when it is decompressed: send smaller records, or raise the setting",
+    )
 
 
 def _check_contents(found: Contents, header: BatchHeader, rules: TopicRules, now_ms: int) -> int:

@@ -141,7 +141,7 @@ class TopicConfig(_Derives):
     max_decompressed_message_bytes: int = setting(
         INT,
         2_147_483_639,
-        "Largest decompressed size of a batch that the broker must decompress; at most 128 MiB.",
+        "Largest record in a compressed batch from a producer, after decompression.",
         at_least(1),
     )
     max_message_bytes: int = setting(

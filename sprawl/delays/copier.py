@@ -29,7 +29,7 @@ from sprawl.runtime.turns import TURN
 from sprawl.storage.reading import LogRead
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.produced import RecordsRefused, limit_of
+from sprawl_protocol.produced import RecordsRefused
 
 log: Final = logging.getLogger(__name__)
 
@@ -370,7 +370,7 @@ async def _piece(partition: Partition, first: int, until: int) -> tuple[int, Log
 
 def _most_bytes(*topics: TopicConfig) -> int:
     """Returns a size of batches that all these topics take."""
-    return min(_BATCH_BYTES, *(min(topic.max_batch_bytes, limit_of(topic)) // 2 for topic in topics))
+    return min(_BATCH_BYTES, *(topic.max_batch_bytes // 2 for topic in topics))
 
 
 def _longest_lateness_ms(target: TopicConfig) -> int:

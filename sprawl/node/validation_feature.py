@@ -20,7 +20,7 @@ from sprawl.security.access import Operation, Requester, check_access, topic
 from sprawl.validation.produced_batch import ProducedBatch
 from sprawl.validation.refusals import SchemaRefusals
 from sprawl.wire.dispatch import RequestContext
-from sprawl_protocol.produced import limit_of
+from sprawl_protocol.compression import MAX_DECOMPRESSED
 from sprawl_protocol.records import BatchHeader
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ class ValidationFeature(NodeFeature):
         rules = self._rules(partition.topic, config)
         if not rules:
             return None
-        batch = ProducedBatch(partition.topic, data, header, limit_of(config), rules)
+        batch = ProducedBatch(partition.topic, data, header, MAX_DECOMPRESSED, rules)
         if self._validator is not None and self._validator.passes_at_once(batch):
             return None
         return partial(self._check, batch, client)

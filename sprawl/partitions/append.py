@@ -24,7 +24,6 @@ from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.produced import (
     changes_codec,
     check_records,
-    limit_of,
     must_look_inside,
     read_produced,
 )
@@ -132,7 +131,7 @@ def _check_delayed(
     stored, stored_header = _check_records(batch, header, partition, now_ms, checks, content)
     if content is None:
         try:
-            content = content_of(batch, 0, header, limit_of(config))
+            content = content_of(batch, 0, header)
         except ProtocolError as problem:  # all that `check_records` lets through
             raise ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{problem}: send smaller batches") from None
     check_delays(content, header, config.sprawl_deliver_after_ms)
@@ -150,7 +149,7 @@ def _small_content(
     if not header.attributes & CODEC_MASK and not changes_codec(header, config):
         return view[HEADER_SIZE:]
     try:
-        content = content_of(view, 0, header, min(_SMALL, limit_of(config)))
+        content = content_of(view, 0, header, _SMALL)
     except ProtocolError:
         return None  # they are larger, or damaged
     return content if len(content) <= _SMALL and checks.may_take(len(content)) else None

@@ -21,7 +21,7 @@ from sprawl_protocol.compression import Codec, compress
 from sprawl_protocol.contents import read_varint
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.primitives import Buffer
-from sprawl_protocol.produced import RecordsRefused, check_records, limit_of
+from sprawl_protocol.produced import RecordsRefused, check_records
 from sprawl_protocol.records import BatchHeader, read_header, read_record_headers, varint
 
 AT: Final = "deliverAt"
@@ -165,7 +165,7 @@ def check_delays(content: Buffer, header: BatchHeader, after_ms: int) -> None:
 
 def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: TopicConfig) -> None:
     """Raises `RecordsRefused` if the topic `name` would refuse the copy of a producer's record."""
-    harmless_bytes = min(target.max_batch_bytes, limit_of(target)) // 2
+    harmless_bytes = min(target.max_batch_bytes, target.max_decompressed_message_bytes) // 2
     if not target.compacts and len(content) <= harmless_bytes:
         return
     content = bytes(content)
@@ -179,6 +179,9 @@ def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: T
             continue  # the copier appends again what was taken before
         if lacks_key:
             refusals[index] = ApiError(ErrorCode.INVALID_RECORD, "it is compacted, so give every record a key")
+        elif header.codec_number and end - key_at + len(_FIRST_RECORD) > target.max_decompressed_message_bytes:
+            reason = f"the record has {end - key_at} bytes: raise its max.decompressed.message.bytes"
+            refusals[index] = ApiError(ErrorCode.INVALID_RECORD, reason)
         elif not _fits(content[key_at:end], Codec(header.codec_number), target):
             reason = f"the record has {end - key_at} bytes, and batches there may have {target.max_batch_bytes}"
             refusals[index] = ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{reason}: raise its max.message.bytes")
@@ -204,7 +207,7 @@ def _fits(record: bytes, codec: Codec, target: TopicConfig) -> bool:
         base_sequence=-1,
         record_count=1,
     )
-    if len(batch) > target.max_batch_bytes or (codec and len(content) > limit_of(target)):
+    if len(batch) > target.max_batch_bytes:
         return False
     stored, _ = check_records(memoryview(batch), read_header(batch), target, 0, memoryview(content))
     return len(stored) <= target.max_batch_bytes

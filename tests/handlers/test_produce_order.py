@@ -119,9 +119,10 @@ async def test_a_refusal_without_an_answer_closes_the_connection() -> None:
         await answer_of(node.send(connection(), LARGE, key=None, acks=0))
 
 
-async def test_a_client_pauses_after_a_batch_that_becomes_too_large() -> None:
+async def test_a_client_pauses_after_a_batch_that_becomes_too_large(monkeypatch: pytest.MonkeyPatch) -> None:
     node, client = Node(), connection()
-    node.config = TopicConfig.of({"cleanup.policy": "compact", "max.decompressed.message.bytes": "1024"})
+    node.config = TopicConfig.of({"cleanup.policy": "compact"})
+    monkeypatch.setattr("sprawl_protocol.produced.MAX_DECOMPRESSED", 1024)
     node.may_work.set()
     refused = (await answer_of(node.send(client, LARGE, codec=Codec.ZSTD))).responses[0]
     assert refused.partition_responses[0].error_code == ErrorCode.MESSAGE_TOO_LARGE

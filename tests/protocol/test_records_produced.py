@@ -209,12 +209,29 @@ def test_data_that_do_not_decompress_are_refused() -> None:
     assert refusal.value.code == INVALID
 
 
-def test_records_that_become_too_large_are_refused_so_that_producers_divide_them() -> None:
+def test_records_that_become_too_large_are_refused_so_that_producers_divide_them(monkeypatch) -> None:
+    monkeypatch.setattr("sprawl_protocol.produced.MAX_DECOMPRESSED", 1000)
     data = batch(bytes(1001), compression=Codec.ZSTD)
     with pytest.raises(ApiError, match="1000 allowed: send smaller batches") as refusal:
-        check(data, Rules(compacts=True, max_decompressed_message_bytes=1000))
+        check(data, Rules(compacts=True))
     assert refusal.value.code == ErrorCode.MESSAGE_TOO_LARGE
-    assert check(data, Rules(max_decompressed_message_bytes=1000))[0] == data  # nobody needs to look inside
+    assert check(data)[0] == data  # nobody needs to look inside
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+def test_the_limit_of_decompressed_bytes_holds_for_each_compressed_record(compacts: bool) -> None:
+    def records(*sizes: int, codec: Codec = Codec.GZIP) -> bytes:
+        return bytes(build_batch([Record(0, NOW, b"k", bytes(size)) for size in sizes], compression=codec))
+
+    rules = Rules(compacts=compacts, max_decompressed_message_bytes=1000)
+    fitting = 992  # the other fields of the record have 8 bytes
+    for data in (records(*[900] * 400), records(fitting), records(5000, codec=Codec.NONE)):
+        assert check(data, rules)[0] == data
+    for data in (records(fitting + 1), records(1, 1, 1500, 1), records(5 << 20)):
+        assert must_look_inside(read_header(data), rules, NOW)
+        with pytest.raises(ApiError, match=r"larger than max\.decompressed\.message\.bytes=1000") as refusal:
+            check(data, rules)
+        assert refusal.value.code == INVALID
 
 
 def test_cve_2023_34455_a_bomb_is_not_unpacked_where_no_setting_asks_for_that() -> None:
