@@ -381,6 +381,11 @@ class LogIndex:
         """The files may not have what was written: the next start verifies everything behind the last checkpoint."""
         self._store.write([(self._id + _WRITTEN, None)])
 
+    def forget_checkpoints(self) -> None:
+        """Lets the next start read the whole log."""
+        self._written = None
+        self._store.write([(self._id + key, None) for key in (b"c", b"p", _WRITTEN)])
+
     def forget(self) -> None:
         self._written = None
         self._store.delete_range(self._id, self._id + b"\xff")

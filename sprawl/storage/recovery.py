@@ -120,7 +120,7 @@ async def recover(
         modified_ms = files.modified_ms(path)
         segments.append(Segment(base, file, file.size, base, created_ms=modified_ms, modified_ms=modified_ms))
     await _complete_swaps(files, directory, index, segments)
-    start = _written_point(index, segments, place) or _starting_point(index, segments)
+    start = await _written_point(index, segments, place) or await _starting_point(index, segments)
     aborted = await _known_aborted(index, start.offset)
     clean = start.checkpoint is not None and start.is_end_of(segments, clean_end)
     if start.checkpoint is None:
@@ -168,22 +168,22 @@ async def _complete_swaps(files: FileSystem, directory: str, index: LogIndex, se
             segments.remove(left)
 
 
-def _written_point(index: LogIndex, segments: list[Segment], place: str | None) -> _Start | None:
+async def _written_point(index: LogIndex, segments: list[Segment], place: str | None) -> _Start | None:
     known = None if place is None else index.written_checkpoint(place)
     if known is None:
         return None
-    start = _point(index, segments, known)
+    start = await _point(index, segments, known)
     last = index.last_checkpoint()
     start.stable = (0, 0) if last is None else (last[0].segment, last[0].position)
     return start if start.segment >= 0 else None
 
 
-def _starting_point(index: LogIndex, segments: list[Segment]) -> _Start:
+async def _starting_point(index: LogIndex, segments: list[Segment]) -> _Start:
     known = index.last_checkpoint()
-    return _Start() if known is None else _point(index, segments, known)
+    return _Start() if known is None else await _point(index, segments, known)
 
 
-def _point(index: LogIndex, segments: list[Segment], known: tuple[Checkpoint, bytes]) -> _Start:
+async def _point(index: LogIndex, segments: list[Segment], known: tuple[Checkpoint, bytes]) -> _Start:
     checkpoint, dumped = known
     for segment, following in zip_longest(segments, segments[1:]):
         if segment.base_offset < checkpoint.segment:
@@ -193,15 +193,27 @@ def _point(index: LogIndex, segments: list[Segment], known: tuple[Checkpoint, by
             if following is not None and facts.next_offset != following.base_offset:
                 return _Start()
         elif segment.base_offset == checkpoint.segment:
-            if segment.file.size < checkpoint.position:
-                # The file lost stable records: read everything, and report it.
-                return _Start(checkpoint=checkpoint, segment=-1)
+            if not await _fits(checkpoint, segment, following):
+                return _Start(checkpoint=checkpoint, segment=-1)  # read everything, and report missing records
             try:
                 producers = ProducerStates.load(dumped)
             except ValueError:
                 return _Start()
             return _Start(segment.base_offset, checkpoint.position, checkpoint.offset, checkpoint, producers)
     return _Start(checkpoint=checkpoint, segment=-1)
+
+
+async def _fits(checkpoint: Checkpoint, segment: Segment, following: Segment | None) -> bool:
+    """Returns False if the checkpoint's offset may not lie at its position.
+
+    Releases up to 0.2.0 kept a checkpoint when compaction replaced its segment. Only closed segments are replaced.
+    """
+    if following is None:
+        return checkpoint.position <= segment.file.size
+    if checkpoint.position >= segment.file.size:
+        return (checkpoint.position, checkpoint.offset) == (segment.file.size, following.base_offset)
+    base_offset = int.from_bytes(await segment.file.read(checkpoint.position, 8), "big")
+    return base_offset == checkpoint.offset and await _is_batch_at(segment, checkpoint.position)
 
 
 class _Recovery:

@@ -5,8 +5,9 @@ place. Readers go on; what is cut, deleted or copied away meanwhile has preceden
 
 After a crash at any point the log is the old one or the new one. For that the steps have an order:
 
-    1. the index forgets the places of the first segment, and aborted transactions whose markers are not in the new
-       file, and notes what is to come (durable)
+    1. nothing stored names a position in the segments any more: the log voids its entries in the write-ahead log, the
+       checkpoint moves behind the segments, and the index forgets the places of the first one. The index also forgets
+       aborted transactions whose markers are not in the new file, and notes what is to come (durable)
     2. the file gets the first segment's name (durable): this is the moment of the swap
     3. the files of the other segments go
     4. the index learns the new places, and that the swap is done
@@ -23,7 +24,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from sprawl.runtime import File
-from sprawl.storage.index import Change, LogIndex, SegmentFacts
+from sprawl.storage.index import Change, Checkpoint, LogIndex, SegmentFacts
 from sprawl.storage.log_state import LogState
 from sprawl.storage.reading import LogFiles
 from sprawl.storage.segment import CLEANED, Segment
@@ -69,6 +70,7 @@ class SegmentReplacement:
         self._directory = state.directory
         self._segments = state.segments
         self._index = state.index
+        self._epochs = state.epochs
         self._aborted = state.aborted
         self._reading = reading
         self._tail = tail
@@ -106,6 +108,7 @@ class SegmentReplacement:
             return False
         self._log.write_index()
         base = run[0].base_offset
+        self._move_checkpoint_to(run[-1].next_offset)
         self._index.forget_places(base)
         self._index.forget_aborted(self._aborted.keep_only(base, new.segment.next_offset, new.markers))
         self._index.swapping(base, new.facts)
@@ -120,6 +123,18 @@ class SegmentReplacement:
         if heals:
             self._log.healed(base)
         return True
+
+    def _move_checkpoint_to(self, base_offset: int) -> None:
+        """Moves an earlier checkpoint to the start of a segment. All segments before that one must be synced."""
+        last = self._index.last_checkpoint()
+        if last is not None and last[0].segment >= base_offset:
+            return
+        producers = self._index.producers_at(base_offset)
+        if producers is None:
+            self._index.forget_checkpoints()
+        else:
+            checkpoint = Checkpoint(base_offset, base_offset, 0, -1, -1, self._epochs.before(base_offset))
+            self._index.checkpoint(checkpoint, producers, self._aborted)
 
     async def _void_entries(self) -> bool:
         """Keeps a replay from writing old batches into the new file. Returns False if the disk does not allow that."""

@@ -9,11 +9,14 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from uuid import UUID
 
+import pytest
+
 from sprawl.config.topics import TopicConfig
 from sprawl.runtime import Runtime
 from sprawl.storage.cleaner import Cleaner, CleanerSettings, due
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager, StorageSettings
+from sprawl.storage.segment_replacement import SegmentReplacement
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tests.storage.test_truncation_crashes import at_every_step
 from tests.storage.tripwire import Tripwire
@@ -147,3 +150,38 @@ def test_a_node_that_dies_at_any_step_of_compaction() -> None:
     """Killed, or without power, in turns."""
     steps = at_every_step(lambda at: story(at, at, power=at % 2 == 1))
     assert steps > 15, "the wire is stretched where nothing happens"
+
+
+async def compact_around_checkpoint(runtime, book, batches_before):
+    """Compaction removes one early record, so that later batches move and the file stays longer than the checkpoint."""
+    manager, log = await start(runtime, power_failed=False)
+    for number in range(30):
+        if number == batches_before:
+            await manager.checkpoint()
+        key, value = b"key%d" % max(number, 1), b"v" * (30 + number)
+        view = memoryview(build_batch([Record(0, 1_000 + number, key, value)]))
+        log.append(view, headers(view), 0, now_ms=5_000)
+        book.written.append((key, value))
+        await log.make_stable()
+    book.stable = log.log_end_offset
+    await compact(runtime, log)
+    return log.index.last_checkpoint()[0], log.segments[1].base_offset
+
+
+@pytest.mark.parametrize("power", [False, True], ids=["kill", "power"])
+@pytest.mark.parametrize("batches_before", [1, 5, 12])
+@pytest.mark.parametrize("earlier_release", [False, True])
+def test_crash_after_compaction_of_the_segment_with_the_checkpoint(power, batches_before, earlier_release, monkeypatch):
+    async def life(node):
+        book = Book()
+        with monkeypatch.context() as patch:
+            if earlier_release:
+                patch.setattr(SegmentReplacement, "_move_checkpoint_to", lambda *_: None)
+            checkpoint, replaced_end = await node.run(compact_around_checkpoint(node.runtime, book, batches_before))
+        assert (checkpoint.segment < replaced_end) == earlier_release
+        (node.crash if power else node.kill)()
+        node.boot()
+        await node.run(check(node.runtime, book, power))
+
+    with Simulation(1) as world:
+        world.run(life(world.node("broker")))
