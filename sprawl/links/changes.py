@@ -16,6 +16,7 @@ from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.facts import remember_earlier_topics
 from sprawl.links.producer_ids import RANGE, first_producer_id, has_older_ids
 from sprawl.links.settings import LinkSettings, check_link_name
+from sprawl.quorum.deleted_topics import find_kept
 from sprawl.quorum.features import LINKS, UNIQUE_PRODUCERS_SINCE, without_links
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, TopicIdPartition
 from sprawl.quorum.mirrors import (
@@ -205,6 +206,10 @@ def why_not_followed(image: MetadataImage, link: str, topic: SourceTopic) -> str
     if topic.id == NO_ID:
         return "the source has no id for this topic: it must run Apache Kafka 2.8 or newer, with its protocol"
     if topic.name not in image.topics:
+        if find_kept(image, topic.id) is not None:  # a mirror has the id of its source, and would take the kept logs
+            return "it was deleted here: `topic undelete` brings it back, and after `topic delete --purge` it is copied"
+        if (renamed := image.topics_by_id.get(topic.id)) is not None:
+            return f"it was undeleted here as {renamed.name}"
         target = target_of(topic.settings or {})
         return target and f"it is a delay topic, whose records come here when the source delivers them to {target}"
     here = linked_topic(image, topic.name)

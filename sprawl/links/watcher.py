@@ -20,6 +20,7 @@ from sprawl.links.group_settings import GroupSettingsFollower
 from sprawl.links.source import SourceCluster, keep_looking, settings_requests
 from sprawl.links.topic_settings import WATCHED, SourceSettings, read_settings, settings_to_copy, why_unknown
 from sprawl.quorum.controller import Controller
+from sprawl.quorum.deleted_topics import all_notes
 from sprawl.quorum.image import ConfigKind, MetadataImage, TopicImage
 from sprawl.quorum.records import MetadataRecord
 from sprawl.quorum.topic_changes import Ground
@@ -138,7 +139,8 @@ class LinkWatcher:
     def _relevant(self) -> tuple[object, ...]:
         """Returns the parts of the image on which the decisions depend."""
         image = self._image()
-        return image.topics, image.configs.get(ConfigKind.TOPIC), image.configs.get(ConfigKind.BROKER), image.brokers
+        settings = image.configs.get(ConfigKind.TOPIC), image.configs.get(ConfigKind.BROKER)
+        return image.topics, *settings, image.brokers, all_notes(image)
 
     def _is_done(self, before: tuple[object, ...]) -> bool:
         """Returns True if nothing has changed here since `before`."""

@@ -14,7 +14,7 @@ from sprawl.quorum.delay_topics import partitions_of_partner
 from sprawl.quorum.deleted_topics import DeletedPartition, DeletedTopic, end_note
 from sprawl.quorum.features import DISKLESS, without_undelete
 from sprawl.quorum.image import INTERNAL_TOPICS, ConfigKind, MetadataImage, PartitionImage, TopicImage
-from sprawl.quorum.mirrors import LINKS_OWN
+from sprawl.quorum.mirrors import LINKS_OWN, LinkedTopic
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, TopicRecord
 from sprawl.quorum.snapshots import partition_record
 from sprawl.quorum.topic_changes import check_new_topic_name
@@ -35,6 +35,11 @@ def check_may_return(image: MetadataImage, deleted: DeletedTopic, name: str) -> 
         raise ApiError(ErrorCode.POLICY_VIOLATION, f"Topic '{deleted.name}' cannot be undeleted: {deleted.obstacle}.")
     if older := without_undelete(image.brokers.values()):
         raise ApiError(ErrorCode.UNSUPPORTED_VERSION, f"Broker {older[0]} runs an older version: upgrade it first.")
+    if (copy := image.topics_by_id.get(deleted.id)) is not None:
+        raise ApiError(
+            ErrorCode.POLICY_VIOLATION,
+            f"Topic '{deleted.name}' cannot be undeleted: a link has copied it again as '{copy.name}', over its files.",
+        )
     if name in image.topics:
         raise ApiError(
             ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' exists: delete it first, or choose another name (--as)."
@@ -90,7 +95,8 @@ def undelete(image: MetadataImage, deleted: DeletedTopic, name: str, holdings: H
     if missing := missing_partitions(image, deleted, holdings):
         raise ApiError(ErrorCode.REPLICA_NOT_AVAILABLE, f"Topic '{deleted.name}' cannot be undeleted now: {missing}.")
     topic = TopicImage(name, deleted.id, (), internal=False)
-    left_out = {TABLE_MODE} if name == deleted.name else {TABLE_MODE, *LINKS_OWN}
+    has_link = name == deleted.name and image.config(ConfigKind.LINK, LinkedTopic.of(deleted.settings()).link)
+    left_out = {TABLE_MODE} if has_link else {TABLE_MODE, *LINKS_OWN}
     records: list[MetadataRecord] = [TopicRecord(name=name, topic_id=topic.id)]
     records += [
         ConfigRecord(resource_type=ConfigKind.TOPIC, resource_name=name, name=key, value=value)
