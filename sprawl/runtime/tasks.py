@@ -1,10 +1,14 @@
-"""Ends tasks for their owner."""
+"""Runs and ends tasks for their owner."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterable
-from typing import Any
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from typing import Any, TypeVar
+
+from sprawl.runtime.turns import in_turns
+
+T = TypeVar("T")
 
 
 async def cancel_all(tasks: Iterable[asyncio.Future[Any] | None]) -> None:
@@ -14,6 +18,21 @@ async def cancel_all(tasks: Iterable[asyncio.Future[Any] | None]) -> None:
         task.cancel()
     if begun:  # without tasks, `gather` makes an event loop if none is running
         await asyncio.gather(*begun, return_exceptions=True)
+
+
+async def side_by_side(items: Iterable[T], work: Callable[[T], Awaitable[None]], at_once: int) -> None:
+    """Works on all items, on `at_once` at a time. The first error cancels the rest, and is raised."""
+    left = iter(items)
+
+    async def take_items() -> None:
+        async for item in in_turns(left, 16):
+            await work(item)
+
+    workers = [asyncio.create_task(take_items()) for _ in range(at_once)]
+    try:
+        await asyncio.gather(*workers)
+    finally:
+        await cancel_all(workers)
 
 
 async def until_first_ends(*tasks: asyncio.Task[Any]) -> None:

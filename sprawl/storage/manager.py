@@ -50,7 +50,7 @@ from sprawl.storage.reserve import DiskReserve
 from sprawl.storage.segments import Segments
 from sprawl.storage.tail import MemoryBudget
 from sprawl.storage.write_ahead import GUARD_FILE, WriteAheadLog
-from sprawl.storage.write_ahead_replay import noted_damage
+from sprawl.storage.write_ahead_replay import RECEIPTS_DIRECTORY, noted_damage
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.framing import ReusedMemory
 
@@ -162,7 +162,7 @@ class LogManager:
         self._files.make_dirs(self.directory)
         self._files.sync_dir(posixpath.dirname(self.directory.rstrip("/")) or ".")
         for name in self._files.list(self.directory):
-            if name.endswith(DELETED) and not name.endswith(KEPT) and name != GUARD_FILE:
+            if name.endswith(DELETED) and not name.endswith(KEPT) and name not in (GUARD_FILE, RECEIPTS_DIRECTORY):
                 self._files.remove_tree(f"{self.directory}/{name}")
         self._find_kept()
         self._clean_ends = _take_ends(self._files, self.directory)

@@ -5,6 +5,7 @@ write-ahead log cannot take batches, their log writes and syncs its segment inst
 
 Two files take turns. While one takes frames (`write_ahead_frames.py`), the logs of the other one sync their segments.
 That file then gets the name of a new lap, and is overwritten later, so that a sync changes no metadata.
+Each lap has a second file with the receipts of its frames. No producer waits for its sync.
 
 `docs/inside/storage-design.md` has the invariants. `write_ahead_replay.py` reads the files after a crash.
 """
@@ -23,14 +24,14 @@ from sprawl.config.topics import Durability
 from sprawl.runtime import File, Runtime
 from sprawl.runtime.interface import is_full
 from sprawl.runtime.pauses import set_within
-from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.tasks import cancel_all, side_by_side
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.directories import DELETED, PartitionDirectory
 from sprawl.storage.generation import LogGeneration
 from sprawl.storage.index import log_id
 from sprawl.storage.tail import MemoryBudget
-from sprawl.storage.write_ahead_frames import SALT_BYTES, Entry, LapName, Synced, pack_frame
-from sprawl.storage.write_ahead_replay import LAPS_DIRECTORY, Replay, boot_of
+from sprawl.storage.write_ahead_frames import SALT_BYTES, Entry, LapName, Synced, pack_frame, pack_receipt
+from sprawl.storage.write_ahead_replay import LAPS_DIRECTORY, RECEIPTS_DIRECTORY, Replay, boot_of
 from sprawl_protocol.errors import ApiError
 
 if TYPE_CHECKING:
@@ -43,6 +44,8 @@ LAP_BYTES: Final = 64 * 1024 * 1024
 GUARD_FILE: Final = "needs-sprawl-0.2-or-later.do-not" + DELETED
 """Exists while the write-ahead log does. Earlier releases take it for a deleted partition, fail to remove it as a
 directory, and so do not start without the newest records."""
+SYNCS_AT_STOP: Final = 64
+"""Logs that a stopping node syncs side by side, so that one flush of the disk serves many."""
 _LAP_SECONDS: Final = 30.0
 """Age at which the next lap begins, so that the files of a quiet node stay small."""
 _WRITE_SECONDS: Final = 1.0
@@ -55,10 +58,20 @@ _LOGS_AT_ONCE: Final = 16
 class _Lap:
     name: LapName
     file: File
+    receipts: File | None
+    """None once the lap is not needed any more."""
+    synced_receipts: int = 0
     size: int = 0
     """Bytes of this lap's frames. The file may be longer."""
     logs: dict[Log, None] = field(default_factory=dict)
     """Logs that have entries in it."""
+    has_ended: bool = False
+    """True if the lap takes no more frames."""
+
+    def close_receipts(self) -> None:
+        if self.receipts is not None:
+            self.receipts.close()
+            self.receipts = None
 
 
 class WriteAheadLog:
@@ -68,6 +81,7 @@ class WriteAheadLog:
         self._files = runtime.files
         self._directory = directory
         self._laps_directory = f"{directory}/{LAPS_DIRECTORY}"
+        self._receipts_directory = f"{directory}/{RECEIPTS_DIRECTORY}"
         self._lap_bytes = lap_bytes
         self._budget = budget
         self.replay = Replay(runtime, directory)
@@ -75,7 +89,7 @@ class WriteAheadLog:
         self._lap: _Lap | None = None
         """The lap that takes frames; None until the files are made."""
         self._other: _Lap | None = None
-        """The next lap, or the last one while it has logs."""
+        """The next lap, or the last one until its file is free."""
         self._lap_number = 0
         self._lap_is_due = asyncio.Event()
         self._synced = Synced(0, 0)
@@ -110,7 +124,7 @@ class WriteAheadLog:
 
         A lap may grow to one and a half times its size while the other one is not free yet."""
         lap = self._lap
-        if lap is None or self._failed or 2 * lap.size >= 3 * self._lap_bytes:
+        if lap is None or lap.has_ended or self._failed or 2 * lap.size >= 3 * self._lap_bytes:
             return False
         try:
             return self._files.free_bytes(self._directory) > 4 * self._lap_bytes
@@ -128,10 +142,16 @@ class WriteAheadLog:
         due = waiting.copy()
         waiting.clear()
         entries = {log: entry for log in due if (entry := log.new_entry(durability)) is not None}
-        if entries and self._write_frame(entries):
+        if entries and (frame := self._write_frame(entries)) is not None:
+            lap = self._lap
+            assert lap is not None, "it has just taken a frame"
             ends = [(log, entry[0], log.entry_written()) for log, entry in entries.items()]
-            if durability is Durability.FSYNC:
-                self._sync(ends)
+            needs_sync = durability is Durability.FSYNC
+            receipt = pack_receipt(frame, lap.size - len(frame), is_synced=needs_sync)
+            if needs_sync:
+                self._sync(lap, receipt, ends)
+            else:
+                self._write_receipt(lap, receipt)
             for log in entries:
                 log.announce_entry()
             self._budget.shrink()
@@ -141,47 +161,61 @@ class WriteAheadLog:
         for log in due:
             log.end_turn()
 
-    def _write_frame(self, entries: dict[Log, Entry]) -> bool:
-        """Returns False if the frame was not written."""
+    def _write_frame(self, entries: dict[Log, Entry]) -> bytes | None:
+        """Returns the frame; None if it was not written."""
         lap = self._lap
         if lap is None:
-            return False
+            return None
         if not self.is_open:
             if lap.logs:
                 self._lap_is_due.set()  # so that the segments get their batches while there is room
-            return False
+            return None
         frame = pack_frame(lap.name.salt, self._synced, entries.values())
         try:
             lap.file.write_at(lap.size, frame)
         except OSError as error:
-            if not is_full(error):
-                self._fail(list(entries), f"cannot write to the write-ahead log: {error}")
-            return False
+            self._cannot_write(lap, list(entries), error)
+            return None
         lap.size += len(frame)
         lap.logs.update(dict.fromkeys(entries))
         if lap.size >= self._lap_bytes:
             self._lap_is_due.set()
-        return True
+        return frame
 
-    def _sync(self, ends: list[tuple[Log, bytes, int]]) -> None:
+    def _write_receipt(self, lap: _Lap, receipt: list[bytes]) -> None:
+        try:
+            if lap.receipts is not None:
+                lap.receipts.append(receipt)
+        except OSError as error:
+            self._cannot_write(lap, list(lap.logs), error)
+
+    def _cannot_write(self, lap: _Lap, logs: list[Log], error: OSError) -> None:
+        """Ends the lap, because a power failure could join a frame that was cut short with the end of the next one."""
+        lap.has_ended = True
+        self._lap_is_due.set()
+        if not is_full(error):
+            self._fail(logs, f"cannot write to the write-ahead log: {error}")
+
+    def _sync(self, lap: _Lap, receipt: list[bytes], ends: list[tuple[Log, bytes, int]]) -> None:
         """`ends`: each log of the last frame, with the key and the end offset of its entry."""
-        lap = self._lap
-        assert lap is not None, "it has just taken a frame"
-        self._syncing = asyncio.ensure_future(lap.file.sync())
-        self._syncing.add_done_callback(partial(self._sync_ended, Synced(lap.name.number, lap.size), ends))
+        synced = Synced(lap.name.number, lap.size)
 
-    def _sync_ended(self, synced: Synced, ends: list[tuple[Log, bytes, int]], sync: asyncio.Future[None]) -> None:
-        if sync.cancelled():
-            return
-        self._syncing = None
-        if self._due_for_sync:
-            asyncio.get_running_loop().call_soon(self._write, self._due_for_sync, Durability.FSYNC)
-        if (error := sync.exception()) is not None:
-            self._fail([log for log, _, _ in ends], f"sync of the write-ahead log failed: {error}")
-            return
-        self._synced = synced
-        for log, key, offset in ends:
-            log.entry_synced(key, offset)
+        def ended(sync: asyncio.Future[None]) -> None:
+            if sync.cancelled():
+                return
+            self._syncing = None
+            if self._due_for_sync:
+                asyncio.get_running_loop().call_soon(self._write, self._due_for_sync, Durability.FSYNC)
+            if (error := sync.exception()) is not None:
+                self._fail([log for log, _, _ in ends], f"sync of the write-ahead log failed: {error}")
+                return
+            self._synced = synced
+            self._write_receipt(lap, receipt)
+            for log, key, offset in ends:
+                log.entry_synced(key, offset)
+
+        self._syncing = asyncio.ensure_future(lap.file.sync())
+        self._syncing.add_done_callback(ended)
 
     def _fail(self, logs: list[Log], reason: str) -> None:
         self._failed = True
@@ -204,6 +238,7 @@ class WriteAheadLog:
                     if self._lap_is_due.is_set() or clock.monotonic() - lap_began >= _LAP_SECONDS:
                         await self._next_lap()
                         lap_began = clock.monotonic()
+                    await self._sync_receipts(self._lap)
                 problem = ""
                 await set_within(self._lap_is_due, _WRITE_SECONDS)
             except (ApiError, OSError) as error:
@@ -221,31 +256,59 @@ class WriteAheadLog:
         def make() -> None:
             self._remove_files()
             self._files.open(f"{self._directory}/{GUARD_FILE}", create=True).close()
-            self._files.make_dirs(self._laps_directory)
+            draft = self._laps_directory + DELETED
+            self._create(draft, names)
+            self._files.rename(draft, self._laps_directory)  # in one step, because a single file counts as damage
             self._files.sync_dir(self._directory)
-            for name in names:
-                self._files.open(f"{self._laps_directory}/{name}", create=True).close()
-            self._files.sync_dir(self._laps_directory)
+            self._create(self._receipts_directory, names)
+            self._files.sync_dir(self._directory)
 
         await self._to_its_end(make)
-        self._lap, self._other = [_Lap(name, self._files.open(f"{self._laps_directory}/{name}")) for name in names]
+        self._lap, self._other = [self._open(name) for name in names]
+
+    def _create(self, directory: str, names: list[LapName]) -> None:
+        self._files.make_dirs(directory)
+        for name in names:
+            self._files.open(f"{directory}/{name}", create=True).close()
+        self._files.sync_dir(directory)
+
+    def _open(self, name: LapName) -> _Lap:
+        file = self._files.open(f"{self._laps_directory}/{name}")
+        return _Lap(name, file, self._files.open(f"{self._receipts_directory}/{name}"))
 
     async def _next_lap(self) -> None:
         """Changes to the other file, and frees the present one. Raises `ApiError`, `OSError`."""
         assert self._lap is not None and self._other is not None, "the files are made"
-        if not self._other.size:
+        if not self._other.has_ended:
             self._lap_is_due.clear()
-            if not self._lap.size:
+            if not self._lap.size and not self._lap.has_ended:
                 return
+            self._lap.has_ended = True
             self._lap, self._other = self._other, self._lap
         ended = self._other
-        await _sync_segments(ended)
-        name = self._new_name()
-        self._files.rename(f"{self._laps_directory}/{ended.name}", f"{self._laps_directory}/{name}")
-        ended.name = name
-        await self._to_its_end(partial(self._files.sync_dir, self._laps_directory))
-        ended.size = 0
-        ended.logs.clear()
+        await _sync_segments(ended, 1)  # so that the syncs of producers find the disk nearly idle
+        ended.close_receipts()
+        await self._to_its_end(partial(self._free, ended, self._new_name()))
+        self._other = self._open(ended.name)
+        ended.file.close()
+
+    def _free(self, lap: _Lap, name: LapName) -> None:
+        """Gives the file of an ended lap a new name. Receipts without their lap count as damage. Raises `OSError`."""
+        if self._files.exists(receipts := f"{self._receipts_directory}/{lap.name}"):
+            self._files.remove(receipts)
+        self._files.sync_dir(self._receipts_directory)
+        self._files.rename(f"{self._laps_directory}/{lap.name}", f"{self._laps_directory}/{name}")
+        lap.name = name
+        self._files.sync_dir(self._laps_directory)
+        self._create(self._receipts_directory, [name])
+
+    async def _sync_receipts(self, lap: _Lap) -> None:
+        if lap.receipts is not None and lap.synced_receipts < lap.receipts.size:
+            lap.synced_receipts = lap.receipts.size
+            try:
+                await lap.receipts.sync()
+            except OSError as error:
+                self._fail(list(lap.logs), f"sync of the write-ahead log failed: {error}")
 
     def _new_name(self) -> LapName:
         self._lap_number += 1
@@ -258,7 +321,7 @@ class WriteAheadLog:
 
     def give_up_free_file(self) -> bool:
         """Frees the disk space of the next lap. Returns False if it has none. Raises `OSError`."""
-        if self._other is None or self._other.size or not self._other.file.size:
+        if self._other is None or self._other.has_ended or not self._other.file.size:
             return False
         self._other.file.truncate(0)
         return True
@@ -271,21 +334,26 @@ class WriteAheadLog:
         self._lap = self._other = None
         try:
             for lap in laps:
-                await _sync_segments(lap)
+                await _sync_segments(lap, SYNCS_AT_STOP)
+                lap.close_receipts()
             if self._has_replayed and self.replay.is_complete:
-                self._remove_files()
+                await self._to_its_end(self._remove_files)
         except (ApiError, OSError) as error:
             log_.error("the write-ahead log keeps records for the next start, which needs this version: %s", error)
         finally:
             for lap in laps:
                 lap.file.close()
+                lap.close_receipts()
 
     def _remove_files(self) -> None:
         """Raises `OSError`."""
         files, doomed = self._files, self._laps_directory + DELETED
+        for directory in (self._receipts_directory, doomed):
+            if files.exists(directory):
+                files.remove_tree(directory)
+                files.sync_dir(self._directory)
         if files.exists(self._laps_directory):
             files.rename(self._laps_directory, doomed)  # in one step, because a single file counts as damage
-        if files.exists(doomed):
             files.sync_dir(self._directory)
             files.remove_tree(doomed)
         if files.exists(guard := f"{self._directory}/{GUARD_FILE}"):
@@ -293,11 +361,14 @@ class WriteAheadLog:
             files.sync_dir(self._directory)
 
 
-async def _sync_segments(lap: _Lap) -> None:
-    """Syncs one log at a time, so that the syncs of producers find the disk nearly idle. Raises `ApiError`."""
-    async for log in in_turns(list(lap.logs)):
+async def _sync_segments(lap: _Lap, at_once: int) -> None:
+    """Raises `ApiError`."""
+
+    async def sync(log: Log) -> None:
         try:
             await log.sync_logged()
         except ApiError:
             if not log.closed:  # or else it was deleted
                 raise
+
+    await side_by_side(list(lap.logs), sync, at_once)

@@ -11,8 +11,13 @@ one write:
 The head's checksum covers the rest of the head and the rows. Frames of earlier laps have another salt, and producers
 cannot know the salt. So a search for the salt finds all frames of the lap, also behind damage, and nothing else.
 
+A *receipt* in another file repeats the head and the rows of a frame, before its records are acknowledged. So a replay
+knows the entries of a frame that is damaged or missing, and can look for them in the segments.
+
 Wrong bytes are damage if they are proven to have been whole. A later frame proves that with the size that was synced
-when it was written. Without a power failure, any later salt proves it. All other wrong bytes are a torn end.
+when it was written, and so does the receipt of a synced frame. Without a power failure, any receipt and any later salt
+prove it. All other wrong bytes are a torn end. An unproven frame without its last salt does not count at all: the disk
+may have refused its end, and other records may have taken the places of its entries.
 """
 
 from __future__ import annotations
@@ -32,6 +37,7 @@ _CHECKSUM: Final = struct.Struct(">I")
 _COUNTS: Final = struct.Struct(">IQQ")
 _HEAD_BYTES: Final = SALT_BYTES + _CHECKSUM.size + _COUNTS.size
 _ROW: Final = struct.Struct(">28sqqII")
+_RECEIPT_END: Final = struct.Struct(">Q?")
 _NAME: Final = re.compile(r"(\d{10,})-([0-9a-f]{16})-([0-9a-f]{8})\.wal")
 
 Entry = tuple[bytes, int, int, Buffer]
@@ -67,6 +73,13 @@ def pack_frame(salt: bytes, synced: Synced, entries: Collection[Entry]) -> bytes
     return b"".join([salt, _CHECKSUM.pack(crc32c(table)), table, *[entry[3] for entry in entries], salt])
 
 
+def pack_receipt(frame: bytes, start: int, *, is_synced: bool) -> list[bytes]:
+    """Returns the parts of the receipt for a frame at position `start` of its lap."""
+    count, _, _ = _COUNTS.unpack_from(frame, _HEAD_BYTES - _COUNTS.size)
+    end = _RECEIPT_END.pack(start, is_synced)
+    return [frame[: _HEAD_BYTES + count * _ROW.size], end, _CHECKSUM.pack(crc32c(end))]
+
+
 @dataclass(frozen=True, slots=True)
 class StoredEntry:
     segment: int
@@ -84,66 +97,116 @@ class LapContents:
     """Entries by key, oldest first. Torn ones are left out."""
     unreadable: str | None = None
     """Description of damage that hides which logs had entries there; None if there is none."""
+    incomplete: list[str] = field(default_factory=list)
+    """Descriptions of files that are missing or shortened."""
+    has_all_writes: bool = True
+    """False if the machine may have lost unsynced writes to segments since the entries were written."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Frame:
-    start: int
-    end: int
+class _Table:
+    """The head and the rows of a frame."""
+
+    size: int
     synced: Synced
-    entries: list[tuple[bytes, StoredEntry]]
+    rows: list[tuple[bytes, int, int, int, int]]
+
+    @property
+    def frame_size(self) -> int:
+        return self.size + sum(size for _, _, _, size, _ in self.rows) + SALT_BYTES
 
 
-def read_laps(laps: Sequence[tuple[LapName, bytes]], boot: int | None) -> LapContents:
-    """Reads the files of all laps, oldest first. `boot` is that of the present machine; None if it is not known."""
-    frames = {name: list(_frames(data, name.salt)) for name, data in laps}
-    marks = [frame.synced for lap_frames in frames.values() for frame in lap_frames]
-    contents = LapContents()
-    if len(laps) == 1 and marks:
-        contents.unreadable = f"the file beside {laps[0][0]} is missing"
-    for name, data in laps:
-        proven = max((mark.size for mark in marks if mark.lap == name.number), default=0)
-        if name.boot == boot:
-            proven = max(proven, data.rfind(name.salt))
+@dataclass(slots=True)
+class _LapFrames:
+    """The frames that a lap's file or its receipts name."""
+
+    tables: dict[int, _Table]
+    """By the position of the frame."""
+    proven: int
+    """Bytes that the lap's own files prove to have been whole."""
+
+
+def read_laps(
+    laps: Sequence[tuple[LapName, bytes]], boot: int | None, receipts: Sequence[tuple[LapName, bytes]] = ()
+) -> LapContents:
+    """Reads the files of all laps. `boot` is that of the present machine; None if it is not known."""
+    files, receipt_files = dict(laps), dict(receipts)
+    frames = {
+        name: _frames(name, files.get(name, b""), receipt_files.get(name, b""), boot)
+        for name in sorted(files | receipt_files)
+    }
+    marks = [table.synced for lap in frames.values() for table in lap.tables.values()]
+    contents = LapContents(has_all_writes=all(name.boot == boot for name in frames))
+    if len(frames) == 1:
+        contents.unreadable = f"the file beside {next(iter(frames))} is missing"
+    for name, lap in frames.items():
+        data = memoryview(files.get(name, b""))
+        proven = max([lap.proven, *(mark.size for mark in marks if mark.lap == name.number)])
         expected = 0
-        for frame in frames[name]:
-            if expected < min(frame.start, proven):
+        for start, table in sorted(lap.tables.items()):
+            if expected < min(start, proven):
                 contents.unreadable = f"{name} is damaged at byte {expected}"
-            for key, entry in frame.entries:
-                if not entry.damaged or frame.start < proven:
-                    contents.entries.setdefault(key, []).append(entry)
-            expected = frame.end
+            expected = start + table.frame_size
+            if start < proven or data[expected - SALT_BYTES : expected] == name.salt:
+                for key, entry in _entries(data, start, table):
+                    if not entry.damaged or start < proven:
+                        contents.entries.setdefault(key, []).append(entry)
         if expected < proven:
             contents.unreadable = f"{name} is damaged at byte {expected}"
+        if name not in files or len(data) < proven:
+            problem = f"{name} has {len(data)} of {proven} bytes" if name in files else f"{name} is missing"
+            contents.incomplete.append(problem)
+            if name.boot != boot:  # the power failure may have taken the last receipts
+                contents.unreadable = problem
     return contents
 
 
-def _frames(data: bytes, salt: bytes) -> Iterator[_Frame]:
-    """Yields the frames whose head and rows are intact."""
-    view = memoryview(data)
-    start = data.find(salt)
+def _frames(name: LapName, data: bytes, receipts: bytes, boot: int | None) -> _LapFrames:
+    """Finds the frames whose head and rows are intact, in the lap's file or in a receipt."""
+    is_same_boot = name.boot == boot
+    frames = _LapFrames({}, max(data.rfind(name.salt), 0) if is_same_boot else 0)
+    start = data.find(name.salt)
     while start >= 0:
-        frame = _frame_at(view, start)
-        if frame is not None:
-            yield frame
-        start = data.find(salt, start + 1 if frame is None else frame.end)
+        table = _table_at(memoryview(data), start)
+        if table is not None:
+            frames.tables[start] = table
+        start = data.find(name.salt, start + (1 if table is None else table.frame_size))
+    for start, table, is_synced in _receipts(memoryview(receipts)):
+        frames.tables[start] = table
+        if is_synced or is_same_boot:
+            frames.proven = max(frames.proven, start + table.frame_size)
+    return frames
 
 
-def _frame_at(view: memoryview, start: int) -> _Frame | None:
+def _receipts(view: memoryview) -> Iterator[tuple[int, _Table, bool]]:
+    """Yields position, table and `is_synced` of each frame, up to the first torn receipt."""
+    position = 0
+    while (table := _table_at(view, position)) is not None:
+        end = view[position + table.size : position + table.size + _RECEIPT_END.size]
+        position += table.size + _RECEIPT_END.size + _CHECKSUM.size
+        if view[position - _CHECKSUM.size : position] != _CHECKSUM.pack(crc32c(end)):
+            return
+        start, is_synced = _RECEIPT_END.unpack(end)
+        yield start, table, is_synced
+
+
+def _table_at(view: memoryview, start: int) -> _Table | None:
     rows_start = start + _HEAD_BYTES
     if rows_start > len(view):
         return None
-    table_start = rows_start - _COUNTS.size
-    (table_checksum,) = _CHECKSUM.unpack_from(view, start + SALT_BYTES)
-    count, synced_lap, synced_size = _COUNTS.unpack_from(view, table_start)
+    counts_start = rows_start - _COUNTS.size
+    (checksum,) = _CHECKSUM.unpack_from(view, start + SALT_BYTES)
+    count, synced_lap, synced_size = _COUNTS.unpack_from(view, counts_start)
     rows_end = rows_start + count * _ROW.size
-    if rows_end > len(view) or crc32c(view[table_start:rows_end]) != table_checksum:
+    if rows_end > len(view) or crc32c(view[counts_start:rows_end]) != checksum:
         return None
-    entries = []
-    end = rows_end
-    for key, segment, position, size, checksum in _ROW.iter_unpack(view[rows_start:rows_end]):
+    return _Table(rows_end - start, Synced(synced_lap, synced_size), list(_ROW.iter_unpack(view[rows_start:rows_end])))
+
+
+def _entries(view: memoryview, start: int, table: _Table) -> Iterator[tuple[bytes, StoredEntry]]:
+    end = start + table.size
+    for key, segment, position, size, checksum in table.rows:
         data = view[end : end + size]
         damaged = len(data) < size or crc32c(data) != checksum
-        entries.append((key, StoredEntry(segment, position, size, checksum, data, damaged)))
+        yield key, StoredEntry(segment, position, size, checksum, data, damaged)
         end += size
-    return _Frame(start, end + SALT_BYTES, Synced(synced_lap, synced_size), entries)

@@ -8,17 +8,18 @@ A log whose entries are damaged gets a note in its directory. It counts as damag
 
 from __future__ import annotations
 
-import asyncio
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import closing
+from functools import partial
 from itertools import groupby
 from typing import Final
 
 from crc32c import crc32c
 
 from sprawl.runtime import Buffer, File, FileSystem, Runtime
-from sprawl.storage.directories import PartitionDirectory, partition_directories
+from sprawl.runtime.tasks import side_by_side
+from sprawl.storage.directories import DELETED, PartitionDirectory, partition_directories
 from sprawl.storage.generation import GENERATION_BYTES, remove_generations, stored_generations
 from sprawl.storage.index import log_id
 from sprawl.storage.segment import file_name
@@ -27,6 +28,8 @@ from sprawl.storage.write_ahead_frames import LapContents, LapName, StoredEntry,
 log_ = logging.getLogger(__name__)
 
 LAPS_DIRECTORY: Final = "write-ahead"
+RECEIPTS_DIRECTORY: Final = "write-ahead-receipts.do-not" + DELETED
+"""Release 0.2.0 removes a directory with this ending, as it must: it replaces the laps and writes no receipts."""
 DAMAGE_FILE: Final = "records-lost"
 _AT_ONCE: Final = 8
 """Logs that are replayed side by side, because a disk syncs several files as fast as one."""
@@ -54,6 +57,8 @@ class Replay:
     async def run(self) -> None:
         """Replays all logs that can be written to. `finish` tries the others again. Raises `OSError`."""
         self._contents = contents = await self._runtime.in_thread(self._read)
+        for problem in contents.incomplete:
+            log_.warning("write-ahead log: %s; looking for its records in the segments", problem)
         if not contents.entries and contents.unreadable is None:
             return
         named = {key[:-GENERATION_BYTES] for key in contents.entries}
@@ -64,21 +69,22 @@ class Replay:
             if contents.unreadable is not None or log_id(directory.topic_id, directory.partition) in named
         }
         log_.info("replaying the write-ahead log into %d partitions", len(self._left))
-        paths = iter(list(self._left))
-        await asyncio.gather(*(self._finish_all(paths) for _ in range(_AT_ONCE)))
+        await side_by_side(list(self._left), self._try_to_finish, _AT_ONCE)
 
     def _read(self) -> LapContents:
-        path = f"{self._directory}/{LAPS_DIRECTORY}"
+        return read_laps(self._read_files(LAPS_DIRECTORY), boot_of(self._runtime), self._read_files(RECEIPTS_DIRECTORY))
+
+    def _read_files(self, directory: str) -> list[tuple[LapName, bytes]]:
+        path = f"{self._directory}/{directory}"
         names = self._files.list(path) if self._files.exists(path) else []
         laps = [lap for name in names if (lap := LapName.parse(name)) is not None]
-        return read_laps([(lap, self._files.read_bytes(f"{path}/{lap}")) for lap in laps], boot_of(self._runtime))
+        return [(lap, self._files.read_bytes(f"{path}/{lap}")) for lap in laps]
 
-    async def _finish_all(self, paths: Iterator[str]) -> None:
-        for path in paths:
-            try:
-                await self.finish(path)
-            except OSError as error:
-                log_.error("%s: its newest records stay in the write-ahead log until it opens: %s", path, error)
+    async def _try_to_finish(self, path: str) -> None:
+        try:
+            await self.finish(path)
+        except OSError as error:
+            log_.error("%s: its newest records stay in the write-ahead log until it opens: %s", path, error)
 
     async def finish(self, path: str) -> None:
         """Replays the log in a directory, unless that is done. Raises `OSError`."""
@@ -90,7 +96,7 @@ class Replay:
             damage = await self._write(path, entries) or self._contents.unreadable
             if damage is not None:
                 note = f"acknowledged records may be missing, because of damage in the write-ahead log: {damage}\n"
-                self._files.write_atomic(f"{path}/{DAMAGE_FILE}", note.encode())
+                await self._runtime.in_thread(partial(self._files.write_atomic, f"{path}/{DAMAGE_FILE}", note.encode()))
         remove_generations(self._files, path)
         await self._runtime.in_thread(lambda: self._files.sync_dir(path))
         self.forget(path)
@@ -111,7 +117,10 @@ class Replay:
             with closing(self._files.open(segment_path)) as file:
                 for entry in segment_entries:
                     if entry.position > file.size:
-                        break  # earlier batches were not synced, so these were never acknowledged as synced
+                        # After a power failure: earlier batches were not synced, so these were never acknowledged.
+                        if self._contents.has_all_writes:
+                            damage = damage or f"{file_name(segment)} has {file.size} of {entry.position} bytes"
+                        break
                     data = await _intact_data(file, entry)
                     if data is None:
                         damage = f"{entry.size} bytes for position {entry.position} of {file_name(segment)}"

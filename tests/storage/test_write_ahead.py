@@ -1,6 +1,7 @@
 """The write-ahead log on a simulated machine. `tools/simulate/write_ahead.py` adds crashes at random moments."""
 
 import asyncio
+import errno
 from dataclasses import replace
 
 import pytest
@@ -8,12 +9,14 @@ import pytest
 from sprawl.storage.manager import LogManager
 from sprawl.storage.write_ahead import GUARD_FILE
 from sprawl.storage.write_ahead_frames import LapName, Synced, pack_frame, read_laps
+from sprawl.storage.write_ahead_replay import RECEIPTS_DIRECTORY
 from sprawl.storage.writing import LARGE_RUN
 from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
 from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.files import SimulatedFile
 
 LAPS = "/data/write-ahead"
+RECEIPTS = f"/data/{RECEIPTS_DIRECTORY}"
 
 
 @pytest.fixture
@@ -179,6 +182,7 @@ def test_damage_marks_logs_until_they_are_repaired(machine, position, damaged):
 
     machine.run(write())
     machine.restart(power_failed=True)
+    machine.node.disk.names.remove_tree(RECEIPTS)  # or they would name the logs of the damaged frame
     machine.flip_in_first_frame(position)
     for repair, expected in ((False, damaged), (True, damaged), (False, [False, False])):
         assert machine.run(look(repair=repair)) == expected
@@ -199,6 +203,123 @@ def test_damage_does_no_harm_if_the_segment_has_the_batch(machine):
     machine.restart(power_failed=False)
     machine.flip_in_first_frame(150)
     assert machine.run(read()) == (None, [0, 1, 2])
+
+
+def first_lap(machine):
+    return f"{LAPS}/{machine.node.disk.names.entries(LAPS)[0]}"
+
+
+def shorten(machine, size):
+    machine.node.disk.names.get(first_lap(machine)).truncate(size)
+
+
+DAMAGES = {
+    "row": lambda machine: machine.flip_in_first_frame(40),
+    "salt": lambda machine: machine.flip_in_first_frame(2),
+    "last salt": lambda machine: machine.flip_in_first_frame(-1),
+    "shortened": lambda machine: shorten(machine, 400),
+    "emptied": lambda machine: shorten(machine, 0),
+    "no file": lambda machine: machine.node.disk.names.remove(first_lap(machine)),
+    "no directory": lambda machine: machine.node.disk.names.remove_tree(LAPS),
+}
+
+
+@pytest.mark.parametrize("power_failed", [False, True], ids=["kill", "power"])
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_damage_closes_the_logs_that_may_lack_records_and_no_others(machine, damage, power_failed):
+    async def write():
+        whole, fresh = await machine.start_warm(2)
+        await machine.append_one_by_one(whole, 2)
+        await whole.make_stable()
+        await machine.append_one_by_one(fresh, 2)
+        if power_failed:
+            await machine.node.runtime.files.open(first_lap(machine).replace(LAPS, RECEIPTS)).sync()
+
+    async def read():
+        logs = await machine.start(2, power_failed=power_failed)
+        return [await offsets(log) if log.damaged is None else None for log in logs]
+
+    machine.run(write())
+    machine.restart(power_failed=power_failed)
+    DAMAGES[damage](machine)
+    if damage in ("row", "salt", "last salt"):
+        assert machine.run(read()) == [[0, 1, 2], [0, 1, 2]]
+    else:
+        assert machine.run(read()) == [None if power_failed else [0, 1, 2], None]
+
+
+def test_missing_file_of_an_earlier_release_is_noticed(machine):
+    async def write():
+        (log,) = await machine.start_warm()
+        await machine.append_one_by_one(log, 1)
+
+    machine.run(write())
+    machine.restart(power_failed=False)
+    machine.node.disk.names.remove_tree(RECEIPTS)
+    machine.node.disk.names.remove(first_lap(machine))
+    assert "is missing" in machine.run(machine.start())[0].damaged
+
+
+def test_segment_that_ends_before_its_entries_is_damage(machine):
+    async def write():
+        (log,) = await machine.start_warm()
+        await machine.append_one_by_one(log, 1)
+        return log.segments.active.file.path
+
+    segment = machine.run(write())
+    machine.restart(power_failed=False)
+    machine.node.disk.names.get(segment).truncate(0)
+    assert "has 0 of" in machine.run(machine.start())[0].damaged
+
+
+@pytest.mark.parametrize("power_failed", [False, True], ids=["kill", "power"])
+@pytest.mark.parametrize("missing_bytes", [1, 8, 50])
+def test_frame_that_a_quota_cut_short_is_never_replayed(machine, monkeypatch, power_failed, missing_bytes):
+    write_at = SimulatedFile.write_at
+
+    def refuse(*_):
+        raise OSError(errno.EDQUOT, "Disk quota exceeded")
+
+    def cut_short(file, offset, data):
+        write_at(file, offset, data[:-missing_bytes])
+        refuse()
+
+    async def write():
+        logs = await machine.start_warm(2)
+        with monkeypatch.context() as quota:
+            quota.setattr(SimulatedFile, "write_at", cut_short)
+            quota.setattr(SimulatedFile, "append", refuse)
+            machine.manager._write_ahead._task.cancel()  # the crash comes before the next lap
+            for log in logs:
+                append(log, size=200)
+            await asyncio.sleep(0.1)
+        assert [log.log_end_offset for log in logs] == [1, 1]
+        await machine.node.runtime.files.open(first_lap(machine)).sync()
+        for log in logs:
+            log.room_again()
+            await machine.append_one_by_one(log, 2)
+
+    async def read():
+        return [(log.damaged, await offsets(log)) for log in await machine.start(2, power_failed=power_failed)]
+
+    machine.run(write())
+    machine.restart(power_failed=power_failed)
+    assert machine.run(read()) == [(None, [0, 1, 2])] * 2
+
+
+def test_next_lap_takes_frames_after_one_was_refused(machine, synced):
+    async def story():
+        (log,) = await machine.start_warm()
+        disk = machine.node.disk
+        with pytest.MonkeyPatch.context() as full:
+            full.setattr(SimulatedFile, "write_at", lambda *_: disk.take_space(disk.capacity, LAPS))
+            await machine.append_one_by_one(log, 1)
+        await asyncio.sleep(0.1)
+        synced.clear()
+        await machine.append_one_by_one(log, 1)
+
+    machine.run(story())
+    assert [path.startswith(f"{LAPS}/0000000002") for path in synced] == [True]
 
 
 LAP, NEXT_LAP = LapName(3, b"saltsalt", 7), LapName(4, b"pepperrr", 7)

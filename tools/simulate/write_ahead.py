@@ -420,7 +420,7 @@ MUTANTS: Final = (
     ),
     Mutant("W1: the write-ahead log is not synced", f"{_AHEAD}._sync", "lap.file.sync()", "asyncio.sleep(0)"),
     Mutant(
-        "W2: a lap is freed before its logs are synced", f"{_AHEAD}._next_lap", "await _sync_segments(ended)", "pass"
+        "W2: a lap is freed before its logs are synced", f"{_AHEAD}._next_lap", "await _sync_segments(ended, 1)", "pass"
     ),
     Mutant(
         "W3: a truncated log keeps its generation",
@@ -440,7 +440,9 @@ MUTANTS: Final = (
         "expected = 0",
         "expected = proven = 0",
     ),
-    Mutant("W6: a clean stop leaves the files", f"{_AHEAD}.close", "self._remove_files()", "pass"),
+    Mutant(
+        "W6: a clean stop leaves the files", f"{_AHEAD}.close", "await self._to_its_end(self._remove_files)", "pass"
+    ),
     Mutant(
         "W7: a search by time misses logged batches",
         "sprawl.storage.log_reader:LogReader.offset_for_timestamp",
