@@ -18,7 +18,7 @@ from tools.earlier_version import NoHistoryError, earlier_version
 PARTITIONS = 6
 PAUSE = 0.002
 """Seconds between records: each stop meets requests in flight."""
-RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6")
+RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", "c6626e3")
 
 
 def versions(cluster: Cluster) -> list[str]:
@@ -54,7 +54,7 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Pa
             Load(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as load,
         ):
             replace_nodes(cluster, load, SPRAWL)
-            if commit == RELEASED[-1]:
+            if commit in RELEASED[-2:]:
                 crashed = cluster.nodes[0]
                 crashed.kill()  # what its recovery writes must suit the earlier version, too
                 crashed.start()

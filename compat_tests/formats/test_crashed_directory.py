@@ -1,4 +1,4 @@
-"""Earlier releases do not know the write-ahead log. They must refuse a directory in which it may have records."""
+"""Releases before 0.2.0 do not know the write-ahead log, and must refuse a directory in which it may have records."""
 
 import subprocess
 
@@ -13,7 +13,7 @@ from tools.earlier_version import NoHistoryError, earlier_version
 
 def test_earlier_releases_refuse_the_directory_until_a_clean_stop(tmp_path):
     try:
-        programs = [earlier_version(commit, tmp_path / commit) for commit in RELEASED]
+        programs = [earlier_version(commit, tmp_path / commit) for commit in RELEASED[: RELEASED.index("c6626e3")]]
     except NoHistoryError as reason:
         pytest.skip(str(reason))
     with Cluster(tmp_path / "cluster", nodes=1) as cluster:
