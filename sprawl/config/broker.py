@@ -341,6 +341,8 @@ class BrokerConfig(
         given = {key: text.strip() for key, text in given.items()}
         if given.get("sprawl.diskless.node", "").lower() == "true":
             given = {**WITHOUT_VOLUME, **given}
+        if registry_url := given.get("confluent.schema.registry.url"):
+            given = {"sprawl.schema.registry.url": registry_url, **given}
         config = cls(**_parsed(given, sources or {}), given=given, sources=dict(sources or {}))
         config.check()
         return config

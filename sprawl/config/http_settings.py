@@ -77,9 +77,10 @@ class HttpConfig:
     sprawl_schema_registry_url: str = setting(
         PASSWORD,
         "",
-        "Another schema registry for the web console, the HTTP API and `sprawl-admin`: `http://HOST:PORT`, with "
+        "Another schema registry for validation, tables, the console and commands: `http://HOST:PORT`, with "
         "a login as `http://USER:PASSWORD@HOST:PORT`; empty: the cluster's own.",
     )
+    confluent_schema_registry_url: str = setting(PASSWORD, "", "Another name for `sprawl.schema.registry.url`.")
     sprawl_schema_registry_listener: str = setting(
         STRING,
         "",

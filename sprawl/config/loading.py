@@ -240,7 +240,8 @@ def _overruled(keys: Iterable[str]) -> dict[str, str]:
     overruled: dict[str, str] = {}
     present = set(keys)
     meanings = [[synonym.name for synonym in definition.synonyms] for definition in TOPIC_DEFINITIONS.values()]
-    for names in [*meanings, ["log.dirs", "log.dir"], ["node.id", "broker.id"]]:
+    registries = ["sprawl.schema.registry.url", "confluent.schema.registry.url"]
+    for names in [*meanings, ["log.dirs", "log.dir"], ["node.id", "broker.id"], registries]:
         first, *others = [name for name in names if name in present] or [""]
         overruled.update(dict.fromkeys(others, first))
     return overruled

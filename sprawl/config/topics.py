@@ -291,8 +291,8 @@ class TopicConfig(_Derives):
     sprawl_schema_content_validation: bool = setting(
         BOOLEAN,
         False,
-        "Also refuses validated keys and values whose content does not fit their schema. JSON without an id must fit "
-        "the subject's newest JSON Schema. By itself, this setting validates values.",
+        "Refuses values whose content does not fit their schema, and keys if these are validated. JSON without an id "
+        "must fit the subject's newest JSON Schema.",
     )
     sprawl_table_mode: str = setting(
         STRING,
@@ -358,11 +358,7 @@ class TopicConfig(_Derives):
         if self.confluent_key_schema_validation or self.redpanda_key_schema_id_validation:
             names = self.confluent_key_subject_name_strategy, self.redpanda_key_subject_name_strategy
             rules.append(SchemaRule("key", SubjectStrategy.of(*names), content))
-        if (
-            self.confluent_value_schema_validation
-            or self.redpanda_value_schema_id_validation
-            or (content and not rules)
-        ):
+        if self.confluent_value_schema_validation or self.redpanda_value_schema_id_validation or content:
             names = self.confluent_value_subject_name_strategy, self.redpanda_value_subject_name_strategy
             rules.append(SchemaRule("value", SubjectStrategy.of(*names), content))
         return tuple(rules)

@@ -44,7 +44,7 @@ class ValidationFeature(NodeFeature):
         """Returns None if the batch may be appended, or else the rest of the check, which raises `ApiError`."""
         config = partition.config
         rules = self._rules(partition.topic, config)
-        if not rules:
+        if not rules or _has_dead_letters(client, config, header):
             return None
         batch = ProducedBatch(partition.topic, data, header, MAX_DECOMPRESSED, rules)
         if self._validator is not None and self._validator.passes_at_once(batch):
@@ -97,3 +97,11 @@ class ValidationFeature(NodeFeature):
         for name in self.refusals.topics:
             if name not in after.topics:
                 self.refusals.forget(name)
+
+
+def _has_dead_letters(client: RequestContext, config: TopicConfig, header: BatchHeader) -> bool:
+    """Returns True for a node's batch of dead letters. These have the schemas of other topics, or broken content.
+
+    Nodes also write the copies of delay topics, but in transactions.
+    """
+    return config.errors_deadletterqueue_group_enable and client.peer is not None and not header.is_transactional

@@ -14,12 +14,11 @@ from decimal import Decimal
 from operator import gt, lt
 from typing import Any, Final
 
-import re2
-
 from sprawl.registry.formats import ParsedSchema
 from sprawl.registry.json_shape import ANY, NONE, JsonShape, json_documents
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.exact_json import COMPACT, exact_number, with_sorted_keys, write_json
+from sprawl.schemas.json_schema_patterns import pattern_matcher
 
 _UPPER: Final = {
     "string": ("maxLength",),
@@ -354,8 +353,8 @@ def _items(shape: JsonShape) -> tuple[Sequence[Any], Any]:
 
 def _matches(pattern: str, name: str) -> bool:
     try:
-        return re2.search(pattern, name) is not None
-    except re2.error:
+        return pattern_matcher(pattern)(name)
+    except SchemaError:
         return False
 
 
@@ -411,6 +410,7 @@ class ParsedJsonSchema(ParsedSchema):
         )
         if new:
             self._document.check()
+            _check_usable(text)
 
     def normalized(self) -> str:
         return write_json(with_sorted_keys(self._schema), COMPACT)
@@ -426,6 +426,15 @@ class ParsedJsonSchema(ParsedSchema):
         assert isinstance(writer, ParsedJsonSchema), "only schemas of one format are compared"
         new, old = self._document, writer._document
         return json_incompatibilities(new.shape(new.root), old.shape(old.root), _LENIENT if lenient else frozenset())
+
+
+def _check_usable(text: str) -> None:
+    """Raises `SchemaError` for a schema by which a topic would refuse all records."""
+    try:
+        from sprawl.schemas.json_schema_validators import json_validator
+    except ImportError:  # without the extra, this node checks no records
+        return
+    json_validator(text, {})
 
 
 def _read(text: str) -> Any:

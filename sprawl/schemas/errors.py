@@ -14,6 +14,10 @@ class NotFramed(SchemaError):
     """The data name no schema, so that they have another format."""
 
 
+class SlowPattern(SchemaError):
+    """A pattern of a JSON Schema has run into its time limit."""
+
+
 class RegistryError(SchemaError):
     """The registry did not answer, or refused."""
 

@@ -1,4 +1,4 @@
-"""Codec of a JSON Schema. The data are JSON text. Only what is written is checked, by the library `jsonschema`."""
+"""Codec of a JSON Schema. The data are JSON text. Values are checked on their way in, never when they are read."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import json
 from collections.abc import Mapping
 from functools import cached_property
 from typing import Any, NoReturn
-from urllib.parse import urljoin
 
 from sprawl.schemas.errors import SchemaError, needs_extra
 from sprawl.schemas.exact_json import COMPACT, exact_number, write_json
@@ -44,7 +43,11 @@ class JsonSchemaCodec:
             raise SchemaError(f"it is no JSON: {invalid}") from None
         if (problem := self._first_problem(value)) is None:
             return ""
-        if problem.validator in ("required", "additionalProperties"):  # their messages have only names
+        if problem.validator in (
+            "required",
+            "additionalProperties",
+            "unevaluatedProperties",
+        ):  # their messages have only names
             raise SchemaError(_at(problem, problem.message))
         raise SchemaError(
             _at(problem, f"it breaks {json.dumps({problem.validator or 'schema': problem.validator_value})}")
@@ -57,6 +60,8 @@ class JsonSchemaCodec:
     def _first_problem(self, value: Any) -> Any:
         """Returns the library's `ValidationError`, or None. Raises `SchemaError`."""
         validator = self._validator
+        if isinstance(validator, SchemaError):
+            raise SchemaError(str(validator))
         from referencing.exceptions import Unresolvable
 
         try:
@@ -70,34 +75,13 @@ class JsonSchemaCodec:
 
     @cached_property
     def _validator(self) -> Any:
-        """Raises `SchemaError`."""
+        """Returns the reason if the schema cannot be used, so that it is read only once. Raises `SchemaError`."""
         with needs_extra("JSON Schema"):
-            from jsonschema import exceptions, validators
-            from referencing import Registry
-            from referencing.jsonschema import DRAFT7, specification_with
-
-            from sprawl.schemas.json_schema_patterns import with_re2, without_dialects
-
-        def resource(text: str) -> Any:
-            found = json.loads(text)
-            dialect = found.get("$schema", "") if isinstance(found, dict) else ""
-            return specification_with(dialect, default=DRAFT7).create_resource(without_dialects(text))
-
-        schema = json.loads(self._text)
-        main = resource(self._text)
-        base = main.id() or ""
-        resources = (
-            (place, resource(each))
-            for name, each in self._references.items()
-            for place in (name, urljoin(base, name))  # `$ref` is relative to the `$id` of the schema
-        )
-        known: Registry[Any] = Registry().with_resources(resources)  # it fetches nothing from other addresses
-        kind = validators.validator_for(schema, default=validators.Draft7Validator)
+            from sprawl.schemas.json_schema_validators import json_validator
         try:
-            kind.check_schema(schema)
-        except (exceptions.SchemaError, RecursionError) as invalid:
-            raise SchemaError(f"the JSON schema cannot be used: {invalid}") from None
-        return with_re2(kind)(main.contents, registry=known)
+            return json_validator(self._text, self._references)
+        except SchemaError as problem:
+            return problem
 
 
 def _at(problem: Any, words: str) -> str:

@@ -1,73 +1,120 @@
-"""Checks the regular expressions of JSON schemas by RE2.
+"""Matches the regular expressions of JSON Schemas, which are written as for JavaScript (ECMA-262).
 
-The library `jsonschema` uses Python's `re`. There `^(a+)+$` takes minutes for forty letters, and no thread can run
-meanwhile.
+RE2 takes all patterns that it can, in linear time. The library `regex` takes the others, such as lookahead, with a time
+limit. Python's `re` knows too few, and takes minutes for `^(a+)+$` and forty letters while no other thread can run.
 """
 
 from __future__ import annotations
 
-import json
-import math
-from collections.abc import Iterator
-from fractions import Fraction
-from typing import Any
-
-from jsonschema import exceptions, validators
+import re
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Final
 
 from sprawl.config.definitions import compile_pattern
-from sprawl.schemas.errors import SchemaError
+from sprawl.schemas.errors import SchemaError, SlowPattern, needs_extra
+
+_SECONDS: Final = 1.0
+"""Longest search for one pattern in one text."""
+_MOST_REPEATED: Final = 100_000
+"""`regex` compiles `a{1000}` to a thousand parts, of some hundred bytes each."""
+_ESCAPE: Final = r"\\(?:Q.*?(?:\\E|\Z)|ud[89ab]..\\ud[c-f]..|[upx]\{[^{}]*\}|u[0-9a-f]{4}|c[a-z]|k<\w+>|.)"
+_TOKEN: Final = re.compile(
+    rf"{_ESCAPE}|\[(?:\\.|[^\]\\])*+\]|\{{(?P<least>[0-9]+)(?:,[0-9]*)?\}}|.", re.DOTALL | re.IGNORECASE
+)
+_IN_CLASS: Final = re.compile(rf"-?\\[dw]-?|{_ESCAPE}", re.DOTALL | re.IGNORECASE)
+_ASCII_RANGES: Final = {r"\d": "0-9", r"\w": "0-9A-Za-z_"}
+_SPELLINGS: Final = {
+    **{escape: f"(?a:{escape})" for escape in (r"\d", r"\D", r"\w", r"\W", r"\b", r"\B")},
+    "$": r"\Z",
+    "{": r"\{",
+    "[^]": "(?s:.)",
+    "[]": "(?!)",
+}
+"""Tokens that have another meaning in `regex`. Its `$` also matches before a last line break."""
 
 
-def with_re2(kind: Any) -> Any:
-    """Returns a class of validators like `kind`. Its schemas must come from `without_dialects`."""
-    others = kind.VALIDATORS["additionalProperties"]
-
-    def additional(validator: Any, allowed: Any, value: Any, schema: Any) -> Iterator[Any]:
-        patterns = schema.get("patternProperties")
-        if patterns and isinstance(value, dict):
-            matching = {name for each in patterns for name in _matching(each, value)}
-            value = {name: each for name, each in value.items() if name not in matching}
-            schema = {name: each for name, each in schema.items() if name != "patternProperties"}
-        yield from others(validator, allowed, value, schema) or ()
-
-    checks = {"pattern": _pattern, "patternProperties": _pattern_properties, "additionalProperties": additional}
-    return validators.extend(kind, {**checks, "multipleOf": _multiple_of})
-
-
-def without_dialects(text: str) -> Any:
-    """Reads a schema. The library would take a validator of its own for each part that has `$schema`."""
-    return json.loads(text, object_hook=_without_dialect)
-
-
-def _without_dialect(found: dict[str, Any]) -> dict[str, Any]:
-    if isinstance(found.get("$schema"), str):
-        del found["$schema"]
-    if "unevaluatedProperties" in found and "patternProperties" in found:
-        raise SchemaError("unevaluatedProperties beside patternProperties cannot be checked: use additionalProperties")
-    return found
-
-
-def _multiple_of(validator: Any, step: float, value: Any, schema: Any) -> Iterator[Any]:
-    """Computes with the written digits. The library's binary floats would refuse 19.99 for steps of 0.01."""
-    if validator.is_type(value, "number") and (abs(value) == math.inf or Fraction(str(value)) % Fraction(str(step))):
-        yield exceptions.ValidationError(f"{value!r} is not a multiple of {step}")
-
-
-def _pattern(validator: Any, pattern: str, value: Any, schema: Any) -> Iterator[Any]:
-    if isinstance(value, str) and not _matching(pattern, [value]):
-        yield exceptions.ValidationError(f"{value!r} does not match {pattern!r}")
-
-
-def _pattern_properties(validator: Any, patterns: Any, value: Any, schema: Any) -> Iterator[Any]:
-    if isinstance(value, dict):
-        for pattern, part in patterns.items():
-            for name in _matching(pattern, value):
-                yield from validator.descend(value[name], part, path=name, schema_path=pattern)
-
-
-def _matching(pattern: str, texts: Any) -> list[str]:
+@lru_cache(256)
+def pattern_matcher(pattern: str) -> Callable[[str], bool]:
+    """Returns a function that searches a text for the pattern, and may raise `SlowPattern`. Raises `SchemaError`."""
     try:
-        compiled = compile_pattern(pattern)
-    except ValueError as problem:
-        raise SchemaError(f"the pattern {pattern!r} cannot be checked: {problem}") from None
-    return [each for each in texts if compiled.search(each) is not None]
+        linear = compile_pattern(pattern)
+    except ValueError:
+        return _backtracking_matcher(pattern)
+    return lambda text: linear.search(text) is not None
+
+
+def _backtracking_matcher(pattern: str) -> Callable[[str], bool]:
+    with needs_extra("This pattern"):
+        import regex
+
+    try:
+        compiled = regex.compile(_translated(pattern), regex.VERSION0, cache_pattern=False)
+    except (regex.error, ValueError, OverflowError, RecursionError) as problem:
+        raise SchemaError(f"the pattern {pattern!r:.200} cannot be checked: {problem}") from None
+
+    def matches(text: str) -> bool:
+        try:
+            return compiled.search(text, concurrent=True, timeout=_SECONDS) is not None
+        except (TimeoutError, MemoryError):
+            raise SlowPattern(
+                f"the pattern {pattern!r:.200} takes more than {_SECONDS:g} s for one text: simplify the pattern"
+            ) from None
+
+    return matches
+
+
+def _translated(pattern: str) -> str:
+    """Returns the pattern in the syntax of `regex`. Raises `ValueError`."""
+    tokens = list(_TOKEN.finditer(pattern))
+    if _compiled_size(tokens) > _MOST_REPEATED:
+        raise ValueError(f"it repeats more than {_MOST_REPEATED:,} parts; use minLength instead")
+    return "".join(_translated_token(token[0]) for token in tokens)
+
+
+def _compiled_size(tokens: list[re.Match[str]]) -> int:
+    open_groups = [0]
+    last_part = 0
+    for token in tokens:
+        if token[0] == "(":
+            open_groups.append(0)
+        elif token["least"]:
+            open_groups[-1] += last_part * int(token["least"])
+        elif token[0] == "+":
+            open_groups[-1] += last_part
+        else:
+            last_part = open_groups.pop() if token[0] == ")" and len(open_groups) > 1 else 1
+            open_groups[-1] += last_part
+    return sum(open_groups)
+
+
+def _translated_token(token: str) -> str:
+    if token in _SPELLINGS:
+        return _SPELLINGS[token]
+    if token.startswith("["):
+        return _IN_CLASS.sub(_translated_member, token)
+    return _translated_escape(token)
+
+
+def _translated_member(member: re.Match[str]) -> str:
+    """A dash beside `\\d` or `\\w` stands for itself."""
+    escape = member[0].strip("-")
+    if escape not in _ASCII_RANGES:
+        return _translated_escape(member[0])
+    return member[0].replace("-", r"\-").replace(escape, _ASCII_RANGES[escape])
+
+
+def _translated_escape(token: str) -> str:
+    """Raises `ValueError`. `\\Q...\\E` and `\\x{...}` are Java's, in which many schemas are tried."""
+    kind, argument = token[:2], token[2:]
+    if kind in (r"\u", r"\x") and argument.startswith("{"):
+        return rf"\U{int(argument[1:-1], 16):08x}"
+    if kind == r"\u" and argument:
+        return re.escape(bytes.fromhex(argument.replace(r"\u", "")).decode("utf-16-be", "surrogatepass"))
+    if kind == r"\c" and argument:
+        return rf"\x{ord(argument) % 32:02x}"
+    if kind == r"\k" and argument:
+        return f"(?P={argument[1:-1]})"
+    if kind == r"\Q":
+        return re.escape(argument.removesuffix(r"\E"))
+    return token

@@ -10,9 +10,9 @@ import asyncio
 import json
 import math
 import ssl
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, TypeVar
 from urllib.parse import SplitResult, quote
 from uuid import UUID
 
@@ -32,7 +32,11 @@ _SOON: Final = 2.0
 """Seconds until a registry is asked again that could not answer for a moment."""
 _PASSING: Final = 429
 _KEPT: Final = 10_000
-_SUBJECTS: Final = "subjects?subject="
+_VERSIONS: Final = "/versions?subject="
+_TYPES: Final = "/schemas/types"
+"""A path that every registry has."""
+_NOT_EVERYWHERE: Final = ("/schemas/guids/", "/config/")
+"""Paths that some registries lack."""
 _MOST_BYTES: Final = 16 * 1024 * 1024
 _REFUSED: Final = {
     401: "refuses the login: check basic.auth.user.info or bearer.auth.token",
@@ -82,6 +86,9 @@ class RegistryAddress(Protocol):
         """`target`: path and query of Confluent's REST API. Raises `OSError`, `h11.ProtocolError`, `ValueError`."""
 
 
+_Address = TypeVar("_Address", bound=RegistryAddress)
+
+
 class RegistryUrl:
     def __init__(self, url: SplitResult, settings: RegistrySettings, runtime: Runtime) -> None:
         self.name = url.geturl()
@@ -90,7 +97,16 @@ class RegistryUrl:
         self._network = runtime.network
 
     async def get(self, target: str) -> HttpAnswer:
-        return await self.ask("GET", target)
+        """Returns status 404 only if it is the registry's. A proxy sends it too, while the registry is away."""
+        answer = await self.ask("GET", target)
+        if answer.status != 404:
+            return answer
+        code = _error_code(answer)
+        if code.startswith("404") and code != "404":
+            return answer
+        if (code or target.startswith(_NOT_EVERYWHERE)) and (await self.ask("GET", _TYPES)).status == 200:
+            return await self.ask("GET", target)  # the registry may have come back just now
+        raise OSError("its address answers with a 404 that is no registry's; check the path, and any proxy before it")
 
     async def ask(self, method: str, target: str, body: bytes = b"") -> HttpAnswer:
         path, _, query = target.partition("?")
@@ -99,15 +115,30 @@ class RegistryUrl:
         return await http_request(self._network, method, url, body, most_bytes=_MOST_BYTES, headers=headers, tls=tls)
 
 
+def _error_code(answer: HttpAnswer) -> str:
+    """Returns an empty text if the body is no error of a registry."""
+    try:
+        return str(json.loads(answer.body)["error_code"])
+    except (ValueError, KeyError, TypeError, RecursionError):
+        return ""
+
+
 async def ask_first(
     addresses: Sequence[RegistryUrl], method: str, target: str, body: bytes = b"", seconds: float = 10.0
 ) -> HttpAnswer:
     """Returns the answer of the first address that has one. Raises `RegistryError`."""
+    return await first_answer(addresses, lambda address: address.ask(method, target, body), seconds)
+
+
+async def first_answer(
+    addresses: Sequence[_Address], ask: Callable[[_Address], Awaitable[HttpAnswer]], seconds: float = 10.0
+) -> HttpAnswer:
+    """Asks one address after the other until one answers. Raises `RegistryError`."""
     problems = []
     for address in addresses:
         try:
             async with asyncio.timeout(seconds):
-                return await address.ask(method, target, body)
+                return await ask(address)
         except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
             problems.append(f"{address.name} {_reason(problem)}")
     raise RegistryError("; ".join(problems))
@@ -144,9 +175,8 @@ class SchemaRegistry:
 
     async def subjects(self, schema: int, subject: str) -> list[str]:
         """Returns the subjects that have a schema. `subject`: see `by_id`."""
-        path = f"/schemas/ids/{schema}/{_SUBJECTS}{quote(subject, safe='')}"
         try:
-            return list(map(str, await self._ask(path, f"subjects of schema {schema}", _AGAIN_AFTER)))
+            return subjects_in(await self._ask(versions_path(schema, subject), f"schema {schema}", _AGAIN_AFTER))
         except UnknownSchema:
             return []
 
@@ -170,7 +200,7 @@ class SchemaRegistry:
             except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
                 problems.append(f"schema registry {address.name} {_reason(problem)}")
                 continue
-            answer = self._read(found, f"schema registry {address.name}", what, kept, is_list=_SUBJECTS in path)
+            answer = self._read(found, f"schema registry {address.name}", what, kept, is_list=_VERSIONS in path)
             if found.status == _PASSING or found.status >= 500:
                 problems.append(answer.problem)
                 again_after = _SOON
@@ -189,8 +219,7 @@ class SchemaRegistry:
             return _CachedAnswer(now + _AGAIN_AFTER, {}, f"{what}: {registry} {reason}", answer.status == 404)
         try:
             found = json.loads(answer.body)
-            if not (is_list and isinstance(found, list)):
-                _schema(found)
+            (subjects_in if is_list else _schema)(found)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
             return _CachedAnswer(
                 now + _AGAIN_AFTER, {}, f"{what}: {registry} answers with no schema; is the address right?"
@@ -206,6 +235,18 @@ def schema_path(schema: SchemaId, subject: str) -> str:
     """Returns where a registry has a schema. `subject`: see `SchemaRegistry.by_id`."""
     path = f"guids/{schema}" if isinstance(schema, UUID) else f"ids/{schema}"
     return f"/schemas/{path}?subject={quote(subject, safe='')}&{_REFERENCES}"
+
+
+def versions_path(schema: int, subject: str) -> str:
+    """Returns where a registry lists the subjects and versions of a schema. Karapace has no list of subjects alone."""
+    return f"/schemas/ids/{schema}{_VERSIONS}{quote(subject, safe='')}"
+
+
+def subjects_in(versions: Any) -> list[str]:
+    """Returns the subjects in an answer from `versions_path`. Raises `RegistryError` for any other answer."""
+    if not isinstance(versions, list) or not all(isinstance(item, dict) and "subject" in item for item in versions):
+        raise RegistryError("the schema registry answers with no list of versions; is its address right?")
+    return list(dict.fromkeys(str(version["subject"]) for version in versions))
 
 
 def subject_path(subject: str, version: int | None = None) -> str:

@@ -14,11 +14,11 @@ from typing import Any, Final
 from urllib.parse import unquote
 
 from sprawl.registry.audited_changes import NoteAct, audit_change
-from sprawl.registry.refusals import RegistryRefusal
+from sprawl.registry.refusals import RegistryRefusal, no_schema
 from sprawl.registry.subject_access import SubjectAccess
 from sprawl.runtime import Runtime
 from sprawl.schemas.errors import RegistryError
-from sprawl.schemas.registry import RegistryUrl, ask_first
+from sprawl.schemas.registry import RegistryUrl, ask_first, first_answer, subjects_in
 from sprawl.schemas.settings import registry_settings
 from sprawl.security.access import Authorizer, Operation, Requester
 
@@ -58,10 +58,9 @@ class OutsideRegistry:
         access = SubjectAccess(self._authorizer, requester)
         try:
             if method == "GET" and _BY_ID.fullmatch(path):
-                # An id counts in the context of the subject that the query may name.
-                _, subjects = await self._ask("GET", f"{path}/subjects?{query}" if query else f"{path}/subjects")
-                if not any(access.allows(Operation.DESCRIBE, str(each)) for each in subjects):
-                    access.require(Operation.DESCRIBE, str(next(iter(subjects), "")))
+                subjects = await self._subjects_of(path, query)
+                if not any(access.allows(Operation.DESCRIBE, subject) for subject in subjects):
+                    access.require(Operation.DESCRIBE, next(iter(subjects), ""))
             else:
                 _require(access, method, path)
                 if method == "PUT" and _sets_alias(request.get("body", "")):
@@ -76,9 +75,22 @@ class OutsideRegistry:
         audit_change(self._note_act, requester, request, answer)
         return answer
 
+    async def _subjects_of(self, path: str, query: str) -> list[str]:
+        """An id counts in the context of the subject that the query may name. Raises `RegistryRefusal`."""
+        status, versions = await self._ask("GET", f"{path}/versions?{query}" if query else f"{path}/versions")
+        if status == 404:
+            raise no_schema(path.rpartition("/")[2])
+        try:
+            return subjects_in(versions)
+        except RegistryError as problem:
+            raise RegistryRefusal(50003, f"HTTP status {status}: {problem}") from None
+
     async def _ask(self, method: str, target: str, body: str = "") -> tuple[int, Any]:
         try:
-            answer = await ask_first(self._addresses, method, target, body.encode())
+            if method == "GET":
+                answer = await first_answer(self._addresses, lambda address: address.get(target))
+            else:
+                answer = await ask_first(self._addresses, method, target, body.encode())
             return answer.status, json.loads(answer.body or b"null")
         except (RegistryError, ValueError) as problem:
             raise RegistryRefusal(50003, str(problem)) from None

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from sprawl.config.validation import SchemaRule, SubjectStrategy
 from sprawl.schemas.compiled import SchemaCodec
-from sprawl.schemas.errors import NotFramed, SchemaError
+from sprawl.schemas.errors import NotFramed, SchemaError, SlowPattern
 from sprawl.schemas.framing import Framed, RecordPart, SchemaId, headers_of, unframe
 from sprawl_protocol.records import Record
 
@@ -66,18 +66,22 @@ class Inspection:
     in_doubt: set[SchemaUse] = field(default_factory=set)
     """Uses without a verdict, and plain JSON that a newer schema might take. The faults count only once the registry
     was asked about these."""
+    is_slow: bool = False
+    """A pattern has run into its time limit."""
 
 
 def inspect_records(
     records: Iterable[Record], rules: Iterable[tuple[str, SchemaRule]], verdicts: Mapping[SchemaUse, SchemaVerdict]
 ) -> Inspection:
-    """`rules` come with the names of their topics."""
+    """`rules` come with the names of their topics. Ends at a slow pattern, because each record could take as long."""
     inspection = Inspection()
     for index, record in enumerate(records):
         for topic, rule in rules:
             if fault := _fault_of(record, topic, rule, verdicts, inspection):
                 inspection.faults.append(RecordFault(index, rule.part, *fault))
                 break
+        if inspection.is_slow:
+            break
     return inspection
 
 
@@ -99,17 +103,20 @@ def _fault_of(
             return use.subject(), "it has no schema id: send it with a serializer of the schema registry"
     inspection.used.add(use)
     verdict = verdicts.get(use)
-    reason = "" if verdict is None else verdict.refusal or _content_problem(framed, verdict)
+    reason = "" if verdict is None else verdict.refusal or _content_problem(framed, verdict, inspection)
     if verdict is None or (reason and use.schema is None):
         inspection.in_doubt.add(use)
     return (verdict.subject, reason[:_LONGEST_REASON]) if verdict is not None and reason else None
 
 
-def _content_problem(framed: Framed, verdict: SchemaVerdict) -> str:
+def _content_problem(framed: Framed, verdict: SchemaVerdict, inspection: Inspection) -> str:
     if verdict.codec is None:
         return ""
     try:
         message = verdict.codec.check(framed)
+    except SlowPattern as problem:
+        inspection.is_slow = True
+        return str(problem)
     except SchemaError as problem:
         return f"it does not fit its schema: {problem}"
     if verdict.messages is not None and message not in verdict.messages:

@@ -19,7 +19,7 @@ from sprawl.config.validation import SubjectStrategy
 from sprawl.schemas.compiled import CompiledSchemas, SchemaCodec
 from sprawl.schemas.errors import RegistryError, SchemaError, UnknownSchema
 from sprawl.schemas.framing import SchemaId
-from sprawl.schemas.registry import SECONDS, RegistryAddress
+from sprawl.schemas.registry import SECONDS, RegistryAddress, subjects_in, versions_path
 from sprawl.validation.inspection import SchemaUse, SchemaVerdict
 
 _CONTEXT: Final = re.compile(r"^:\.[^:]*:")
@@ -80,7 +80,7 @@ class SubjectLookup:
             return set()
         subjects: set[str] = set()
         for number, scope in places:
-            names = await self._list(f"/schemas/ids/{number}/subjects?subject={quote(scope, safe='')}")
+            names = subjects_in(await self._list(versions_path(number, scope)))
             subjects.update(_CONTEXT.sub("", name) for name in names)
         return subjects
 

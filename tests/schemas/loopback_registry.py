@@ -12,7 +12,9 @@ from typing import Any
 
 
 @contextmanager
-def loopback_registry(answers: Mapping[str, Any], login: str = "", tls: ssl.SSLContext | None = None) -> Iterator[str]:
+def loopback_registry(
+    answers: Mapping[str, Any], login: str = "", tls: ssl.SSLContext | None = None, not_found: Any = None
+) -> Iterator[str]:
     """Serves answers by path, with or without a query, to requests with this `Authorization`. Yields the address."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -20,7 +22,8 @@ def loopback_registry(answers: Mapping[str, Any], login: str = "", tls: ssl.SSLC
             allowed = self.headers.get("Authorization", "") == login
             answer = answers.get(self.path, answers.get(self.path.partition("?")[0])) if allowed else None
             self.send_response(200 if answer is not None else 404 if allowed else 401)
-            body = json.dumps(answer or {}).encode()
+            error = not_found or {"error_code": 40403 if allowed else 401}
+            body = json.dumps(error if answer is None else answer).encode()
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
             self.wfile.write(body)

@@ -15,7 +15,7 @@ ADDRESS = "http://localhost:8081"
 class SimulatedRegistry:
     def __init__(self, answers: dict[str, Any]) -> None:
         self.answers = answers
-        """By path; a number is an HTTP status."""
+        """By path; a number is an HTTP status, and a tuple a status with its body."""
         self.asked: list[str] = []
         """The head of each request."""
         self.answering = True
@@ -23,7 +23,10 @@ class SimulatedRegistry:
     def respond(self, head: str) -> bytes:
         self.asked.append(head)
         answer = self.answers.get(head.split()[1].partition("?")[0], 404)
-        status, body = (answer, b"{}") if isinstance(answer, int) else (200, json.dumps(answer).encode())
+        if isinstance(answer, int):
+            answer = answer, json.dumps({"error_code": answer * 100 + 3})
+        status, text = answer if isinstance(answer, tuple) else (200, json.dumps(answer))
+        body = text.encode()
         return f"HTTP/1.1 {status} X\r\nLocation: /\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
 
 

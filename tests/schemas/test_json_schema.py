@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from sprawl.registry.formats import parse_schema
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.exact_json import write_json
 from sprawl.schemas.framing import Framed
@@ -60,6 +61,116 @@ def test_properties_are_checked_by_the_patterns_of_their_names() -> None:
             codec.encode(wrong, "")
 
 
-def test_a_pattern_that_needs_backtracking_is_named() -> None:
-    with pytest.raises(SchemaError, match="cannot be checked"):
-        JsonSchemaCodec('{"pattern": "^(?=a)b"}', {}).encode("b", "")
+def fits(schema: dict, value: object, **references: dict) -> bool:
+    """Registers the schema as the registry does, and checks the value as a topic does."""
+    sources = {name: json.dumps(reference) for name, reference in references.items()}
+    parse_schema("JSON", json.dumps(schema), sources, new=True)
+    try:
+        JsonSchemaCodec(json.dumps(schema), sources).check(Framed(1, json.dumps(value).encode()))
+    except SchemaError as problem:
+        if "cannot be" in str(problem):
+            raise
+        return False
+    return True
+
+
+@pytest.mark.parametrize(
+    ("pattern", "right", "wrong"),
+    [
+        (r"^\p{L}+$", "Zoë", "Zo3"),
+        (r"^\p{Letter}\p{Script=Greek}$", "ëα", "ëa"),
+        (r"^[\u0020-\u007E]+$", "tea", "té"),
+        (r"^\u{1F600}\ud83d\ude00\cJ$", "😀😀\n", "😀\n"),
+        (r"^[\w-.]+$", "a-b.c", "a/b"),
+        (r"^(?=.)[.-\w\-]+$", "a-b.c", "ë"),
+        (r"^.{1,2000}$", "t" * 2000, "t" * 2001),
+        (r"^(?<year>\d{4})-\k<year>$", "2026-2026", "2026-2027"),
+        (r"^(?!\s*$).+", "tea", "  "),
+        (r"^(?=.*[A-Z])(?=.*\d).{8,}$", "Secret123", "Secret١٢٣"),
+        (r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$", "19.99", "19.99\n"),
+        (r"(?<!\$)\b\d{e}[^]$", "a 1{e}\n", "$1{e}\n"),
+        (r"^(?!x)\Qa.b\E$", "a.b", "a-b"),
+    ],
+)
+def test_patterns_mean_what_they_mean_in_javascript(pattern: str, right: str, wrong: str) -> None:
+    assert fits({"pattern": pattern}, right)
+    assert not fits({"pattern": pattern}, wrong)
+    names = {"patternProperties": {pattern: {}}, "additionalProperties": False}
+    assert fits(names, {right: 1})
+    assert not fits(names, {wrong: 1})
+
+
+@pytest.mark.parametrize(
+    ("name", "right", "wrong"),
+    [
+        ("date", ["2024-02-29"], ["31.12.2026", "2026-02-29", "20260101", "2026-01-01\n"]),
+        ("time", ["23:59:60Z", "08:30:00.5+01:00", "08:30:00"], ["24:00:00Z", "noon"]),
+        ("date-time", ["2026-01-01T10:00:00.123456789Z", "2026-01-01T10:00:00"], ["yesterday", "2026-01-01"]),
+        ("duration", ["P1Y2M3DT4H", "PT1.5S", "P2W"], ["P", "PT", "1 hour", "P1H"]),
+        ("email", ["a.b+c@shop.example", '"a b"@[127.0.0.1]', "zoë@bücher.example"], ["nobody", "a..b@c", "a@b c"]),
+        ("hostname", ["a-b.example"], ["-a.example", "a" * 64, "a b", ""]),
+        ("ipv4", ["127.0.0.1", "0.0.0.0"], ["999.1", "::1"]),
+        ("ipv6", ["::1", "::"], ["127.0.0.1"]),
+        ("uri", ["https://shop.example/a%20b?c#d", "urn:isbn:1"], ["/orders", "http://a b", "http://a/%2"]),
+        ("uuid", ["123e4567-e89b-12d3-a456-426614174000"], ["123e4567"]),
+        ("json-pointer", ["", "/a~1b/0"], ["a", "/~2"]),
+        ("our-own", ["anything"], []),
+    ],
+)
+def test_formats_are_checked(name: str, right: list[str], wrong: list[str]) -> None:
+    assert [text for text in (*right, *wrong) if fits({"format": name}, text)] == right
+    assert fits({"format": name}, 5), "a format describes only texts"
+
+
+RECENT = {"$schema": "https://json-schema.org/draft/2020-12/schema"}
+
+
+@pytest.mark.parametrize(
+    ("schema", "right", "wrong"),
+    [
+        ({"minimum": 0, "exclusiveMinimum": True}, 1, 0),
+        ({"properties": {"a": {"required": True}}}, {"a": 1}, {}),
+        ({"prefixItems": [{"type": "integer"}], "items": False}, [1], ["1"]),
+        ({"$schema": "https://json-schema.org/draft/2020-12/schema#", "dependentRequired": {"a": ["b"]}}, {}, {"a": 1}),
+        ({**RECENT, "items": [{"type": "integer"}]}, [1], ["1"]),
+        ({"$schema": "http://json-schema.org/draft-04/schema#", "required": [], "enum": [1, 1]}, 1, 2),
+        ({"items": {"type": "integer", "examples": 5, "description": None}}, [1], ["1"]),
+        ({"uniqueItems": True}, [{"a": number} for number in (*range(5000), True)], [{"a": [1]}, {"a": [1.0]}]),
+        ({**RECENT, "patternProperties": {r"^\p{L}$": {}}, "unevaluatedProperties": False}, {"ë": 1}, {"1": 1}),
+        (
+            {
+                "$defs": {"base": {"patternProperties": {r"^\p{L}$": {}}}},
+                "allOf": [{"$ref": "#/$defs/base"}],
+                "if": {"required": ["ë"]},
+                "then": {"properties": {"1": {}}},
+                "unevaluatedProperties": False,
+            },
+            {"ë": 1, "1": 1},
+            {"a": 1, "1": 1},
+        ),
+    ],
+)
+def test_a_schema_that_the_registry_takes_tells_right_from_wrong(schema: dict, right: object, wrong: object) -> None:
+    assert fits(schema, right)
+    assert not fits(schema, wrong)
+
+
+def test_references_are_found_as_the_registry_finds_them() -> None:
+    references = {"town.json": {"type": "string"}}
+    assert fits({"$ref": "https://shop.example/types/town.json"}, "Ulm", **references)
+    assert not fits({"$ref": "./types/town.json"}, 5, **references)
+
+
+@pytest.mark.parametrize(
+    ("schema", "reason"),
+    [
+        ({"properties": {"a": {"pattern": "(a"}}}, "#/properties/a/pattern: the pattern '.a' cannot be checked"),
+        ({"items": {"patternProperties": {r"\p{Nothing}": {}}}}, "cannot be checked"),
+        ({"pattern": "(?=a)((a{999}){999}){999}"}, "repeats more than"),
+        ({"minLength": "5"}, "#/minLength: '5' is not of type 'integer'"),
+    ],
+)
+def test_the_registry_refuses_a_schema_that_no_record_could_fit(schema: dict, reason: str) -> None:
+    with pytest.raises(SchemaError, match=reason):
+        parse_schema("JSON", json.dumps(schema), {}, new=True)
+    parse_schema("JSON", json.dumps(schema), {})  # one that is registered already stays readable

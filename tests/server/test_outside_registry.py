@@ -18,10 +18,10 @@ ANSWERS: dict[str, Any] = {
     "/subjects/orders-value/versions/1": SCHEMA,
     "/subjects/salaries-value/versions/1": SCHEMA,
     "/schemas/ids/1": SCHEMA,
-    "/schemas/ids/1/subjects": ["orders-value"],
-    "/schemas/ids/1/subjects?subject=:.pay:": [":.pay:salaries-value"],
+    "/schemas/ids/1/versions": [{"subject": "orders-value", "version": 1}],
+    "/schemas/ids/1/versions?subject=:.pay:": [{"subject": ":.pay:salaries-value", "version": 1}],
     "/schemas/ids/2": SCHEMA,
-    "/schemas/ids/2/subjects": ["salaries-value"],
+    "/schemas/ids/2/versions": [{"subject": "salaries-value", "version": 1}],
 }
 
 
@@ -49,6 +49,7 @@ async def test_users_see_the_schemas_of_their_topics_only() -> None:
         assert await ask("GET", "/schemas?latestOnly=true") == (200, [{"subject": "orders-value", **SCHEMA}])
         assert await ask("GET", "/subjects/orders-value/versions/1") == (200, SCHEMA)
         assert await ask("GET", "/schemas/ids/1") == (200, SCHEMA)
+        assert (await ask("GET", "/schemas/ids/3"))[1]["error_code"] == 40403
         for method, target in (
             ("GET", "/subjects/salaries-value/versions/1"),
             ("GET", "/schemas/ids/2"),

@@ -27,6 +27,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 from tests.api.asked import Asked, asked
+from tests.schemas.loopback_registry import loopback_registry
 
 IDS = {"confluent.value.schema.validation": "true"}
 CONTENT = {**IDS, "sprawl.schema.content.validation": "true"}
@@ -219,6 +220,76 @@ async def test_another_registry_can_have_the_subjects(tmp_path: Path, sprawl_clu
         assert (await api.ask("POST", "/v1/topics", {"name": "orders", "configs": CONTENT}))[0] == 201
         assert not await Shop(api).refusal(framed(own))
         assert "has no schema" in await Shop(api).refusal(framed(own + 1))
+
+
+async def test_karapace_can_have_the_subjects(tmp_path: Path) -> None:
+    """It has no paths for GUIDs, and none for the subjects of an id."""
+    answers = {
+        "/schemas/types": ["AVRO"],
+        "/schemas/ids/1": {"schema": AVRO},
+        "/schemas/ids/1/versions": [{"subject": "orders-value", "version": 1}],
+        "/schemas/ids/2/versions": [],
+    }
+    with loopback_registry(answers, not_found={"detail": "Not Found"}) as url:
+        async with asked(tmp_path, confluent_schema_registry_url=url) as api:
+            assert (await api.ask("POST", "/v1/topics", {"name": "orders", "configs": CONTENT}))[0] == 201
+            assert not await Shop(api).refusal(framed(1))
+            assert "has no schema 2" in await Shop(api).refusal(framed(2))
+            assert "has no schema" in await Shop(api).refusal(b"\1" * 20)
+
+
+async def test_a_proxys_404_says_nothing_about_a_schema(tmp_path: Path) -> None:
+    answers = {f"/schemas/ids/{number}/versions": [{"subject": "orders-value", "version": 1}] for number in (1, 2)}
+    with loopback_registry(answers, not_found={"message": "no route matched"}) as url:
+        async with asked(tmp_path, sprawl_schema_registry_url=url) as api:
+            assert (await api.ask("POST", "/v1/topics", {"name": "orders", "configs": IDS}))[0] == 201
+            shop = Shop(api)
+            assert not await shop.refusal(framed(1))
+            answers.clear()
+            await shop.refresh()
+            assert not await shop.refusal(framed(1))
+            for value in framed(2), b"\1" * 20:
+                answer = await shop.send(value)
+                assert ErrorCode(answer.error_code).retriable
+                assert "proxy" in answer.error_message
+
+
+async def test_validating_keys_leaves_values_validated(tmp_path: Path) -> None:
+    configs = {"sprawl.schema.content.validation": "true", "confluent.key.schema.validation": "true"}
+    async with shop_with(tmp_path, configs) as shop:
+        await shop.register("orders-value", JSON, "JSON")
+        await shop.register("orders-key", '{"type": "string"}', "JSON")
+        assert not await shop.refusal(b'{"price": 1}', key=b'"a"')
+        assert "in its value" in await shop.refusal(b"junk", key=b'"a"')
+        assert "in its key" in await shop.refusal(b'{"price": 1}', key=b"1")
+
+
+async def test_a_slow_pattern_ends_the_check_of_its_batch(tmp_path: Path) -> None:
+    async with shop_with(tmp_path, CONTENT) as shop:
+        own = await shop.register("orders-value", '{"pattern": "^(?=a)(a|aa)+$"}', "JSON")
+        answer = await shop.send(*[framed(own, b'"' + b"a" * 90 + b'b"')] * 500)
+        assert (answer.error_code, len(answer.record_errors)) == (ErrorCode.INVALID_RECORD, 1)
+        assert "simplify the pattern" in answer.error_message
+
+
+async def test_a_guarded_queue_takes_dead_letters_but_no_wrong_records_of_clients(tmp_path: Path) -> None:
+    async with shop_with(tmp_path, {}) as shop:
+        queue = {"name": "dlq.orders", "configs": {**CONTENT, "errors.deadletterqueue.group.enable": "true"}}
+        assert (await shop.api.ask("POST", "/v1/topics", queue))[0] == 201
+        settings = {
+            "share.auto.offset.reset": "earliest",
+            "errors.deadletterqueue.topic.name": "dlq.orders",
+            "errors.deadletterqueue.copy.record.enable": "true",
+        }
+        assert (await shop.api.ask("PATCH", "/v1/groups/packers/configs", settings))[0] < 300
+        await shop.send(b"poison")
+        _, received = await shop.api.ask(
+            "POST", "/v1/groups/packers/receive", {"topics": ["orders"], "wait_ms": 20_000}
+        )
+        await shop.api.ask("POST", "/v1/groups/packers/acknowledge", {"reject": [received["records"][0]["receipt"]]})
+        letters = await shop.api.get("/v1/topics/dlq.orders/partitions/0/records?offset=0&wait_ms=10000")
+        assert [letter["value"] for letter in letters["records"]] == ["poison"]
+        assert await shop.refusal(b"poison", topic="dlq.orders")
 
 
 async def test_a_delay_topic_refuses_what_its_target_would(tmp_path: Path) -> None:

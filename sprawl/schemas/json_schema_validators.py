@@ -1,0 +1,193 @@
+"""Builds a validator of the library `jsonschema` for a schema as people write it.
+
+Keywords are replaced where the library would refuse right values, pass wrong ones, or take minutes.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Hashable, Iterator, Mapping
+from fractions import Fraction
+from functools import cache
+from typing import Any, Final
+
+from jsonschema import FormatChecker, validators
+from jsonschema.exceptions import ValidationError
+from referencing import Registry, Resource
+from referencing.exceptions import NoSuchResource
+from referencing.jsonschema import specification_with
+
+from sprawl.schemas.errors import SchemaError
+from sprawl.schemas.json_schema_formats import has_format
+from sprawl.schemas.json_schema_patterns import pattern_matcher
+
+_DRAFTS: Final[Mapping[str, Any]] = {
+    "draft-07": validators.Draft7Validator,
+    "2020-12": validators.Draft202012Validator,
+    "2019-09": validators.Draft201909Validator,
+    "draft-06": validators.Draft6Validator,
+    "draft-04": validators.Draft4Validator,
+    "draft-03": validators.Draft3Validator,
+}
+"""By a part of `$schema`, in the order in which they are tried."""
+_RECENT_KEYWORDS: Final = ("$defs", "prefixItems", "unevaluatedProperties", "dependentRequired", "dependentSchemas")
+_ANNOTATIONS: Final = frozenset({"title", "description", "examples", "$comment", "deprecated", "readOnly", "writeOnly"})
+_PATTERNS_ONLY: Final = FormatChecker(())
+_PATTERNS_ONLY.checks("regex", SchemaError)(lambda text: not isinstance(text, str) or bool(pattern_matcher(text)))
+
+
+def json_validator(text: str, references: Mapping[str, str]) -> Any:
+    """`references` are schemas by the name that `$ref` has for them. Raises `SchemaError`."""
+    draft, main = _resource(text)
+    others = {name: _resource(reference)[1] for name, reference in references.items()}
+
+    def referred(address: str) -> Resource[Any]:
+        """Finds a reference as the registry does: by its name, or the last part of it. Fetches nothing."""
+        names = [name for name in others if name.rpartition("/")[2] == address.rpartition("/")[2]]
+        if not names:
+            raise NoSuchResource(ref=address)  # type: ignore[call-arg]
+        return others[max(names, key=lambda name: (address.endswith(name.lstrip("./")), len(name)))]
+
+    known: Registry[Any] = Registry(retrieve=referred).with_resources(others.items())  # type: ignore[call-arg]
+    return _extended(draft)(main.contents, registry=known)
+
+
+def _resource(text: str) -> tuple[Any, Resource[Any]]:
+    """Returns the first draft that can read a schema, and the schema. Raises `SchemaError`."""
+    try:
+        schema = json.loads(text, object_hook=_without_dialect)
+        mistakes = []
+        for draft in dict.fromkeys((_likely_draft(text), *_DRAFTS.values())):
+            checker = draft(draft.META_SCHEMA, format_checker=_PATTERNS_ONLY)
+            mistake = next(filter(_matters, checker.iter_errors(schema)), None)
+            if mistake is None:
+                return draft, specification_with(draft.ID_OF(draft.META_SCHEMA)).create_resource(schema)
+            mistakes.append(_cause(mistake))
+            if mistakes[-1].cause is not None:  # a pattern, which older drafts may only overlook
+                break
+    except (ValueError, RecursionError) as problem:
+        raise SchemaError(f"the JSON schema cannot be used: {problem}") from None
+    place = "/".join(map(str, mistakes[0].absolute_path))
+    raise SchemaError(f"the JSON schema cannot be used: #/{place}: {mistakes[0].cause or mistakes[0].message}")
+
+
+def _likely_draft(text: str) -> Any:
+    """Pydantic writes the newest draft, and names none."""
+    schema = json.loads(text)
+    named = str(schema.get("$schema", "")) if isinstance(schema, dict) else ""
+    usual = "2020-12" if any(f'"{keyword}"' in text for keyword in _RECENT_KEYWORDS) else "draft-07"
+    return _DRAFTS[next((name for name in _DRAFTS if name in named), usual)]
+
+
+def _cause(mistake: ValidationError) -> ValidationError:
+    """Returns the deepest of the reasons why a part of a schema fits none of the forms that a draft allows."""
+    return max(map(_cause, mistake.context or ()), key=lambda inner: len(inner.absolute_path), default=mistake)
+
+
+def _matters(mistake: ValidationError) -> bool:
+    """Returns False for a mistake that changes no check, such as a name that `required` has twice."""
+    cause = _cause(mistake)
+    is_annotation = bool(cause.absolute_path) and cause.absolute_path[-1] in _ANNOTATIONS
+    return not is_annotation and cause.validator not in ("uniqueItems", "minItems", "pattern", "dependencies")
+
+
+def _without_dialect(part: dict[str, Any]) -> dict[str, Any]:
+    """The library would take a validator of its own for each part that has `$schema`."""
+    if isinstance(part.get("$schema"), str):
+        del part["$schema"]
+    return part
+
+
+@cache
+def _extended(draft: Any) -> Any:
+    library_additional = draft.VALIDATORS["additionalProperties"]
+
+    def check_rest(validator: Any, allowed: Any, value: Any, taken: set[str]) -> Iterator[ValidationError]:
+        rest = {name: member for name, member in value.items() if name not in taken}
+        yield from library_additional(validator, allowed, rest, {})
+
+    def additional(validator: Any, allowed: Any, value: Any, schema: Any) -> Iterator[ValidationError]:
+        if isinstance(value, dict):
+            yield from check_rest(validator, allowed, value, _named_properties(value, schema))
+
+    def unevaluated(validator: Any, allowed: Any, value: Any, schema: Any) -> Iterator[ValidationError]:
+        if isinstance(value, dict):
+            others = {keyword: part for keyword, part in schema.items() if keyword != "unevaluatedProperties"}
+            yield from check_rest(validator, allowed, value, _evaluated_properties(validator, value, others))
+
+    keywords = {
+        "additionalProperties": additional,
+        "format": _format,
+        "multipleOf": _multiple_of,
+        "pattern": _pattern,
+        "patternProperties": _pattern_properties,
+        "unevaluatedProperties": unevaluated,
+        "uniqueItems": _unique_items,
+    }
+    return validators.extend(draft, {name: check for name, check in keywords.items() if name in draft.VALIDATORS})
+
+
+def _named_properties(value: Mapping[str, Any], schema: Any) -> set[str]:
+    names = value.keys() & schema.get("properties", {}).keys()
+    for pattern in schema.get("patternProperties", ()):
+        names.update(filter(pattern_matcher(pattern), value))
+    return names
+
+
+def _evaluated_properties(validator: Any, value: Mapping[str, Any], schema: Any) -> set[str]:
+    """Returns the names that the schema describes, with the parts of it that the value fits."""
+    if not isinstance(schema, dict):
+        return set()
+    if "additionalProperties" in schema or "unevaluatedProperties" in schema:
+        return set(value)
+    names = _named_properties(value, schema)
+    for keyword in schema.keys() & {"$ref", "$dynamicRef", "$recursiveRef"}:
+        target = validator._resolver.lookup(schema[keyword])  # the library has no public way
+        names |= _evaluated_properties(validator.evolve(_resolver=target.resolver), value, target.contents)
+    parts = [part for keyword in ("allOf", "anyOf", "oneOf") for part in schema.get(keyword, ())]
+    parts += [part for name, part in schema.get("dependentSchemas", {}).items() if name in value]
+    if "if" in schema:
+        branch = "then" if validator.evolve(schema=schema["if"]).is_valid(value) else "else"
+        parts += [schema["if"], schema.get(branch, True)]
+    for part in parts:
+        if validator.evolve(schema=part).is_valid(value):
+            names |= _evaluated_properties(validator, value, part)
+    return names
+
+
+def _format(validator: Any, name: str, value: Any, schema: Any) -> Iterator[ValidationError]:
+    if isinstance(value, str) and not has_format(value, name):
+        yield ValidationError(f"{value!r} does not have the format {name}")
+
+
+def _multiple_of(validator: Any, step: float, value: Any, schema: Any) -> Iterator[ValidationError]:
+    """Computes with the written digits. The library's binary floats would refuse 19.99 for steps of 0.01."""
+    if validator.is_type(value, "number") and (abs(value) == math.inf or Fraction(str(value)) % Fraction(str(step))):
+        yield ValidationError(f"{value!r} is not a multiple of {step}")
+
+
+def _pattern(validator: Any, pattern: str, value: Any, schema: Any) -> Iterator[ValidationError]:
+    if isinstance(value, str) and not pattern_matcher(pattern)(value):
+        yield ValidationError(f"{value!r} does not match {pattern!r}")
+
+
+def _pattern_properties(validator: Any, patterns: Any, value: Any, schema: Any) -> Iterator[ValidationError]:
+    if isinstance(value, dict):
+        for pattern, part in patterns.items():
+            for name in filter(pattern_matcher(pattern), value):
+                yield from validator.descend(value[name], part, path=name, schema_path=pattern)
+
+
+def _unique_items(validator: Any, must_differ: bool, value: Any, schema: Any) -> Iterator[ValidationError]:
+    """The library compares each object with each other one."""
+    if must_differ and isinstance(value, list) and len(set(map(_hashable, value))) < len(value):
+        yield ValidationError("it has equal items")
+
+
+def _hashable(value: Any) -> Hashable:
+    if isinstance(value, dict):
+        return frozenset((name, _hashable(member)) for name, member in value.items())
+    if isinstance(value, list):
+        return tuple(map(_hashable, value))
+    return (bool, value) if isinstance(value, bool) else value
