@@ -341,9 +341,9 @@ class BrokerConfig(
         given = {key: text.strip() for key, text in given.items()}
         if given.get("sprawl.diskless.node", "").lower() == "true":
             given = {**WITHOUT_VOLUME, **given}
-        if registry_url := given.get("confluent.schema.registry.url"):
-            given = {"sprawl.schema.registry.url": registry_url, **given}
         config = cls(**_parsed(given, sources or {}), given=given, sources=dict(sources or {}))
+        if config.confluent_schema_registry_url and "sprawl.schema.registry.url" not in given:
+            return cls.of({**given, "sprawl.schema.registry.url": config.confluent_schema_registry_url}, sources)
         config.check()
         return config
 

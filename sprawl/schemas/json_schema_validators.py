@@ -129,7 +129,7 @@ def _extended(draft: Any) -> Any:
 
 
 def _named_properties(value: Mapping[str, Any], schema: Any) -> set[str]:
-    names = value.keys() & schema.get("properties", {}).keys()
+    names = set(value).intersection(schema.get("properties", ()))
     for pattern in schema.get("patternProperties", ()):
         names.update(filter(pattern_matcher(pattern), value))
     return names

@@ -72,12 +72,13 @@ class SubjectLookup:
 
     async def _subjects_of(self, schema: SchemaId, usual_subject: str) -> set[str]:
         """Returns names without their contexts. `usual_subject` tells the registry in which context an id counts."""
-        places = [(schema, usual_subject)]
         if isinstance(schema, UUID):
             ids = await self._list(f"/schemas/guids/{schema}/ids")
             places = [(place["id"], "" if place["context"] == "." else f":{place['context']}:") for place in ids]
         elif schema > _LARGEST_ID:
             return set()
+        else:
+            places = [(schema, usual_subject)]
         subjects: set[str] = set()
         for number, scope in places:
             names = subjects_in(await self._list(versions_path(number, scope)))
