@@ -13,10 +13,12 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from functools import partial
+from itertools import islice
 from typing import Final, TypeVar
 from uuid import UUID
 
 from sprawl.coordinators.journal import CoordinatorJournal
+from sprawl.groups.added_partitions import RecentAdditions, StartPositions
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.consumer.group import ConsumerGroup
 from sprawl.groups.consumer_shell import ConsumerGroupShell
@@ -111,12 +113,14 @@ class GroupCoordinatorShard:
         journal: CoordinatorJournal,
         image: Callable[[], MetadataImage],
         share_states: ShareCoordinators,
+        additions: RecentAdditions | None = None,
     ) -> None:
         self._runtime = runtime
         self._settings = settings
         self._journal = journal
         self._image = image
         self._shard = Shard(settings)
+        self._starts = StartPositions(self._shard, additions or RecentAdditions())
         self._in_line: set[str] = set()
         """Groups whose offsets were found in line with the deleted topics of `_in_line_with`."""
         self._in_line_with: object = None
@@ -334,7 +338,32 @@ class GroupCoordinatorShard:
         if stable:
             await self.in_time(self._journal.commit((), partial(self._apply, ())))
         await self._bring_in_line(group_id)
-        return self._shard.offsets(group_id)
+        if reader is None:
+            return self._shard.offsets(group_id)
+        await self._store_starts(group_id)
+        offsets = self._shard.offsets(group_id)
+        unstored = list(self._starts.missing(group_id, self._image(), self._now()))
+        if unstored:
+            offsets = offsets.copy()
+            for start in unstored:
+                assert start.committed is not None, "a start position is no tombstone"
+                offsets.put(start.topic, start.partition, start.committed)
+        return offsets
+
+    async def start_added_partitions(self) -> None:
+        """Writes the positions of all groups in partitions that were added lately. Raises `ApiError`."""
+        async for group_id in in_turns(self._starts.groups(self._image(), self._now()), _STEP_GROUPS):
+            await self._store_starts(group_id)
+
+    async def _store_starts(self, group_id: str) -> None:
+        """Raises `ApiError`."""
+
+        def find() -> list[OffsetRecord]:
+            missing = self._starts.missing(group_id, self._image(), self._now())
+            return list(islice(filter(self._starts.is_worth_storing, missing), _STEP_OFFSETS))
+
+        while find():
+            await self._write_found(find)
 
     async def _bring_in_line(self, group_id: str) -> None:
         """Lets no consumer of an undeleted topic find itself without offsets. Raises `ApiError`."""

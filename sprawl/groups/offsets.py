@@ -66,6 +66,12 @@ class GroupOffsets:
             for partition, committed in partitions.items():
                 yield TopicNamePartition(topic, partition), committed
 
+    def copy(self) -> GroupOffsets:
+        duplicate = GroupOffsets()
+        duplicate._topics = {topic: dict(partitions) for topic, partitions in self._topics.items()}
+        duplicate._count = self._count
+        return duplicate
+
     def topics(self) -> tuple[str, ...]:
         return tuple(self._topics)
 

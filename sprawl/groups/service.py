@@ -1,11 +1,13 @@
 """Assembles the group coordinator of a node.
 
 `topic` runs a `GroupCoordinatorShard` for each partition of `__consumer_offsets` that this node leads. Handlers call
-`coordinator`. The service also forgets the offsets of deleted topics.
+`coordinator`. The service also forgets the offsets of deleted topics, and gives groups a position in added partitions.
 """
 
 from __future__ import annotations
 
+import asyncio
+import logging
 from collections.abc import Iterator, Mapping
 from typing import Final
 from uuid import UUID
@@ -13,14 +15,23 @@ from uuid import UUID
 from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.coordinators.led_partitions import Sweep
 from sprawl.coordinators.topic import CoordinatorNode, CoordinatorTopic
+from sprawl.groups.added_partitions import RecentAdditions
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import GroupCoordinatorShard
 from sprawl.groups.records import SAVED_OFFSET_KEY
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share_shell import ShareCoordinators
+from sprawl.quorum.image import MetadataImage
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.runtime import Runtime
+from sprawl.runtime.pauses import set_within
+from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import StoredRecord
+
+log: Final = logging.getLogger(__name__)
+
+_AGAIN_SECONDS: Final = 5.0
+"""Time after which positions in added partitions are looked for again, because this node may have got more groups."""
 
 
 class GroupService:
@@ -33,14 +44,36 @@ class GroupService:
         share_states: ShareCoordinators,
     ) -> None:
         """`share_states` asks share coordinators about the partitions of share groups."""
+        self._clock = runtime.clock
+        self._additions = RecentAdditions()
+        self._added = asyncio.Event()
 
         def make_shard(journal: CoordinatorJournal) -> GroupCoordinatorShard:
-            return GroupCoordinatorShard(runtime, settings, journal, node.image, share_states)
+            return GroupCoordinatorShard(runtime, settings, journal, node.image, share_states, self._additions)
 
         self.topic: Final = CoordinatorTopic(
             settings.topic, node, group_log, make_shard, [expiry_of_offsets(settings)], self._forget
         )
         self.coordinator: Final = GroupCoordinator(self.topic.led, settings)
+
+    def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
+        self.topic.image_changed(old, new)
+        if old is not None and self._additions.image_changed(old, new, self._clock.monotonic() * 1000):
+            self._added.set()
+
+    async def start_added_partitions(self) -> None:
+        """Writes the positions of groups in added partitions, until it is cancelled."""
+        while True:
+            if self._additions.at(self._clock.monotonic() * 1000):
+                await set_within(self._added, _AGAIN_SECONDS)
+            else:
+                await self._added.wait()
+            self._added.clear()
+            for led, shard in list(self.topic.led.loaded()):
+                try:
+                    await shard.start_added_partitions()
+                except ApiError as refusal:
+                    log.info("%s: positions in added partitions not written, retrying: %s", led.name, refusal.message)
 
     async def _forget(self, deleted: Mapping[UUID, str]) -> None:
         await self.coordinator.forget_topics({name: topic_id for topic_id, name in deleted.items()})

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Coroutine, Iterable, Mapping
+from typing import Any
 
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.consumer_lag import ConsumerLag
@@ -90,8 +91,11 @@ class GroupsFeature(NodeFeature):
         )
 
     async def start(self) -> None:
-        self._node.quorum.subscribe(self.service.topic.image_changed)
+        self._node.quorum.subscribe(self.service.image_changed)
         self.service.topic.start()
 
     async def stop(self) -> None:
         await self.service.topic.stop()
+
+    def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
+        return {"positions in added partitions": self.service.start_added_partitions()}
