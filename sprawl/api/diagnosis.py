@@ -37,6 +37,7 @@ FINDING = obj(
         "message": text(),
         "remedy": nullable("string", "The next step; null if there is nothing to do."),
         "docs": nullable("string", "Page with an explanation, relative to the repository."),
+        "command": nullable("string", "Command of the next step, ready to run; null if the step has none."),
     }
 )
 
@@ -146,6 +147,7 @@ ALERT = obj(
         "for_seconds": number("Time for which the condition has held."),
         "value": number(),
         "text": text("Cause and remedy."),
+        "command": nullable("string", "Command of the next step, ready to run; null if the step has none."),
         "docs": text("Page with an explanation, relative to the repository."),
         "silenced_until": nullable("integer", "Milliseconds since 1970; null: not silenced."),
     }

@@ -232,6 +232,7 @@ class HistoryQueries:
                 "for_seconds": round(self._now() - alert.since, 3),
                 "value": alert.value,
                 "text": alert.text,
+                "command": alert.command,
             }
             for alert in self._history.alerts
         ]

@@ -70,6 +70,7 @@ def merged(
     known = tuple(silences)
     alerts = [
         {
+            "command": None,  # an older node does not tell
             **alert,
             "docs": f"docs/operations.md#{alert['name'].lower()}",
             "silenced_until": silenced_until(known, alert["name"], alert["subject"], now_ms),

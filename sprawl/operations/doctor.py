@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 import shlex
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from sprawl.operations.acl_reasons import Settings, bypassed_denials, delay_targets
@@ -97,6 +97,14 @@ class Finding:
     """The next step; None if there is nothing to do."""
     docs: str | None = None
     """Page with an explanation, relative to the repository."""
+    command: str | None = None
+    """Command of the next step, ready to run; None if the step has none. `remedy` names it too."""
+
+    def then_run(self, command: str) -> Finding:
+        """Returns the finding with a command at the end of its remedy. An empty command changes nothing."""
+        if not command:
+            return self
+        return replace(self, remedy=f"{self.remedy}: {command}" if self.remedy else command, command=command)
 
     @property
     def title(self) -> str:
@@ -222,7 +230,7 @@ def _brokers(facts: Facts) -> Iterator[Finding]:
             )
             yield Finding("brokers", Level.CRITICAL, str(broker), message, remedy, PAGES["silent"])
             continue
-        start = f". On its machine, run: {facts.starts[broker]}" if facts.starts.get(broker) else ""
+        start = ". On its machine, run" if facts.starts.get(broker) else ""
         yield Finding(
             "brokers",
             Level.CRITICAL,
@@ -230,7 +238,7 @@ def _brokers(facts: Facts) -> Iterator[Finding]:
             "registered, but not active: it has stopped, or cannot reach the controller",
             f"start broker {broker} with its data directory; if it runs, read its log{start}",
             PAGES["brokers"],
-        )
+        ).then_run(facts.starts.get(broker, ""))
 
 
 def _partitions(facts: Facts) -> Iterator[Finding]:
@@ -286,6 +294,7 @@ def _damage(facts: Facts) -> Iterator[Finding]:
     for each in facts.damaged:
         name = f"{each.topic}-{each.partition}"
         told = f"damaged on broker {each.leader}: clients can read only the records before the damage, and cannot write"
+        command = ""
         if len(each.replicas) > 1:
             remedy = (
                 f"wait for the repair from another replica; if it does not happen, read the log of broker {each.leader}"
@@ -295,8 +304,8 @@ def _damage(facts: Facts) -> Iterator[Finding]:
             width = sum(one.topic == each.topic for one in facts.placed)
             where = f"{_directory(facts, each)}/{name}"
             command = f"sprawl-admin topic import --kafka-log-dir {where} --to {each.topic}-saved --of {width} --yes"
-            remedy = f"save all intact records; on the machine of broker {each.leader}, run: {command}"
-        yield Finding("damage", Level.CRITICAL, name, told, remedy, PAGES["damage"])
+            remedy = f"save all intact records; on the machine of broker {each.leader}, run"
+        yield Finding("damage", Level.CRITICAL, name, told, remedy, PAGES["damage"]).then_run(command)
 
 
 def _directory(facts: Facts, each: Placed) -> str:
@@ -332,8 +341,9 @@ def _controller(facts: Facts) -> Iterator[Finding]:
         yield Finding("controller", level, late, told, remedy, PAGES["controller"])
     if len(facts.voters) < 3 <= len(facts.active):
         told = f"{len(facts.voters)} voters among {len(facts.active)} brokers: have 3"
-        remedy = "wait a minute, because the cluster adds voters; if it does not: sprawl-admin quorum describe"
-        yield Finding("controller", Level.WARNING, everyone, told, remedy, PAGES["controller"])
+        remedy = "wait a minute, because the cluster adds voters; if it does not"
+        too_few = Finding("controller", Level.WARNING, everyone, told, remedy, PAGES["controller"])
+        yield too_few.then_run("sprawl-admin quorum describe")
 
 
 def _clocks(facts: Facts) -> Iterator[Finding]:
@@ -356,7 +366,8 @@ def _disks(facts: Facts) -> Iterator[Finding]:
             elif disk.total > 0 and 0 <= disk.usable < _FILLING * disk.total:
                 level = Level.CRITICAL if disk.usable < _FULL * disk.total else Level.WARNING
                 told = f"{100 * disk.usable / disk.total:.1f} % free" if disk.usable else "full: writes are refused"
-                yield Finding("disk", level, subject, told, _room(disk, internal), PAGES["disk"])
+                remedy, command = _room(disk, internal)
+                yield Finding("disk", level, subject, told, remedy, PAGES["disk"]).then_run(command)
 
 
 def _internal(facts: Facts) -> frozenset[str]:
@@ -364,15 +375,16 @@ def _internal(facts: Facts) -> frozenset[str]:
     return frozenset(each.topic for each in facts.placed if each.internal)
 
 
-def _room(disk: Disk, internal: Container[str]) -> str:
+def _room(disk: Disk, internal: Container[str]) -> tuple[str, str]:
+    """Returns the next step and its command."""
     sizes: dict[str, int] = {}
     for each in disk.held:
         sizes[each.topic] = sizes.get(each.topic, 0) + each.size
     largest = max((name for name in sizes if name not in internal), key=sizes.__getitem__, default=None)
     if largest is None:
-        return "topics use little of the disk: delete other files, or enlarge the disk"
+        return "topics use little of the disk: delete other files, or enlarge the disk", ""
     size = f"{sizes[largest] / 1_000_000:,.0f} MB"
-    return f"make room: {largest} takes {size}; shorten its retention, or see sprawl-admin topic trim {largest}"
+    return f"make room: {largest} takes {size}; shorten its retention, or trim it", f"sprawl-admin topic trim {largest}"
 
 
 def _lags(facts: Facts, most: int) -> Iterator[Finding]:
@@ -380,15 +392,14 @@ def _lags(facts: Facts, most: int) -> Iterator[Finding]:
     deserted = [group for group in behind if group in facts.deserted]
     if deserted:
         told = f"more than {most} records behind, and without members"
-        remedy = (
-            f"start its consumers, or delete it if it is not used: sprawl-admin group delete {shlex.quote(deserted[0])}"
-        )
-        yield Finding("lag", Level.ADVICE, _listed(deserted), told, remedy, PAGES["lag"])
+        remedy = "start its consumers, or delete it if it is not used"
+        finding = Finding("lag", Level.ADVICE, _listed(deserted), told, remedy, PAGES["lag"])
+        yield finding.then_run(f"sprawl-admin group delete {shlex.quote(deserted[0])}")
     for group, lag in behind.items():
         if group not in facts.deserted:
             told = f"{lag} records behind; more than {most}"
-            remedy = f"add consumers, or find the slow one: sprawl-admin group describe {shlex.quote(group)} --members"
-            yield Finding("lag", Level.WARNING, group, told, remedy, PAGES["lag"])
+            finding = Finding("lag", Level.WARNING, group, told, "find the slow member", PAGES["lag"])
+            yield finding.then_run(f"sprawl-admin group describe {shlex.quote(group)} --members")
 
 
 def _loads(facts: Facts) -> Iterator[Finding]:
@@ -436,6 +447,7 @@ def _alerts(facts: Facts, found: Container[str]) -> Iterator[Finding]:
             "; ".join(told[:_TOLD_MOST]) + more,
             cause_and_step(alerts[0])[1] or f"follow the page about {name}",
             alerts[0]["docs"],
+            alerts[0].get("command"),
         )
 
 
@@ -448,34 +460,33 @@ def _settings(facts: Facts) -> Iterator[Finding]:
     for own in (True, False):
         names = [topic for topic in alone if (topic in internal) is own]
         if names:
-            yield _at_risk(
-                Level.WARNING if own else Level.ADVICE,
-                _listed(names),
-                "only one replica: its records are lost if the broker's disk fails",
-                "wait: the cluster adds replicas to internal topics"
-                if own
-                else f"for each: sprawl-admin topic alter {names[0]} --replicas {min(len(facts.active), 3)}",
-            )
+            message = "only one replica: its records are lost if the broker's disk fails"
+            if own:
+                remedy = "wait: the cluster adds replicas to internal topics"
+                yield _at_risk(Level.WARNING, _listed(names), message, "", remedy)
+            else:
+                command = f"sprawl-admin topic alter {names[0]} --replicas {min(len(facts.active), 3)}"
+                yield _at_risk(Level.ADVICE, _listed(names), message, command, "for each")
     for topic, settings in sorted(facts.settings.items()):
         width = widths.get(topic, 0)
         if settings.get("unclean.leader.election.enable") == "true":
             told = "unclean.leader.election.enable=true: a leader may lack acknowledged records"
-            remedy = f"sprawl-admin config alter topic {topic} --set unclean.leader.election.enable=false"
-            yield _at_risk(Level.ADVICE, topic, told, remedy)
+            command = f"sprawl-admin config alter topic {topic} --set unclean.leader.election.enable=false"
+            yield _at_risk(Level.ADVICE, topic, told, command)
         least = int(settings.get("min.insync.replicas", "1"))
         if least >= width > 1:
             told = (
                 f"min.insync.replicas={least} with {width} replicas: when one broker is down, producers with acks=all "
                 "fail"
             )
-            remedy = f"sprawl-admin config alter topic {topic} --set min.insync.replicas={width - 1}"
-            yield _at_risk(Level.WARNING, topic, told, remedy)
+            command = f"sprawl-admin config alter topic {topic} --set min.insync.replicas={width - 1}"
+            yield _at_risk(Level.WARNING, topic, told, command)
         elif least > width == 1:
             told = f"min.insync.replicas={least} with 1 replica: acknowledged records have only one copy"
-            remedy = f"sprawl-admin topic alter {topic} --replicas {least + 1}"
+            command = f"sprawl-admin topic alter {topic} --replicas {least + 1}"
             if least >= len(facts.active):
-                remedy = f"sprawl-admin config alter topic {topic} --set min.insync.replicas=1"
-            yield _at_risk(Level.ADVICE, topic, told, remedy)
+                command = f"sprawl-admin config alter topic {topic} --set min.insync.replicas=1"
+            yield _at_risk(Level.ADVICE, topic, told, command)
     risky = sorted(
         topic
         for topic, settings in facts.settings.items()
@@ -483,8 +494,8 @@ def _settings(facts: Facts) -> Iterator[Finding]:
     )
     if risky:
         told = "min.insync.replicas=1: acknowledged records may have only one copy"
-        remedy = f"for each: sprawl-admin config alter topic {risky[0]} --set min.insync.replicas=2"
-        yield _at_risk(Level.ADVICE, _listed(risky), told, remedy)
+        command = f"sprawl-admin config alter topic {risky[0]} --set min.insync.replicas=2"
+        yield _at_risk(Level.ADVICE, _listed(risky), told, command, "for each")
 
 
 def _bypassed_acls(facts: Facts) -> Iterator[Finding]:
@@ -493,8 +504,8 @@ def _bypassed_acls(facts: Facts) -> Iterator[Finding]:
         message = (
             f"an ACL denies {principal} writes to {targets[name]}, but this delay topic delivers its records there"
         )
-        remedy = f"sprawl-admin acl create {shlex.quote(principal)} write --topic {name} --deny"
-        yield _at_risk(Level.WARNING, name, message, remedy)
+        command = f"sprawl-admin acl create {shlex.quote(principal)} write --topic {name} --deny"
+        yield _at_risk(Level.WARNING, name, message, command)
 
 
 def _features(facts: Facts) -> Iterator[Finding]:
@@ -504,8 +515,8 @@ def _features(facts: Facts) -> Iterator[Finding]:
         yield _at_risk(Level.ADVICE, _listed(low), told, "sprawl-admin feature alter --yes")
 
 
-def _at_risk(level: Level, subject: str, told: str, remedy: str) -> Finding:
-    return Finding("settings", level, subject, told, remedy, PAGES["settings"])
+def _at_risk(level: Level, subject: str, told: str, command: str, remedy: str = "") -> Finding:
+    return Finding("settings", level, subject, told, remedy, PAGES["settings"]).then_run(command)
 
 
 def _least(facts: Facts, each: Placed) -> int:

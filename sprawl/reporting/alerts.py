@@ -119,6 +119,8 @@ class ActiveCondition:
     subject: str
     value: float
     text: str
+    command: str | None = None
+    """Command of the next step, ready to run. `text` names it too."""
 
 
 AlertCondition = Callable[[Readings], Iterator[ActiveCondition]]
@@ -142,6 +144,7 @@ class Alert:
     since: float
     value: float
     text: str
+    command: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,7 +175,7 @@ class Alerts:
                 since = self._since.setdefault(key, readings.now)
                 if readings.now - since < rule.after:
                     continue
-                alert = Alert(rule.name, rule.severity, held.subject, since, held.value, held.text)
+                alert = Alert(rule.name, rule.severity, held.subject, since, held.value, held.text, held.command)
                 if key not in self._firing:
                     changes.append(AlertChange(alert, firing=True))
                 self._firing[key] = alert

@@ -86,11 +86,12 @@ def not_started(readings: Readings) -> Iterator[ActiveCondition]:
 def broker_lost(readings: Readings) -> Iterator[ActiveCondition]:
     """Holds for each broker that is registered and has no session."""
     for broker in readings.lost_brokers:
+        command = f"sprawl-admin broker unregister {broker}"
         text = (
             f"broker {broker} has stopped, hangs, or cannot reach the controller: end its process if it hangs and "
-            f"start it, or remove it for good (`sprawl-admin broker unregister {broker}`)"
+            f"start it, or remove it for good (`{command}`)"
         )
-        yield ActiveCondition(f"broker {broker}", broker, text)
+        yield ActiveCondition(f"broker {broker}", broker, text, command)
 
 
 def client_throttled(readings: Readings) -> Iterator[ActiveCondition]:
@@ -241,6 +242,7 @@ def transaction_late(readings: Readings) -> Iterator[ActiveCondition]:
             seconds,
             f"{topic}-{partition}: a transaction has been open for {seconds / 60:.0f} minutes, and read_committed "
             "consumers wait there: abort it (`sprawl-admin txn hanging`)",
+            "sprawl-admin txn hanging",
         )
 
 
@@ -279,7 +281,7 @@ def link_lagging(readings: Readings) -> Iterator[ActiveCondition]:
                 f"records of the link {link} have been missing for {seconds:.0f} s, here or on the way back: "
                 f"`sprawl-admin link describe {link}` shows the reason"
             )
-            yield ActiveCondition(link, seconds, text)
+            yield ActiveCondition(link, seconds, text, f"sprawl-admin link describe {link}")
 
 
 def link_stopped(readings: Readings) -> Iterator[ActiveCondition]:
@@ -287,7 +289,7 @@ def link_stopped(readings: Readings) -> Iterator[ActiveCondition]:
     for topic, (link, reason) in readings.stopped_mirrors.items():
         step = f"sprawl-admin link refresh {link} --topics {topic}"
         text = f"{topic} differs from its source: {reason}. `{step}` copies it anew"
-        yield ActiveCondition(topic, 1, text)
+        yield ActiveCondition(topic, 1, text, step)
 
 
 def link_differs(readings: Readings) -> Iterator[ActiveCondition]:
@@ -296,7 +298,7 @@ def link_differs(readings: Readings) -> Iterator[ActiveCondition]:
         if findings:
             others = f" and {len(findings) - 1} more" if len(findings) > 1 else ""
             text = f"{findings[0]}. `sprawl-admin link verify {link}` shows this finding{others}"
-            yield ActiveCondition(link, len(findings), text)
+            yield ActiveCondition(link, len(findings), text, f"sprawl-admin link verify {link}")
 
 
 def link_left_behind(readings: Readings) -> Iterator[ActiveCondition]:
@@ -306,7 +308,7 @@ def link_left_behind(readings: Readings) -> Iterator[ActiveCondition]:
             f"new records of {topic}-{partition} no longer reach the former source, because {reason}. `sprawl-admin "
             f"link describe {link}` shows the next step"
         )
-        yield ActiveCondition(f"{topic}-{partition}", 1, text)
+        yield ActiveCondition(f"{topic}-{partition}", 1, text, f"sprawl-admin link describe {link}")
 
 
 def share_group_stuck(readings: Readings) -> Iterator[ActiveCondition]:
@@ -321,7 +323,8 @@ def share_group_stuck(readings: Readings) -> Iterator[ActiveCondition]:
 
 def delivery_late(readings: Readings) -> Iterator[ActiveCondition]:
     for topic, cause in readings.late_deliveries.items():
-        yield ActiveCondition(topic, 1, f"delay topic {topic}: {cause}; see `sprawl-admin topic due {topic}`")
+        command = f"sprawl-admin topic due {topic}"
+        yield ActiveCondition(topic, 1, f"delay topic {topic}: {cause}; see `{command}`", command)
 
 
 def journal_waiting(readings: Readings) -> Iterator[ActiveCondition]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import cast
 from uuid import UUID
 
@@ -22,6 +22,8 @@ from sprawl.operations.doctor import CHECKS, PAGES, Facts, Finding, Level, Voter
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.incidents import incidents_of
 from sprawl.operations.layout import Placed
+from sprawl.reporting.alerts import Alerts, Readings
+from sprawl.reporting.conditions import built_in
 from sprawl.testing import Cluster
 
 GIB = 1 << 30
@@ -161,6 +163,17 @@ HELD = (Held("orders", 0, 7_000_000, 0), Held("__consumer_offsets", 0, 9_000_000
 def test_a_finding_names_its_subject_and_the_next_step(facts: Facts, subject: str, remedy: str) -> None:
     findings = [each for each in found(facts) if each.subject == subject]
     assert [each for each in findings if remedy in (each.remedy or "")], findings
+    for finding in findings:
+        assert ("sprawl" in finding.remedy) is (finding.command is not None)
+        assert finding.remedy.endswith(finding.command or "")
+
+
+def test_the_command_of_an_alert_is_a_field_of_its_finding() -> None:
+    alerts = Alerts(built_in())
+    alerts.evaluate(Readings(0.0, link_lags={"old": 90.0}))
+    alerts.evaluate(Readings(60.0, link_lags={"old": 90.0}))
+    (finding,) = found(replace(WELL, alerts=[{**ALERT, **asdict(alert)} for alert in alerts.firing]))
+    assert finding.command == "sprawl-admin link describe old"
 
 
 def test_a_group_without_members_is_no_problem() -> None:

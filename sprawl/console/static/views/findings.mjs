@@ -20,11 +20,16 @@ function placeOf({ check, subject }) {
   return check === "lag" ? path`#/groups/${subject}` : (VIEWS[check] ?? null);
 }
 
+/** Shows a remedy, and its command with a button to copy it. A remedy that ends with the command shows it once. */
+export function NextStep({ remedy, command }) {
+  const advice = command && remedy.endsWith(command) ? remedy.slice(0, -command.length) : `${remedy} `;
+  return html`<p><b>Next:</b> ${visible(advice)}${command && html`<code class="command">${visible(command)}</code><${Copy} text=${command} />`}</p>`;
+}
+
 function Incident({ incident, links }) {
   const [level, place, manual] = [incident.level, placeOf(incident), links && manualAt(incident.docs)];
   const fault = /^does not answer/.test(incident.message) ? "does not answer" : "is down";
   const title = incident.check === "brokers" ? `Broker ${incident.subject} ${fault}` : visible(incident.title);
-  const [, advice, command] = /^(.*?)((?<=, run: ).*|sprawl-admin .*)?$/s.exec(incident.remedy ?? "");
   return html`<li class="finding ${TONES[level]}">
     <${Badge} tone=${TONES[level]}>${level}<//>
     <div>
@@ -32,7 +37,7 @@ function Incident({ incident, links }) {
       ${incident.since && html` <span class="muted" title=${time(incident.since)}>since ${time(incident.since)}, ${ago(incident.since)}</span>`}
       <p>${visible(incident.message)}</p>
       ${incident.effects.length > 0 && html`<ul class="effects">${incident.effects.map((each) => html`<li>${visible(each)}</li>`)}</ul>`}
-      ${incident.remedy && html`<p><b>Next:</b> ${visible(advice)}${command && html`<code class="command">${visible(command)}</code><${Copy} text=${command} />`}</p>`}
+      ${incident.remedy && html`<${NextStep} remedy=${incident.remedy} command=${incident.command} />`}
       ${manual && html`<p><a href=${manual}>Explanation and steps</a></p>`}
     </div>
   </li>`;
