@@ -19,9 +19,9 @@ from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.records import headers
 from tests.storage.test_truncation_crashes import at_every_step
 from tests.storage.transaction_model import History, Seen, check_compacted, read_committed, visible
-from tests.storage.tripwire import Tripwire
 from tools.simulated_runtime import SimulatedNode, Simulation
 from tools.simulated_runtime.node import NodeDownError
+from tools.simulated_runtime.tripwire import Tripwire
 
 SETTINGS = StorageSettings(
     memory_bytes=0, disk_reserve_bytes=0, retention_check_ms=300_000, producer_expiration_ms=86_400_000

@@ -23,9 +23,9 @@ from sprawl.storage.producers import ProducerStates
 from sprawl.storage.transactions import TransactionIndexEntry
 from sprawl_protocol.records import BatchHeader, Record, build_batch, headers, read_header, stamp
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
-from tests.storage.tripwire import Tripwire
 from tools.simulated_runtime import SimulatedNode, Simulation
 from tools.simulated_runtime.node import NodeDownError
+from tools.simulated_runtime.tripwire import Tripwire
 
 TOPIC_ID = UUID(int=42)
 SETTINGS = StorageSettings(

@@ -10,6 +10,7 @@ import errno
 import os
 import posixpath
 import random
+from copy import deepcopy
 from dataclasses import dataclass
 from enum import Enum
 from errno import EEXIST, EISDIR, ENOENT, ENOTDIR, ENOTEMPTY
@@ -199,6 +200,10 @@ class SimulatedDisk:
         """A new, empty disk in the place of the old."""
         self.names = Names()
         self.used = 0
+
+    def copy(self) -> SimulatedDisk:
+        """Returns a disk in the same state, unsynced data included. Both draw from the same random numbers."""
+        return deepcopy(self, {id(self._rng): self._rng})
 
     def heal(self) -> None:
         self.slowness = 1.0

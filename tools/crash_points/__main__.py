@@ -1,0 +1,51 @@
+"""`python -m tools.crash_points --seeds 6`: tries each crash point of each operation, and prints their numbers."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from typing import Annotated, Final
+
+import typer
+
+from tools.crash_points.operations import OPERATIONS
+from tools.crash_points.sweep import CrashKind, sweep
+
+_EXAMPLES: Final = 3
+"""Failures that are printed for each operation and seed."""
+
+
+def main(
+    operations: Annotated[list[str] | None, typer.Argument(help=f"Default: all of {', '.join(OPERATIONS)}.")] = None,
+    seeds: Annotated[int, typer.Option(help="Number of variants of settings and records.", min=1)] = 3,
+    first: Annotated[int, typer.Option(help="The first seed.", min=0)] = 0,
+    again: Annotated[bool, typer.Option(help="Crash at each step of each recovery, too.")] = True,
+) -> None:
+    if unknown := set(operations or ()) - OPERATIONS.keys():
+        raise typer.BadParameter(f"no such operation: {', '.join(sorted(unknown))}")
+    logging.disable(logging.CRITICAL)
+    total: Counter[str] = Counter()
+    for operation in operations or OPERATIONS:
+        counts: Counter[str] = Counter()
+        for seed in range(first, first + seeds):
+            points = [point for kind in CrashKind for point in sweep(operation, seed, kind, again=again)]
+            failures = [point for point in points if point.problem]
+            counts.update("in the operation" if len(point.crashes) == 1 else "in the recovery" for point in points)
+            counts["failed"] += len(failures)
+            for point in failures[:_EXAMPLES]:
+                print(f"  {operation}, seed {seed}: {point}")
+        print(_summary(operation, counts), flush=True)
+        total += counts
+    print(_summary("all", total))
+    raise typer.Exit(1 if total["failed"] else 0)
+
+
+def _summary(name: str, counts: Counter[str]) -> str:
+    return (
+        f"{name}: {counts['in the operation']} crash points in the operation, {counts['in the recovery']} in the "
+        f"recovery, {counts['failed']} failed"
+    )
+
+
+if __name__ == "__main__":
+    typer.run(main)

@@ -1,0 +1,192 @@
+"""The operations that change files, as scripts. Each tells the model what a crash in its middle may leave."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from types import SimpleNamespace
+from typing import Any, Final
+from uuid import UUID
+
+from sprawl.partitions.repair import SegmentRepair
+from sprawl.storage.cleaner import Cleaner, CleanerSettings, due
+from sprawl.storage.writing import LARGE_RUN
+from sprawl_protocol.errors import ApiError
+from tools.crash_points.model import LogModel, read_all
+from tools.crash_points.stage import LAP_BYTES, ORDERS, StorageStage
+from tools.simulated_runtime.disk import SimulatedDisk
+
+_CLEANING: Final = CleanerSettings(enabled=True, backoff=0.0, memory_bytes=1 << 20, bytes_per_second=1e12)
+_NAMESAKE: Final = UUID(int=3)
+
+
+async def _nothing(stage: StorageStage, disk: SimulatedDisk) -> None:
+    pass
+
+
+Script = Callable[[StorageStage, SimulatedDisk], Awaitable[None]]
+
+
+@dataclass(frozen=True, slots=True)
+class FileOperation:
+    run: Script
+    prepare: Script = _nothing
+    """Runs before the first crash point."""
+    settings: dict[str, str] = field(default_factory=dict)
+    """Settings of the topic."""
+
+
+async def _append(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Writes small batches, large ones that go straight to their segment, and waits until the segments have all."""
+    await stage.write(2)
+    await stage.write(1, value_bytes=4 * LARGE_RUN)
+    await stage.write(2)
+    await asyncio.sleep(1.1)
+
+
+async def _roll(stage: StorageStage, disk: SimulatedDisk) -> None:
+    stage.log.roll()
+
+
+async def _compact(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Runs three times, because an aborted transaction leaves in three steps."""
+    log, runtime = stage.log, stage.runtime
+    cleaner = Cleaner(lambda: _CLEANING, runtime, lambda: [log], lambda _: log.durable_offset)
+    for _ in range(3):
+        log.transactions_replicated(log.durable_offset)
+        work = due(log, log.last_stable_offset(log.durable_offset), runtime.clock.wall_ms())
+        if work is not None:
+            await cleaner.clean(work)
+        await stage.write(1)
+        log.roll()
+
+
+async def _close_segment(stage: StorageStage, disk: SimulatedDisk) -> None:
+    stage.log.roll()
+    await stage.log.make_stable()
+    stage.model.promise(stage.model.end, is_synced=True)
+
+
+async def _expire(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Retention by size. Its segments may come back after a power failure."""
+    stage.model.starts = range(stage.log.segments.active.base_offset + 1)
+    stage.manager.retention.apply(stage.log, stage.runtime.clock.wall_ms())
+    await asyncio.sleep(0.05)
+
+
+async def _delete_records(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Moves the log's start into the middle, and then to the end."""
+    log, model = stage.log, stage.model
+    for start in (model.end // 2, model.end):
+        model.starts = range(model.starts[0], start + 1)
+        log.advance_log_start(start)
+        model.starts = range(start, start + 1)
+        stage.manager.retention.apply(log, stage.runtime.clock.wall_ms())
+        await asyncio.sleep(0.05)
+
+
+async def _truncate(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Cuts off the last batches, and then whole segments."""
+    for count in (2, 12):
+        offset = stage.model.batches[-count].header.base_offset
+        stage.model.may_end_at(offset)
+        await stage.log.truncation.truncate_to(offset)
+        stage.model.cut(offset)
+        await stage.write(1)
+
+
+async def _reset(stage: StorageStage, disk: SimulatedDisk) -> None:
+    offset = stage.model.may_restart_at = stage.rng.choice((0, stage.model.end // 2, stage.model.end + 100))
+    await stage.log.truncation.reset_to(offset)
+    stage.model.restart_at(offset)
+
+
+async def _lap(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Fills both files of the write-ahead log, so that the first one is overwritten."""
+    await stage.write(10, value_bytes=LAP_BYTES // 6)
+
+
+async def _checkpoint(stage: StorageStage, disk: SimulatedDisk) -> None:
+    await stage.checkpoint()
+
+
+async def _stop(stage: StorageStage, disk: SimulatedDisk) -> None:
+    await stage.stop()
+
+
+async def _delete(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Deletes a replica that has moved away, and takes it back with other records."""
+    stage.model.may_restart_at = 0
+    await stage.manager.delete(stage.log, may_return=True)
+    stage.model.restart_at(0)
+    await stage.open(stage.model)
+
+
+async def _keep(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Deletes the topic so that it can come back."""
+    await stage.manager.keep(stage.log)
+    stage.model.promise(stage.model.end, is_synced=True)
+    stage.model.is_kept = True
+
+
+async def _undelete(stage: StorageStage, disk: SimulatedDisk) -> None:
+    await stage.undelete(stage.model)
+
+
+async def _undelete_beside_namesake(stage: StorageStage, disk: SimulatedDisk) -> None:
+    stage.models[_NAMESAKE] = LogModel(_NAMESAKE, stage.model.topic, stage.model.config)
+    await stage.open(stage.models[_NAMESAKE])
+    await stage.write(2)
+    await stage.undelete(stage.model)
+
+
+async def _damage(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Flips a bit in the last record of the first segment, and lets a reader find it."""
+    await _close_segment(stage, disk)
+    segment = stage.log.segments[0]
+    disk.corrupt(segment.file.path, segment.size - 2)
+    stage.model.may_be_damaged = True
+    stage.log.tail.clear()
+    try:
+        await read_all(stage.log)
+    except ApiError:
+        return
+    raise AssertionError("a flipped bit is not noticed")
+
+
+async def _patch(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Repairs the segment with a batch from another replica."""
+
+    async def read(partition: Any, offset: int, size: int, *, committed: bool) -> Any:
+        batch = next(batch for batch in stage.models[ORDERS].batches if batch.header.next_offset > offset)
+        return SimpleNamespace(buffers=[batch.data])
+
+    assert await SegmentRepair(SimpleNamespace(read=read)).patch(SimpleNamespace(log=stage.log)), "not repaired"
+    stage.model.may_be_damaged = False
+
+
+async def _fetch_anew(stage: StorageStage, disk: SimulatedDisk) -> None:
+    await stage.fetch_anew(stage.log, stage.model)
+    stage.model.may_be_damaged = False
+
+
+OPERATIONS: Final = {
+    "append": FileOperation(_append),
+    "roll": FileOperation(_roll),
+    "compaction": FileOperation(_compact, _close_segment, {"cleanup.policy": "compact", "delete.retention.ms": "0"}),
+    "retention": FileOperation(_expire, settings={"retention.bytes": "1000"}),
+    "delete-records": FileOperation(_delete_records),
+    "truncation": FileOperation(_truncate),
+    "reset": FileOperation(_reset),
+    "lap": FileOperation(_lap),
+    "checkpoint": FileOperation(_checkpoint),
+    "stop": FileOperation(_stop),
+    "delete": FileOperation(_delete),
+    "keep": FileOperation(_keep),
+    "undelete": FileOperation(_undelete, _keep),
+    "undelete-as": FileOperation(_undelete_beside_namesake, _keep),
+    "repair": FileOperation(_patch, _damage),
+    "repair-by-truncation": FileOperation(_fetch_anew, _damage),
+}
+"""The replay of the write-ahead log is part of each recovery."""
