@@ -5,6 +5,7 @@ last five batches of each producer are kept: as many as a client may have in fli
 
     incoming batch                                    decision
     epoch below the known one                         INVALID_PRODUCER_EPOCH
+    one of the last five, before an abort marker      UNKNOWN_PRODUCER_ID
     one of the last five, same epoch, same sequences  duplicate: answered with its first place
     before these, since the epoch began here          duplicate: its place is forgotten
     next sequence after the last                      append
@@ -17,6 +18,10 @@ last five batches of each producer are kept: as many as a client may have in fli
 Apache Kafka refuses a duplicate older than five as out of order, too. But a client whose old leader hung comes with
 such a batch once it has written more to the new one: refused, it asks again until the batch expires, raises its epoch,
 and writes twice what it had no answer to.
+
+librdkafka keeps its epoch when it aborts, and uses the sequences of unanswered batches again for new records. Apache
+Kafka takes these for duplicates, so that the next transaction commits without them. UNKNOWN_PRODUCER_ID makes the
+client abort that transaction, and raise its epoch (KIP-360).
 
 A transaction begins with its producer's first transactional batch and ends with a marker (KIP-890: a marker of
 protocol version 2 also raises the producer's epoch, so that late batches are refused).
@@ -70,6 +75,10 @@ class Batch(Struct, frozen=True, gc=False):
     def last_sequence(self) -> int:
         return (self.base_sequence + self.offset_delta) & 0x7FFFFFFF
 
+    @property
+    def next_sequence(self) -> int:
+        return (self.base_sequence + self.offset_delta + 1) & 0x7FFFFFFF
+
 
 @dataclass(frozen=True, slots=True)
 class Forgotten:
@@ -83,7 +92,8 @@ class Producer(Struct, frozen=True, gc=False):
 
     epoch: int
     first_sequence: int
-    """First sequence of the epoch, as far as it is known here. No sequence was left out since."""
+    """First sequence of the epoch as far as it is known here, or the first one after the last abort marker. No sequence
+    was left out since."""
     batches: tuple[Batch, ...]
     """Oldest first, at most `REMEMBERED_BATCHES`."""
     heard_ms: int
@@ -97,6 +107,13 @@ class Producer(Struct, frozen=True, gc=False):
         """Returns whether the last batch is older, and no transaction is open. False if the time of the batch is
         unknown."""
         return 0 < self.heard_ms < time_ms and self.transaction_start < 0
+
+    def sent_before_abort(self, base_sequence: int) -> bool:
+        """Returns True if a remembered batch begins with this sequence, and an abort marker follows the batch."""
+        for count, batch in enumerate(self.batches, 1):
+            if batch.next_sequence == self.first_sequence:
+                return any(earlier.base_sequence == base_sequence for earlier in self.batches[:count])
+        return False
 
 
 class ProducerStates:
@@ -162,6 +179,12 @@ class ProducerStates:
         expected = (last.base_sequence + last.offset_delta + 1) & 0x7FFFFFFF
         if header.base_sequence == expected:
             return None
+        if header.attributes & TRANSACTIONAL and known.sent_before_abort(header.base_sequence):
+            raise ApiError(
+                ErrorCode.UNKNOWN_PRODUCER_ID,
+                f"producer {header.producer_id} sent sequence {header.base_sequence} before it aborted a transaction, "
+                "and now sends it again: abort this transaction too, which raises the epoch",
+            )
         for batch in known.batches:
             if batch.base_sequence == header.base_sequence and batch.offset_delta == header.last_offset_delta:
                 return batch
@@ -227,6 +250,8 @@ class ProducerStates:
         batches: tuple[Batch, ...] = ()
         if known is not None and known.epoch == header.producer_epoch:
             first, batches = known.first_sequence, known.batches
+        if batches and not marker.commit:
+            first = batches[-1].next_sequence
         self._producers[producer_id] = Producer(header.producer_epoch, first, batches, now_ms, marker.coordinator_epoch)
         if known is None or known.transaction_start < 0:
             return None

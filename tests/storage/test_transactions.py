@@ -207,6 +207,22 @@ async def test_sequences_begin_anew_only_after_a_marker_that_raised_the_epoch(di
         assert log.producers.check(sent(1, 0, epoch=1)) is None
 
 
+async def test_the_sequence_of_an_aborted_batch_is_no_duplicate(disk: Disk) -> None:
+    async with disk.log() as log:
+        begin(log, 1, 0)
+        end(log, 1, commit=True)
+        assert log.producers.check(sent(1, 0)).base_offset == 0
+        begin(log, 1, 1)
+        begin(log, 1, 2, count=3)
+        end(log, 1, commit=False)
+    async with disk.log() as log:
+        assert refusal(log, sent(1, 1)) is ErrorCode.UNKNOWN_PRODUCER_ID
+        assert refusal(log, sent(1, 2)) is ErrorCode.UNKNOWN_PRODUCER_ID, "the new batch may have another size"
+        offset = begin(log, 1, 5)
+        assert log.producers.check(sent(1, 5)).base_offset == offset
+        assert refusal(log, sent(1, 1)) is ErrorCode.UNKNOWN_PRODUCER_ID
+
+
 async def test_a_plain_batch_of_a_producer_with_an_open_transaction_is_refused(disk: Disk) -> None:
     async with disk.log() as log:
         begin(log, 1)
