@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import pytest
 
 from sprawl.coordinators.led_partitions import partition_of
 from sprawl.quorum.image import ConfigKind
+from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, Hangup, RequestContext
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request
@@ -41,10 +44,13 @@ class Scene:
         self.hold_markers = False
         """While True, no node accepts markers from another one."""
         self.held = 0
+        self.held_requests: list[Callable[[], Any]] = []
+        """Each delivers a request that was held."""
 
     def intercept(self, context: RequestContext, request: Request, handler: Handler) -> Any:
         if self.hold_markers and isinstance(request, WriteTxnMarkersRequest):
             self.held += 1
+            self.held_requests.append(partial(handler, context, request))
             raise Hangup("markers are held")
         return handler(context, request)
 
@@ -52,9 +58,11 @@ class Scene:
         return TransactionWriter(self.world.driver.runtime, self.names, ID, version=version, **settings)
 
     async def leader_of(self, topic: str, partition: int) -> SimulatedMember:
-        while (name := (await self.links.leaders(topic)).get(partition)) is None:
+        while True:
+            with suppress(ClientError):  # a paused node does not answer
+                if (name := (await self.links.leaders(topic)).get(partition)) is not None:
+                    return next(member for member in self.cluster.members.values() if member.name == name)
             await asyncio.sleep(0.1)
-        return next(each for each in self.cluster.members.values() if each.name == name)
 
     async def coordinator(self) -> SimulatedMember:
         return await self.leader_of(STATE, partition_of(ID, 3))
@@ -63,9 +71,14 @@ class Scene:
         assert await read_committed(self.links, partition, count=len(values)) == list(values)
 
 
-def tell(story: Callable[[Scene], Coroutine[None, None, None]], seed: int = 5, routing: str = "direct") -> None:
+def tell(
+    story: Callable[[Scene], Coroutine[None, None, None]],
+    seed: int = 5,
+    routing: str = "direct",
+    settings: dict[str, str] | None = None,
+) -> None:
     with Simulation(seed, strict=False) as world:
-        cluster = SimulatedCluster(world, 3, {"sprawl.routing": routing})
+        cluster = SimulatedCluster(world, 3, {"sprawl.routing": routing, **(settings or {})})
 
         async def whole() -> None:
             scene = Scene(world, cluster)
@@ -118,6 +131,62 @@ def test_a_coordinator_dies_between_decision_and_markers(version: int) -> None:
         await scene.expect(0, b"first", b"second")
 
     tell(story, seed=6)
+
+
+async def abort_with_late_markers(scene: Scene, producer: TransactionWriter) -> None:
+    """Aborts a transaction on all partitions. The first requests for its markers stay on their way."""
+    await producer.start()
+    for partition in range(3):
+        await producer.write(partition, b"aborted")
+    scene.hold_markers = True
+    await producer.end(commit=False)
+    while not scene.held:
+        await asyncio.sleep(0.01)
+
+
+async def commit_beside_late_markers(scene: Scene, producer: TransactionWriter) -> None:
+    for partition in range(3):
+        await producer.write(partition, b"first")
+    for deliver in scene.held_requests:
+        await deliver()
+    await producer.end(commit=True)
+    for partition in range(3):
+        await producer.write(partition, b"second")
+    await producer.end(commit=True)
+    for partition in range(3):
+        assert await read_committed(scene.links, partition, until=b"second") == [b"first", b"second"]
+
+
+def test_a_late_marker_does_not_end_the_next_transaction() -> None:
+    async def story(scene: Scene) -> None:
+        producer = scene.producer(1)
+        await abort_with_late_markers(scene, producer)
+        scene.hold_markers = False
+        await commit_beside_late_markers(scene, producer)
+
+    tell(story, seed=6)
+
+
+def test_a_late_marker_is_refused_by_a_leader_that_never_saw_its_repetition() -> None:
+    async def story(scene: Scene) -> None:
+        producer = scene.producer(1)
+        await abort_with_late_markers(scene, producer)
+        coordinator = await scene.coordinator()
+        leaders = {partition: await scene.leader_of(TOPIC, partition) for partition in range(3)}
+        partition, leader = next(item for item in leaders.items() if item[1] is not coordinator)
+        leader.machine.pause()
+        while await scene.leader_of(TOPIC, partition) is leader:
+            await asyncio.sleep(0.1)
+        scene.hold_markers = False
+        await producer.add(partition)
+        scene.hold_markers = True  # for the requests in the sockets of the paused node
+        leader.machine.resume()
+        while await scene.leader_of(TOPIC, partition) is not leader:
+            await asyncio.sleep(0.5)
+        scene.hold_markers = False
+        await commit_beside_late_markers(scene, producer)
+
+    tell(story, seed=6, settings={"leader.imbalance.check.interval.seconds": "5"})
 
 
 @pytest.mark.parametrize("routing", ["direct", "any"])

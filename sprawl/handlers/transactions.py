@@ -29,6 +29,7 @@ from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, check_access, group, topic, transaction
 from sprawl.security.reserved_names import check_group_for_applications, check_transactional_id
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionFilter, unknown_states
+from sprawl.transactions.markers import MarkerFence
 from sprawl.transactions.metadata import ProducerIdentity, TransactionPartition, TransactionProtocol, indexes_by_topic
 from sprawl.transactions.topic_ids import by_name, from_wire, present_name
 from sprawl.wire.client import ClientError
@@ -364,6 +365,7 @@ class TransactionMarkerHandlers(ApiHandlers):
         self._router = router
         self._groups = groups
         self._authorizer = authorizer
+        self._fence = MarkerFence()
 
     @api(ApiKey.WRITE_TXN_MARKERS, served_by=LeadersOfMarkers(), access=Access.PER_ITEM)
     async def write_txn_markers(
@@ -379,29 +381,35 @@ class TransactionMarkerHandlers(ApiHandlers):
         for marker in request.markers:
             ended = WritableTxnMarkerResult(producer_id=marker.producer_id)
             response.markers.append(ended)
+            leader_epochs = iter(marker.leader_epochs)
             for listed in marker.topics:
                 results = [PartitionErrorCode(partition_index=index) for index in listed.partition_indexes]
                 ended.topics.append(TopicErrorCodes(name=listed.name, partitions=results))
                 for result in results:
                     if len(commits) % _APPENDED_AT_ONCE == _APPENDED_AT_ONCE - 1:
                         await sleep(0)
+                    partition = from_wire(listed.name, result.partition_index)
+                    leader_epoch = next(leader_epochs, -1)
                     try:
-                        commits.append((result, self._append(from_wire(listed.name, result.partition_index), marker)))
+                        if context.peer is not None:
+                            self._fence.check(context.peer.node_id, request.sender_epoch)
+                        commits.append((result, self._append(partition, leader_epoch, marker)))
                     except ApiError as refusal:
                         result.error_code = int(refusal.code)
         await _replicated(commits)
         return response
 
-    def _append(self, partition: TransactionPartition, marker: WritableTxnMarker) -> Commit:
-        """Raises `ApiError`."""
+    def _append(self, partition: TransactionPartition, leader_epoch: int, marker: WritableTxnMarker) -> Commit:
+        """`leader_epoch` is -1 if the sender names none. Raises `ApiError`."""
         name, index, topic_id = partition
+        leader = self._router.leader(name, index) if topic_id == NO_ID else self._router.leader_by_id(topic_id, index)
+        leader.check_epoch(leader_epoch)
         if name == OFFSETS_TOPIC:
             producer = TransactionalProducer(marker.producer_id, marker.producer_epoch)
             end = TransactionEnd(
                 producer, marker.coordinator_epoch, marker.transaction_result, marker.transaction_version
             )
             return self._groups.end_transaction(index, end)
-        leader = self._router.leader(name, index) if topic_id == NO_ID else self._router.leader_by_id(topic_id, index)
         return leader.append_marker(
             marker.producer_id,
             marker.producer_epoch,

@@ -1,6 +1,10 @@
 """The markers that partitions still need after the decision on a transaction, and the answers of partition leaders.
 
 `MarkerSender` sends the markers. All else is pure.
+
+A request that the sender has given up may still arrive. With a producer whose epoch stays, its marker would end a later
+transaction in one partition only. So a leader refuses markers that were sent to another leader epoch, and those that
+are older than a request which replaced them (`MarkerFence`).
 """
 
 from __future__ import annotations
@@ -100,25 +104,37 @@ LeaderMarkers = tuple[PendingMarkers, Collection[TransactionPartition]]
 """The markers of a transaction for one leader, with the partitions that it leads."""
 
 
-def request_of(batch: Sequence[LeaderMarkers], wire_name: WireName) -> WriteTxnMarkersRequest:
-    return WriteTxnMarkersRequest(
-        markers=[
-            WritableTxnMarker(
-                producer_id=markers.identity.producer_id,
-                producer_epoch=markers.identity.epoch,
-                transaction_result=markers.commit,
-                topics=[
-                    TopicPartitionIndexes(name=name, partition_indexes=indexes)
-                    for name, indexes in indexes_by_topic(
-                        (wire_name(partition), partition.partition) for partition in partitions
-                    ).items()
-                ],
-                coordinator_epoch=markers.coordinator_epoch,
-                transaction_version=int(markers.protocol),
-            )
-            for markers, partitions in batch
-        ]
+def _on_wire(
+    markers: PendingMarkers, partitions: Iterable[TransactionPartition], image: MetadataImage, wire_name: WireName
+) -> WritableTxnMarker:
+    epochs: dict[tuple[str, int], int] = {}
+    for partition in partitions:
+        live = image.partition(partition.topic_id, partition.partition)
+        epochs[wire_name(partition), partition.partition] = -1 if live is None else live.leader_epoch
+    topics = indexes_by_topic(epochs)
+    return WritableTxnMarker(
+        producer_id=markers.identity.producer_id,
+        producer_epoch=markers.identity.epoch,
+        transaction_result=markers.commit,
+        topics=[TopicPartitionIndexes(name=name, partition_indexes=indexes) for name, indexes in topics.items()],
+        coordinator_epoch=markers.coordinator_epoch,
+        transaction_version=int(markers.protocol),
+        leader_epochs=[epochs[name, index] for name, indexes in topics.items() for index in indexes],
     )
+
+
+class MarkerFence:
+    """Recognizes requests for markers that their sender may have given up."""
+
+    def __init__(self) -> None:
+        self._newest: dict[int, int] = {}
+        """The highest sender epoch of each node."""
+
+    def check(self, node_id: int, sender_epoch: int) -> None:
+        """Raises `ApiError` for such a request. Nodes of earlier releases send the epoch -1, and always pass."""
+        if 0 <= sender_epoch < self._newest.get(node_id, -1):
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"node {node_id} has sent newer markers: send these again")
+        self._newest[node_id] = max(sender_epoch, self._newest.get(node_id, -1))
 
 
 def answers_of(
@@ -151,6 +167,8 @@ _TRANSACTIONS_PER_REQUEST: Final = 100
 _LONGEST_PAUSE_MS: Final = 1000
 _WARN_EVERY: Final = 20
 """Attempts, which are a second apart by then."""
+_EPOCHS_PER_OFFSET: Final = 1 << 24
+"""Sender epochs begin at the metadata offset times this, so that they also grow when the sending node restarts."""
 
 
 AskLeader = Callable[[int, WriteTxnMarkersRequest, str], Awaitable[WriteTxnMarkersResponse]]
@@ -175,6 +193,8 @@ class MarkerSender:
         self._batches = NodeBatches("markers", self._send_batch, _TRANSACTIONS_PER_REQUEST)
         self._waiting: list[LeaderMarkers] = []
         """Markers for deleted topics that can come back."""
+        self._sender_epochs: dict[int, int] = {}
+        """By receiving node."""
         self._stopped = False
 
     async def stop(self) -> None:
@@ -240,10 +260,16 @@ class MarkerSender:
         batch = [item for item in items if not item[0].settled]
         if not batch:
             return
-        wire_name = wire_names(self._image())
+        image = self._image()
+        wire_name = wire_names(image)
+        request = WriteTxnMarkersRequest(
+            markers=[_on_wire(markers, partitions, image, wire_name) for markers, partitions in batch],
+            sender_epoch=self._sender_epochs.setdefault(node_id, image.offset * _EPOCHS_PER_OFFSET),
+        )
         try:
-            response = await self._ask(node_id, request_of(batch, wire_name), lane)
+            response = await self._ask(node_id, request, lane)
         except (ClientError, ApiError) as problem:
+            self._sender_epochs[node_id] += 1
             for markers, partitions in batch:
                 self._route_later(markers, partitions, f"node {node_id}: {problem}")
             return

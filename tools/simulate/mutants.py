@@ -26,6 +26,7 @@ _DELTA: Final = "sprawl.quorum.delta:_Delta"
 _RAFT: Final = "sprawl.quorum.raft:Raft"
 _TRANSACTIONS: Final = {
     "transactional": 1,
+    "late_markers": False,
     "pause": 0.05,
     "nodes": 3,
     "partitions": 1,
@@ -401,6 +402,22 @@ MUTANTS: Final = (
         world={**_SHARES, "eager": True},
     ),
     # -- transactions
+    Mutant(
+        "late-marker-ends-a-later-transaction",
+        "sprawl.transactions.markers:MarkerFence.check",
+        "if 0 <= sender_epoch <",
+        "if 0 > sender_epoch >",
+        kinds=(FaultKind.CLOCK,),
+        world={**_TRANSACTIONS, "late_markers": True},
+    ),
+    Mutant(
+        "sequence-of-an-aborted-batch-is-a-duplicate",
+        "sprawl.storage.producers:Producer.sent_before_abort",
+        "return any(",
+        "return False and any(",
+        kinds=(FaultKind.CLOCK,),
+        world={**_TRANSACTIONS, "late_markers": True},
+    ),
     Mutant(
         "stable-offset-is-inclusive",
         "sprawl.storage.log:Log.last_stable_offset",

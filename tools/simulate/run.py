@@ -61,7 +61,7 @@ from tools.simulate.schemas import SchemaClients
 from tools.simulate.sharers import SimulatedShareGroup
 from tools.simulate.streams_group import SimulatedStreams, streams_settings
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
-from tools.simulate.transfers import Transfers
+from tools.simulate.transfers import LateMarkers, Transfers
 from tools.simulate.undeletions import UndoneTopic
 from tools.simulated_runtime import Simulation
 
@@ -85,6 +85,7 @@ _GROUPED: Final = 0.5
 _FLEETING: Final = 0.4
 _LEADER_ACKS: Final = 0.4
 _TRANSACTIONAL: Final = 0.4
+_LATE_MARKERS: Final = 0.5
 _STREAMS: Final = 0.4
 _SHARED: Final = 0.3
 _SCHEMAS: Final = 0.3
@@ -161,6 +162,8 @@ class WorldPlan:
     1, a partition stays without a leader once the disk of its last in-sync replica is lost."""
     transactional: int
     """Number of topics that transactions write to."""
+    late_markers: bool
+    """True if markers arrive late, and producers use the sequences of aborted batches again."""
     jitter: float
     """Average of the random part of the latency, in seconds. With much of it, connections overtake each other."""
     limits: LowLimits
@@ -297,6 +300,7 @@ def plan(
         leader_acks=int(rng.random() < _LEADER_ACKS and settings["sprawl.routing"] == "direct"),
         leader_acks_min_isr=2 if loses_records else 1,
         transactional=int(rng.random() < _TRANSACTIONAL),
+        late_markers=random.Random(f"late markers {seed}").random() < _LATE_MARKERS,
         jitter=min(_MOST_JITTER, latency * rng.choice(_JITTERS)),
         limits=LowLimits(rng.choice(_LAST_EPOCHS), rng.choice(_SNAPSHOT_BYTES)),
         streams=int(rng.random() < _STREAMS),
@@ -419,8 +423,10 @@ class _Course:
             )
             for _ in range(plan.leader_acks)
         ]
+        late = LateMarkers(self._cluster, random.Random(f"markers {plan.seed}")) if plan.late_markers else None
         self._transfers = [
-            Transfers(self._runtime, self._names, plan.pause, self._topic_settings) for _ in range(plan.transactional)
+            Transfers(self._runtime, self._names, plan.pause, self._topic_settings, late)
+            for _ in range(plan.transactional)
         ]
         self._share_groups = [
             SimulatedShareGroup(self._runtime, self._names, plan.pace.polls, plan.queue) for _ in range(plan.shared)

@@ -201,6 +201,10 @@ class TransactionWriter:
         if self._raises_epoch:
             self._begin_epoch(answer.producer_id, answer.producer_epoch)
 
+    def take_back_sequence(self, partition: int) -> None:
+        """Uses the sequence of the partition's last record again, as librdkafka does if it aborts without an answer."""
+        self._sequences[partition] -= 1
+
     def forget_sequences(self) -> None:
         """Begins with sequence 0 again, as a client does whose topic has a new id."""
         self._sequences.clear()

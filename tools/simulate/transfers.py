@@ -4,19 +4,27 @@ In: the nodes' names. Out: transactions of both protocol versions, some of them 
 `HistoryError` for a torn, lost or repeated one, or for a record or offset that was never committed.
 
 Some producers fall silent until their transaction has timed out. Others end it while a batch is still on its way.
+With `LateMarkers`, markers arrive after their coordinator has given them up, and producers whose epoch stays use
+sequences again, as librdkafka does.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from typing import Final
+from contextlib import suppress
+from random import Random
+from typing import Any, Final
 
 from sprawl.transactions import state_machine
-from sprawl_protocol.errors import ErrorCode
+from sprawl.wire.dispatch import Handler, Hangup, RequestContext
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.message import Request
+from sprawl_protocol.messages import WriteTxnMarkersRequest
 from tools.history.ledger import HistoryError
 from tools.history.transactions import TransactionHistory
 from tools.simulate.clients import ClientLinks, create
+from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.transactions import TransactionError, TransactionWriter, read_committed, stable_offset
 from tools.simulated_runtime import SimulatedRuntime
 
@@ -48,11 +56,55 @@ _FENCED: Final = frozenset(
     {ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.TRANSACTION_ABORTABLE}
 )
 """Errors of a producer whose transaction timed out. It starts again, as Kafka's clients do."""
+_LATE: Final = 0.15
+"""Share of the requests for markers that arrive late."""
+_LATEST_MARKER: Final = 3.0
+"""Seconds."""
+_UNANSWERED: Final = 0.3
+"""Share of the aborted transactions whose producer takes its last batch for lost."""
+
+
+class LateMarkers:
+    """Breaks the connection of some requests for markers, and delivers these later, as TCP does after an outage."""
+
+    def __init__(self, cluster: SimulatedCluster, rng: Random) -> None:
+        self._cluster = cluster
+        self._rng = rng
+        self._deliveries: set[asyncio.Task[None]] = set()
+
+    async def run(self) -> None:
+        """Reaches nodes that have restarted, too."""
+        while True:
+            for member in self._cluster.members.values():
+                if member.node is not None:
+                    member.node.intercept(self._intercept)
+            await asyncio.sleep(1)
+
+    def _intercept(self, context: RequestContext, request: Request, handler: Handler) -> Any:
+        if not isinstance(request, WriteTxnMarkersRequest) or self._rng.random() >= _LATE:
+            return handler(context, request)
+        delivery = asyncio.create_task(self._deliver(context, request, handler))
+        self._deliveries.add(delivery)
+        delivery.add_done_callback(self._deliveries.discard)
+        raise Hangup("the connection breaks")
+
+    async def _deliver(self, context: RequestContext, request: Request, handler: Handler) -> None:
+        await asyncio.sleep(self._rng.random() * _LATEST_MARKER)
+        with suppress(ApiError):  # its sender is gone
+            await handler(context, request)
 
 
 class Transfers:
-    def __init__(self, runtime: SimulatedRuntime, names: list[str], pause: float, settings: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        runtime: SimulatedRuntime,
+        names: list[str],
+        pause: float,
+        settings: Mapping[str, str],
+        late_markers: LateMarkers | None = None,
+    ) -> None:
         """`pause`: seconds between two transactions of one producer."""
+        self._late_markers = late_markers
         self._runtime = runtime
         self._names = names
         self._links = ClientLinks(runtime, names)
@@ -73,6 +125,8 @@ class Transfers:
             for transactional_id in _VERSIONS:
                 group.create_task(self._write_on(transactional_id))
             group.create_task(self._read_on())
+            if self._late_markers is not None:
+                group.create_task(self._late_markers.run())
 
     async def settle(self) -> None:
         """Ends open transactions, and reads everything once all is well. Raises `HistoryError`."""
@@ -122,7 +176,8 @@ class Transfers:
                 await self._give_up(producer)
                 await asyncio.sleep(rng.random() * _LONGEST_REST)
             except TransactionError as problem:
-                if problem.code not in _FENCED and not _is_replaced(producer, problem.code):
+                reused_sequence = problem.code is ErrorCode.UNKNOWN_PRODUCER_ID and self._late_markers is not None
+                if problem.code not in _FENCED and not reused_sequence and not _is_replaced(producer, problem.code):
                     raise
 
     async def _transfer(
@@ -143,6 +198,8 @@ class Transfers:
             self._history.acknowledge_commit(number)
             if with_offset:
                 self._offsets[transactional_id] = number
+        elif self._late_markers and _VERSIONS[transactional_id] == 1 and self._runtime.rng.random() < _UNANSWERED:
+            producer.take_back_sequence(_PARTITIONS[-1])
         return number
 
     async def _give_up(self, producer: TransactionWriter) -> None:

@@ -143,6 +143,8 @@ class WritableTxnMarker(Struct):
     topics: list[TopicPartitionIndexes] = field(array(TopicPartitionIndexes), default_factory=list)
     coordinator_epoch: int = field(int32, default=0)
     transaction_version: int = field(int8, "2+", default=0, ignorable=True)
+    leader_epochs: list[int] = field(array(int32), "1+", default_factory=list, tagged="1+", tag=100, ignorable=True)
+    """Sprawl's own: the leader epoch that the coordinator knows of each partition in `topics`, in their order."""
 
 
 class WriteTxnMarkersRequest(
@@ -151,6 +153,8 @@ class WriteTxnMarkersRequest(
     items=[Items("markers", "markers", Items("topics", "topics", Items("partition_indexes", "partitions")))],
 ):
     markers: list[WritableTxnMarker] = field(array(WritableTxnMarker), default_factory=list)
+    sender_epoch: int = field(int64, "1+", default=-1, tagged="1+", tag=100, ignorable=True)
+    """Sprawl's own: grows each time that the sending node has given up a request to the receiving one."""
 
 
 class TxnOffsetCommitResponseTopic(Struct):
