@@ -9,7 +9,7 @@ the nodes, `placements.py` computes fair shares, and `rebalancing.py` corrects a
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 from uuid import UUID
@@ -18,7 +18,7 @@ from sprawl.placement.placements import Bounds, Placements, bounds, whole
 from sprawl.placement.rebalancing import Rebalancing
 from sprawl.placement.ring import SLOTS, Candidate, first_slot, ring_of
 
-__all__ = ["Candidate", "Load", "ReplicaMove", "TooFewNodes", "propose", "rebalance"]
+__all__ = ["Candidate", "Load", "ReplicaMove", "TooFewNodes", "crowded", "propose", "rebalance"]
 
 T = TypeVar("T", int, float)
 Assignments = Mapping[tuple[UUID, int], tuple[int, ...]]
@@ -128,6 +128,20 @@ def rebalance(
     return sorted(moves, key=lambda move: not move.leader_only)
 
 
+def crowded(assignments: Assignments, candidates: Sequence[Candidate]) -> set[tuple[UUID, int]]:
+    """Returns the partitions of which a host or a rack holds more replicas than necessary. `rebalance` spreads them."""
+    ring = ring_of(tuple(candidates))
+    if not ring.candidates:
+        return set()
+    placements = Placements(ring)
+    crowded_sets = {
+        nodes
+        for nodes in set(assignments.values())
+        if nodes and any(_surplus(placements, [placements.place_of(node) for node in nodes]))
+    }
+    return {key for key, nodes in assignments.items() if nodes in crowded_sets}
+
+
 def _place(placements: Placements, slot: int, replication_factor: int) -> None:
     """Places a new partition: first a node with room for a replica and for a leader, then the other replicas."""
     portion = placements.portion(replication_factor)
@@ -159,16 +173,22 @@ def _evacuate(placements: Placements, rebalancing: Rebalancing, draining: set[in
 def _spread(placements: Placements, rebalancing: Rebalancing) -> None:
     """Moves replicas so that no host and no rack holds more of a partition than necessary."""
     for partition, replicas in enumerate(placements.replicas):
-        limits = placements.portion(len(replicas))
-        rules = ((placements.host, limits.per_host, SHARES_HOST), (placements.rack, limits.per_rack, SHARES_RACK))
-        for labels, limit, reason in rules:
-            if len({labels[place] for place in replicas}) == len(replicas):
-                continue
-            for place in reversed(replicas.copy()):
-                if rebalancing.spent:
-                    return
-                if sum(labels[other] == labels[place] for other in replicas) > limit:
-                    _rehouse(placements, partition, place, reason)
+        for place, reason in _surplus(placements, replicas):
+            if rebalancing.spent:
+                return
+            _rehouse(placements, partition, place, reason)
+
+
+def _surplus(placements: Placements, replicas: list[int]) -> Iterator[tuple[int, str]]:
+    """Yields the replicas of hosts and racks that hold too many, with the reason. `replicas` may change meanwhile."""
+    limits = placements.portion(len(replicas))
+    rules = ((placements.host, limits.per_host, SHARES_HOST), (placements.rack, limits.per_rack, SHARES_RACK))
+    for labels, limit, reason in rules:
+        if len({labels[place] for place in replicas}) == len(replicas):
+            continue
+        for place in reversed(replicas.copy()):
+            if sum(labels[other] == labels[place] for other in replicas) > limit:
+                yield place, reason
 
 
 def _rehouse(placements: Placements, partition: int, leaving: int, reason: str) -> None:

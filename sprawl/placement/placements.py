@@ -11,7 +11,7 @@ Nodes are identified by their place: first those of the ring, then nodes that ho
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import ceil, floor
 from typing import Final
 
@@ -251,17 +251,20 @@ def portion(nodes: Sequence[Candidate], replication_factor: int) -> Portion:
     """`replication_factor` must not exceed the number of nodes, and all nodes must have weight.
 
     Replicas share a host only if there are too few hosts. They share a rack if there are too few racks. They also do if
-    a rack is so small that its nodes would get more than `STRAIN` times their share without racks.
+    a rack is so small that its nodes would get more than `STRAIN` times their share without racks. Full
+    weights decide that, so that a new rack does not count as small.
     """
     racks = _racks(nodes)
     per_host = _level([len(host) for hosts in racks for host in hosts], replication_factor)
     roomy = [sum(min(per_host, len(host)) for host in hosts) for hosts in racks]
     wished = _level(roomy, replication_factor)
-    unbound = _shares(nodes, racks, replication_factor, per_host, replication_factor)
+    grown = [replace(node, weight=node.weight / node.ramp) for node in nodes]
+    unbound = _shares(grown, racks, replication_factor, per_host, replication_factor)
     for per_rack in range(wished, replication_factor + 1):
-        shares = _shares(nodes, racks, replication_factor, per_host, per_rack)
-        if all(share <= STRAIN * free + _DUST for share, free in zip(shares, unbound, strict=True)):
+        bound = _shares(grown, racks, replication_factor, per_host, per_rack)
+        if all(share <= STRAIN * free + _DUST for share, free in zip(bound, unbound, strict=True)):
             break
+    shares = _shares(nodes, racks, replication_factor, per_host, per_rack)
     leaders = _pour(1.0, [node.weight for node in nodes], shares)
     return Portion(per_host, per_rack, wished, tuple(shares), tuple(leaders))
 

@@ -34,6 +34,8 @@ class Candidate:
     weight: float
     host: str
     rack: str
+    ramp: float = 1.0
+    """The part of its full weight that `weight` is, while a new node gets its share in steps."""
 
 
 class Ring:

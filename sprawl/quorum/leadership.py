@@ -27,6 +27,7 @@ from itertools import islice
 from typing import Final
 
 from sprawl.quorum.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicImage
+from sprawl.quorum.machines import neighbours
 from sprawl.quorum.records import (
     NO_LEADER,
     MetadataRecord,
@@ -77,15 +78,18 @@ def changed(
     without: Collection[int] = (),
     prefer_first: bool = False,
     unclean: bool | None = None,
+    last_choice: Collection[int] = (),
 ) -> PartitionChangeRecord | None:
     """Returns the record that brings a partition in line with the rules, or None if nothing changes.
 
     `isr`: the set that the leader asks for. `move`: new replicas. `without`: replicas that lost their records.
-    `prefer_first`: let the first replica lead if it may. `unclean`: overrides the topic's rule.
+    `prefer_first`: let the first replica lead if it may. `unclean`: overrides the topic's rule. `last_choice`: replicas
+    that become the leader only if no other replica can.
     """
     move = move or Move.of(partition)
     if rules.diskless_hosts is not None:
-        return _changed_candidates(topic, partition, move, rules.diskless_hosts, active, prefer_first=prefer_first)
+        hosts = rules.diskless_hosts
+        return _changed_candidates(topic, partition, move, hosts, active, last_choice, prefer_first=prefer_first)
     caught_up = () if isr is None else tuple(isr)
     without = {*without, *set(partition.lost).difference(caught_up)}
     if offline := set(partition.offline).difference(caught_up):
@@ -95,7 +99,9 @@ def changed(
     move = move.settled(_among(in_sync, move.replicas), active, rules.min_insync_replicas)
     in_sync = _among(in_sync, move.replicas)
     eligible = _eligible(partition, rules, in_sync, move.replicas, without)
-    leader = _leader(partition, move.replicas, in_sync, eligible, active, prefer_first=prefer_first)
+    leader = _leader(
+        partition, _ranked(move.replicas, last_choice), in_sync, eligible, active, prefer_first=prefer_first
+    )
     if leader != NO_LEADER:
         election = _clean_election(leader, in_sync, eligible, rules.min_isr(move.replicas))
     elif (rules.unclean_elections if unclean is None else unclean) and any(map(usable, move.replicas)):
@@ -108,6 +114,10 @@ def changed(
 
 def _among(brokers: Iterable[int], replicas: Collection[int]) -> tuple[int, ...]:
     return tuple(broker for broker in brokers if broker in replicas)
+
+
+def _ranked(replicas: tuple[int, ...], last_choice: Collection[int]) -> tuple[int, ...]:
+    return tuple(sorted(replicas, key=lambda replica: replica in last_choice)) if last_choice else replicas
 
 
 def _clean_election(leader: int, in_sync: tuple[int, ...], eligible: tuple[int, ...], min_isr: int) -> _LeaderChoice:
@@ -139,6 +149,7 @@ def _changed_candidates(
     move: Move,
     hosts: Sequence[int],
     active: Active,
+    last_choice: Collection[int],
     *,
     prefer_first: bool,
 ) -> PartitionChangeRecord | None:
@@ -148,7 +159,8 @@ def _changed_candidates(
     if alive and not set(members) & set(alive):
         members = (alive[partition.index % len(alive)], *members[1:])
     in_sync = tuple(replica for replica in members if replica in alive)
-    leader = partition.leader if partition.leader in in_sync and not prefer_first else next(iter(in_sync), NO_LEADER)
+    first = next(iter(_ranked(in_sync, last_choice)), NO_LEADER)
+    leader = partition.leader if partition.leader in in_sync and not prefer_first else first
     record = PartitionChangeRecord()
     if leader != partition.leader:
         record.leader = leader
@@ -239,11 +251,13 @@ def broker_gone(
 ) -> list[MetadataRecord]:
     """Moves leadership away from a broker that is fenced or shutting down, and removes it from in-sync sets.
 
-    Returns at most `most` records. The rest follows with the next call.
+    Brokers on other machines lead first, because its neighbours may stop next, or have lost power with it. Returns at
+    most `most` records. The rest follows with the next call.
     """
     active = is_active(image, broker_id)
+    same_machine = neighbours(image, broker_id)
     gone = (
-        changed(topic, partition, rules_of(topic), active)
+        changed(topic, partition, rules_of(topic), active, last_choice=same_machine)
         for topic, partition in all_partitions(image)
         if partition.leader == broker_id or broker_id in partition.isr
     )

@@ -1,8 +1,9 @@
 """Changes of the quorum's voters: those that an operator asks for (KIP-853), and those the cluster makes by itself.
 
 In: requests, and a tick now and then on the active controller. Out: voters changed, one at a time. How many vote is the
-cluster's business: 1, 3 or 5, as many as there are nodes for (`next_voters`). Who votes may be said by an operator: a
-voter that was removed is not taken again, and one that was added stays, for as long as this node is the controller.
+cluster's business: 1, 3 or 5, as many as there are nodes for, in different racks and on different machines
+(`next_voters`). An operator may choose the voters: a removed voter is not taken again, and an added voter stays, for as
+long as this node is the controller.
 """
 
 from __future__ import annotations
@@ -10,12 +11,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Callable, Collection, Iterable
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
 from sprawl.quorum.addresses import peer_address
 from sprawl.quorum.image import BrokerImage
+from sprawl.quorum.machines import BrokerMachine, crowding, machine_of
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.quorum.voters import Address, ReplicaKey, Voters
 from sprawl.runtime import Clock
@@ -100,7 +103,7 @@ class VoterChanges:
     # -- by itself ----------------------------------------------------------------------------------------------
 
     async def tend(self) -> None:
-        """Replace voters that are gone, and let new nodes vote, one change at a time."""
+        """Replaces voters that are gone or crowded, and lets new nodes vote, one change at a time."""
         quorum, now = self._quorum, self._clock.monotonic()
         brokers = quorum.image.brokers
         self._away = {
@@ -194,7 +197,10 @@ def next_voters(
     nothing can be done for now.
 
     A node that stops in an orderly way gives its vote to another one, so that several nodes may stop one after the
-    other. It keeps its vote if there is no other one, because it is expected back.
+    other. It keeps its vote if there is no other one, because it is expected back. Nodes of its own machine come last,
+    because they may stop next.
+
+    Voters that share a rack or a machine give way to nodes elsewhere, while all voters are well.
 
     A replacement is added before the lost voter is removed: with four voters of whom three are there, as many may fail
     as before. Only a node that returned with another disk is removed first, because a node votes once.
@@ -214,18 +220,80 @@ def next_voters(
     here = wanted_size(sum(not gone(each) for each in registered), limit)
     size = max(here, min(_FEWEST, wanted_size(len(registered), limit)))
     leaving = stopping(voters, registered.values()) - frozenset(lost)
+    choice = _VoterChoice(voters, registered, caught_up)
+    movable = voters.keys - {me, *keep}
+    coming: ReplicaKey | None = None
     if len(voters) - len(lost) - len(leaving) < size:
-        for candidate in sorted(registered.values(), key=lambda broker: broker.id):
-            fresh = _key_of(candidate)
-            if fresh is not None and candidate.active and voters.key_of(candidate.id) is None and caught_up(fresh):
-                return voters.with_voter(fresh, peer_address(candidate))
+        coming = choice.best_addition(voters.keys - {*lost, *leaving})
+    elif len(voters) == size and all(map(choice.is_well, voters.keys - {me})):
+        coming = choice.better_than(movable)
+    if coming is not None:
+        return voters.with_voter(coming, peer_address(registered[coming.node_id]))
     if len(voters) > size:
         if leaving == {me} and not lost:
             # The next leader removes it, if the others can elect one without it.
             return None if len(voters) > voters.majority else voters.without(me)
-        spare = lost[:1] or leaving - {me} or voters.keys - {me, *keep}
-        return voters.without(max(spare)) if spare else None
+        spare = lost[:1] or leaving - {me} or movable
+        return voters.without(choice.best_removal(spare)) if spare else None
     return None
+
+
+class _VoterChoice:
+    """Chooses the nodes that begin or cease to vote, so that the loss of a rack or a machine takes the fewest votes."""
+
+    def __init__(
+        self, voters: Voters, registered: Mapping[int, BrokerImage], caught_up: Callable[[ReplicaKey], bool]
+    ) -> None:
+        self._voters = voters
+        self._registered = registered
+        self._caught_up = caught_up
+        self._machines = {broker.id: machine_of(broker) for broker in registered.values()}
+        self._stopping_machines = {
+            self._machines[broker.id] for broker in registered.values() if broker.shutting_down and not broker.fenced
+        }
+
+    def is_well(self, key: ReplicaKey) -> bool:
+        broker = self._registered.get(key.node_id)
+        return broker is not None and broker.active and self._caught_up(key)
+
+    def best_addition(self, staying: Collection[ReplicaKey]) -> ReplicaKey | None:
+        def rank(key: ReplicaKey) -> tuple[bool, object, ReplicaKey]:
+            return self._machines[key.node_id] in self._stopping_machines, self._crowding([*staying, key]), key
+
+        return min(self._candidates(self._registered), key=rank, default=None)
+
+    def best_removal(self, spare: Iterable[ReplicaKey]) -> ReplicaKey:
+        """Prefers a voter that is not well, then a crowded voter, then the highest id."""
+        return min(spare, key=lambda key: (self.is_well(key), self._crowding(self._voters.keys - {key}), -key.node_id))
+
+    def better_than(self, movable: Collection[ReplicaKey]) -> ReplicaKey | None:
+        """Returns the node that spreads the voters best in place of a `movable` voter; None if no node helps."""
+        keys = self._voters.keys
+        by_machine = Counter(self._machines_of(keys))
+        by_rack = Counter(machine.rack for machine in by_machine.elements())
+        rack_limit = max(by_rack.values(), default=0) - 1
+        machine_limit = max(by_machine.values(), default=0) - 1
+        with_room = (
+            node_id
+            for node_id, machine in self._machines.items()
+            if by_rack[machine.rack] < rack_limit or by_machine[machine] < machine_limit
+            if machine not in self._stopping_machines
+        )
+        swaps = [(self._crowding(keys - {old} | {new}), new) for new in self._candidates(with_room) for old in movable]
+        if not swaps:
+            return None
+        after, coming = min(swaps)
+        return coming if after < self._crowding(keys) else None
+
+    def _candidates(self, node_ids: Iterable[int]) -> list[ReplicaKey]:
+        keys = (_key_of(self._registered[node_id]) for node_id in node_ids if self._voters.key_of(node_id) is None)
+        return [key for key in keys if key is not None and self.is_well(key)]
+
+    def _machines_of(self, keys: Iterable[ReplicaKey]) -> list[BrokerMachine]:
+        return [self._machines[key.node_id] for key in keys if key.node_id in self._machines]
+
+    def _crowding(self, keys: Iterable[ReplicaKey]) -> tuple[list[int], list[int]]:
+        return crowding(self._machines_of(keys))
 
 
 def stopping(voters: Voters, brokers: Iterable[BrokerImage]) -> frozenset[ReplicaKey]:

@@ -7,10 +7,12 @@ Pure: an image and `now` (seconds) in, actions with their reasons out. `healing_
 - A node of weight 0 is drained: its replicas are copied to other nodes first, then removed.
 - A node that registers for the first time in a cluster with topics gets its share in steps, while every replica is in
   sync. The step is a setting of the node (`sprawl.weight.ramp`), so the next controller continues from there.
+- Replicas that share a machine or a rack without need are spread whenever a node joins or returns, and by each new
+  controller. They were placed while other machines were missing.
 - Internal topics get as many replicas as there are nodes for, and two of three must be in sync (`own_topics.py`).
 
-Nothing else moves replicas, so manual placements stay. Only a few partitions move at a time. The ring chooses the
-target nodes (`placement/dht.py`). If their disks have no room, other nodes get the replicas.
+Nothing else moves replicas, so manual placements stay until then. Only a few partitions move at a time. The ring
+chooses the target nodes (`placement/dht.py`). If their disks have no room, other nodes get the replicas.
 """
 
 from __future__ import annotations
@@ -108,6 +110,8 @@ class Healing:
         self._settled: MetadataImage | None = None
         """The image in which nothing was left to do, whatever time it is."""
         self._stepped: dict[int, float] = {}
+        self._spread_over: frozenset[tuple[int, int]] = frozenset()
+        """Id and broker epoch of the nodes that could take replicas when no partition was left to spread."""
 
     def actions(self, image: MetadataImage, now: float, full: Collection[int] = ()) -> list[HealingAction]:
         """Returns the actions to take now. Nodes in `full` have no disk space for further replicas."""
@@ -136,12 +140,17 @@ class Healing:
             replica for partition in partitions.values() for replica in partition.replicas
         } - image.brokers.keys()
         ramping = {broker for broker in image.brokers if RAMP in image.config(ConfigKind.BROKER, str(broker))} - leaving
-        if not leaving and not ramping:
+        crowded = self._crowded(image, still, leaving, moving=moving > 0)
+        if not leaving and not ramping and not crowded:
             if not moving and not self._away:
                 self._settled = image
             return []
         whole = all(len(partition.isr) == len(partition.replicas) for partition in still.values())
-        moves = self._moves(image, still, gone, leaving, ramping if whole else set(), full, self._at_once - moving)
+        spreading = {key for key in crowded if len(still[key].isr) == len(still[key].replicas)}
+        if not leaving and not ramping and not spreading:
+            return []
+        most = self._at_once - moving
+        moves = self._moves(image, still, gone, leaving, ramping if whole else set(), spreading, full, most)
         if moves or moving or not whole:
             return list(moves)
         return list(self._next_steps(image, ramping, now))
@@ -170,6 +179,21 @@ class Healing:
             _move(image, move) for move in fit_replicas(own, self._candidates(image, gone), active, self._own_replicas)
         ]
 
+    def _crowded(
+        self, image: MetadataImage, still: Mapping[tuple[UUID, int], PartitionImage], leaving: set[int], *, moving: bool
+    ) -> set[tuple[UUID, int]]:
+        """Returns the partitions to spread. Returns none once all were spread, until a node joins or returns."""
+        absent = leaving | {broker.id for broker in image.brokers.values() if not broker.active}
+        homes = frozenset((broker.id, broker.epoch) for broker in image.brokers.values() if broker.id not in absent)
+        self._spread_over &= homes
+        if homes == self._spread_over:
+            return set()
+        assignments = {key: partition.replicas for key, partition in still.items()}
+        crowded = dht.crowded(assignments, self._candidates(image, absent))
+        if not crowded and not moving:
+            self._spread_over = homes
+        return crowded
+
     def _moves(
         self,
         image: MetadataImage,
@@ -177,6 +201,7 @@ class Healing:
         gone: set[int],
         leaving: set[int],
         ramping: set[int],
+        spreading: set[tuple[UUID, int]],
         full: Collection[int],
         most: int,
     ) -> list[MovePartition]:
@@ -194,7 +219,7 @@ class Healing:
             if came & set(full):
                 move = replace(move, new=_elsewhere(move.old, leaving, candidates, roomy, held))
                 came = set(move.new) - set(move.old)
-            wanted = bool(went & leaving or came & ramping)
+            wanted = bool(went & leaving or came & ramping) or (move.topic_id, move.partition) in spreading
             if not wanted or not came or not all(image.brokers[node_id].active for node_id in came):
                 continue
             actions.append(_move(image, move))
@@ -204,7 +229,7 @@ class Healing:
 
     def _candidates(self, image: MetadataImage, gone: set[int]) -> list[dht.Candidate]:
         present = (broker for broker in image.brokers.values() if broker.id not in gone)
-        return [_candidate(broker, self._weight_in(image, broker.id), self._host_of) for broker in present]
+        return [_candidate(image, broker, self._weight_in(image, broker.id), self._host_of) for broker in present]
 
     def _next_steps(self, image: MetadataImage, ramping: set[int], now: float) -> Iterable[SetRamp]:
         """Yields the next step for each node that has all replicas of its present step."""
@@ -248,8 +273,9 @@ def _elsewhere(
     return new if len(new) == len(old) else old
 
 
-def _candidate(broker: BrokerImage, weight: float, host_of: Label) -> dht.Candidate:
-    return dht.Candidate(id=broker.id, weight=weight, host=host_of(broker), rack=broker.rack or "")
+def _candidate(image: MetadataImage, broker: BrokerImage, weight: float, host_of: Label) -> dht.Candidate:
+    ramp = setting_of(image, broker.id, RAMP, FULL) / FULL
+    return dht.Candidate(id=broker.id, weight=weight, host=host_of(broker), rack=broker.rack or "", ramp=ramp)
 
 
 def _move(image: MetadataImage, move: dht.ReplicaMove) -> MovePartition:
@@ -281,8 +307,9 @@ class RingPlacement:
         fit = placeable(weighted if len(weighted) >= replication_factor else brokers, replication_factor)
         active = [broker for broker in fit if broker.active and self._weight_of(broker.id) > 0]
         chosen = active if len(active) >= replication_factor else fit
-        candidates = [_candidate(broker, self._weight_of(broker.id), self._host_of) for broker in chosen]
-        self._count(self._image())
+        image = self._image()
+        candidates = [_candidate(image, broker, self._weight_of(broker.id), self._host_of) for broker in chosen]
+        self._count(image)
         load = dht.Load(self._replicas, self._leaders)
         try:
             return dht.propose(topic_id, partitions, replication_factor, candidates, load)

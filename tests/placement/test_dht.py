@@ -294,3 +294,9 @@ def test_nodes_come_first_in_proportion_to_their_weight() -> None:
     first = Counter(ring.order(slot)[0] for slot in range(SLOTS))
     for node, fair_share in enumerate([0.2, 0.2, 0.2, 0.4]):
         assert abs(first[node] / SLOTS - fair_share) < 4 * SLOTS**-0.5
+
+
+def test_a_rack_that_is_getting_its_share_in_steps_has_a_replica_of_each_new_partition() -> None:
+    old = [Candidate(one, 1.0, f"host-{one}", f"rack-{one % 2}") for one in range(8)]
+    new = [Candidate(one, 0.25, f"host-{one}", "new", ramp=0.25) for one in range(8, 12)]
+    assert all(max(replicas) >= 8 for replicas in propose(TOPIC, range(60), 3, [*old, *new], Load()))

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from dataclasses import replace
 from uuid import UUID
 
+from sprawl.quorum.addresses import HOST_LABEL
 from sprawl.quorum.image import BrokerImage, ListenerImage
 from sprawl.quorum.voter_changes import next_voters, wanted_size
 from sprawl.quorum.voters import ReplicaKey, Voters
@@ -126,3 +128,61 @@ def test_a_second_voter_that_an_operator_has_added_stays_until_it_stops() -> Non
 
     assert after(broker(2)) is None
     assert after(broker(2, shutting_down=True)) == voters(1)
+
+
+def on(machine: str, node: BrokerImage, rack: str | None = None) -> BrokerImage:
+    return replace(node, rack=rack, listeners=(*node.listeners, ListenerImage(HOST_LABEL, machine, 0, 0)))
+
+
+def three_machines(*special: BrokerImage) -> list[BrokerImage]:
+    """Nodes 1 to 3 are on machine a, 4 to 6 on b, 7 to 9 on c."""
+    nodes = {number: broker(number) for number in range(1, 10)} | {node.id: node for node in special}
+    return [on("abc"[(number - 1) // 3], node) for number, node in nodes.items()]
+
+
+def changes(now: Voters, brokers: Collection[BrokerImage], limit: int = 3) -> list[list[int]]:
+    steps: list[list[int]] = []
+    while (ids := advised(now, brokers, limit=limit)) is not None:
+        steps.append(ids)
+        assert len(steps) < 20, "the voters never come to rest"
+        now = voters(*ids)
+    return steps
+
+
+def test_voters_move_to_other_machines_one_at_a_time() -> None:
+    assert changes(voters(1, 2, 3), three_machines()) == [[1, 2, 3, 4], [1, 2, 4], [1, 2, 4, 7], [1, 4, 7]]
+
+
+def test_first_voters_are_taken_from_different_machines() -> None:
+    assert changes(voters(1), three_machines()) == [[1, 4], [1, 4, 7]]
+
+
+def test_five_voters_leave_a_majority_after_the_loss_of_any_machine() -> None:
+    assert changes(voters(1, 2, 3, 4, 7), three_machines(), limit=5)[-1] == [1, 2, 4, 5, 7]
+
+
+def test_racks_count_for_more_than_machines() -> None:
+    nodes = [on(f"m{number}", broker(number), rack) for number, rack in enumerate("xxxyyz", 1)]
+    assert changes(voters(1, 2, 3), nodes)[-1] == [1, 4, 6]
+
+
+def test_voters_of_one_rack_move_to_different_machines() -> None:
+    places = [("a", "x"), ("a", "x"), ("b", "y"), ("b", "y"), ("c", "x")]
+    nodes = [on(machine, broker(number), rack) for number, (machine, rack) in enumerate(places, 1)]
+    assert changes(voters(1, 2, 3), nodes)[-1] == [1, 3, 5]
+
+
+def test_voters_do_not_move_while_one_is_away() -> None:
+    assert changes(voters(1, 2, 3), three_machines(broker(3, fenced=True))) == []
+
+
+def test_a_new_voter_that_fails_before_the_old_one_is_removed_loses_its_vote() -> None:
+    assert advised(voters(1, 2, 3, 4), three_machines(broker(4, fenced=True)), limit=3) == [1, 2, 3]
+
+
+def test_a_stopping_voter_passes_over_its_neighbours() -> None:
+    assert changes(voters(1, 4, 7), three_machines(broker(7, shutting_down=True))) == [[1, 2, 4, 7], [1, 2, 4]]
+
+
+def test_a_lost_voter_is_replaced_on_its_own_machine() -> None:
+    assert advised(voters(1, 4, 7), three_machines(broker(7, fenced=True)), 7, limit=3) == [1, 4, 7, 8]

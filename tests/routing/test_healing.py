@@ -8,7 +8,7 @@ from dataclasses import replace
 from uuid import UUID
 
 from sprawl.quorum import brokers, elections
-from sprawl.quorum.addresses import WEIGHT_LABEL
+from sprawl.quorum.addresses import HOST_LABEL, WEIGHT_LABEL
 from sprawl.quorum.brokers import RAMP
 from sprawl.quorum.delta import apply
 from sprawl.quorum.image import ConfigKind, ListenerImage, MetadataImage, Move
@@ -238,3 +238,58 @@ def test_a_move_to_a_node_that_leaves_meanwhile_does_not_hold_up_others() -> Non
 def test_nodes_of_a_cluster_that_holds_nothing_yet_are_all_alike() -> None:
     world = World(4, [])
     assert list(world.image.configured(ConfigKind.BROKER)) == []
+
+
+def on_machines(world: World) -> World:
+    """Nodes 1 and 2 share a machine, as do 3 and 4, and 5 and 6."""
+    world.healing = Healing(lambda broker: str((broker.id - 1) // 2), grace=GRACE, step=STEP, at_once=100)
+    return world
+
+
+def machines_of_replicas(world: World) -> set[int]:
+    partitions = world.image.topics["orders"].partitions
+    return {len({(node - 1) // 2 for node in partition.replicas}) for partition in partitions}
+
+
+def test_replicas_that_share_a_machine_are_spread_by_a_new_controller() -> None:
+    world = on_machines(World(6, [(1, 2, 3), (3, 4, 1)] * 6))
+    world.until_quiet()
+    assert machines_of_replicas(world) == {3}
+    assert world.held[5] == world.held[6] == 6
+
+
+def test_replicas_return_to_a_machine_that_was_given_up() -> None:
+    world = on_machines(World(6, [(1, 3, 5), (2, 4, 6)] * 3))
+    world.fence(5)
+    world.fence(6)
+    world.until_quiet()
+    assert machines_of_replicas(world) == {2}
+    for node in (5, 6):
+        world.then(brokers.unfence(world.image, node, world.image.brokers[node].epoch, rules))
+    world.until_quiet()
+    assert machines_of_replicas(world) == {3}
+
+
+def test_manual_placement_on_one_machine_stays_until_a_node_returns() -> None:
+    world = on_machines(World(6, [(1, 3, 5), (2, 4, 6)]))
+    assert world.step() == []
+    world.then(elections.reassign(world.image, elections.Reassignment("orders", 0, (1, 2, 3)), rules))
+    world.caught_up(0)
+    assert world.until_quiet() == []
+    world.fence(5)
+    assert world.step() == []
+    world.then(brokers.unfence(world.image, 5, world.image.brokers[5].epoch, rules))
+    world.until_quiet()
+    assert machines_of_replicas(world) == {3}
+
+
+def test_a_stopping_node_hands_its_leaders_to_another_machine() -> None:
+    world = World(0, [])
+    for node, machine in enumerate("aab", 1):
+        world.join(node, ListenerImage(HOST_LABEL, machine, 0, 0))
+    record = PartitionRecord(partition_id=0, topic_id=TOPIC, replicas=[1, 2, 3], isr=[1, 2, 3])
+    world.then([replace_fields(record, leader=1)])
+    world.then(brokers.begin_shutdown(world.image, 1, world.image.brokers[1].epoch, rules))
+    assert world.image.topics["orders"].partitions[0].leader == 3
+    world.fence(3)
+    assert world.image.topics["orders"].partitions[0].leader == 2
