@@ -47,6 +47,7 @@ class Worlds:
     diskless: bool
     queues: bool = False
     undelete: bool = False
+    machines: bool = False
 
     def plan(self, seed: int, only: list[int] | None = None) -> WorldPlan:
         return plan(
@@ -58,12 +59,14 @@ class Worlds:
             diskless=self.diskless,
             queues=self.queues,
             undelete=self.undelete,
+            machines=self.machines,
         )
 
     def command(self, seed: int, only: Iterable[int] | None = None) -> str:
         kinds = "" if self.kinds is None else " --kinds " + ",".join(kind.value for kind in self.kinds)
         pace = "" if self.pace is None else f" --pace {self.pace}"
         parts = " --diskless" * self.diskless + " --queues" * self.queues + " --undelete" * self.undelete
+        parts += " --machines" * self.machines
         narrowed = "" if only is None else " --only '" + ",".join(map(str, only)) + "'"
         return f"python -m tools.simulate --seed {seed} --seconds {self.seconds!r}{pace}{kinds}{parts}{narrowed}"
 
@@ -92,6 +95,9 @@ def main(
     ] = False,
     undelete: Annotated[
         bool, typer.Option("--undelete", help="Add a topic that is deleted and undeleted to each world.")
+    ] = False,
+    machines: Annotated[
+        bool, typer.Option("--machines", help="Only worlds in which nodes share machines or racks, and fail together.")
     ] = False,
     ledger: Annotated[Path | None, typer.Option(help="Append a line per seed to this file.")] = None,
     commit: Annotated[str, typer.Option(help="Name of the tested version, for the ledger.")] = "",
@@ -122,12 +128,13 @@ def main(
                     diskless=diskless,
                     queues=queues,
                     undelete=undelete,
+                    machines=machines,
                 ),
                 verbose=verbose,
             )
         )
     length = seconds or (hours * 3600 / seeds if hours is not None else _USUAL_SECONDS)
-    worlds = Worlds(length, pace, drawn, diskless, queues, undelete)
+    worlds = Worlds(length, pace, drawn, diskless, queues, undelete, machines=machines)
     note = None if ledger is None else partial(keep, ledger, commit)
     raise typer.Exit(_many(range(first, first + seeds), worlds, jobs, note, shrinking=not no_shrink))
 

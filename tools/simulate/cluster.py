@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import SECRET_FILE, establish, new_secret, open_kept_twice
@@ -23,6 +24,7 @@ log = logging.getLogger(__name__)
 PORT = 9092
 DIRECTORY = "/data"
 CLUSTER_ID = "c2ltdWxhdGVkLWNsdXN0ZQ"
+_STOP_SECONDS = 45.0
 
 
 def rack_of(number: int) -> str:
@@ -88,6 +90,17 @@ class SimulatedMember:
         """Kills the process. The machine continues to run."""
         self._end(power=False)
 
+    async def stop(self) -> None:
+        """Stops a ready node in order, as after SIGTERM. Kills a node that takes too long, or whose stop fails."""
+        node = self.node
+        assert node is not None, "only a node that was started can be ready"
+        try:
+            with suppress(NodeDownError, OSError, TimeoutError):
+                await asyncio.wait_for(self.machine.run(node.stop()), _STOP_SECONDS)
+        finally:
+            if self.node is node and self.up:
+                self.kill()
+
     def lose_caches(self) -> bool:
         """Kills the process, and deletes the directories of its diskless partitions. Returns False if it had none."""
         services = self.node.services if self.node is not None else None
@@ -139,15 +152,18 @@ class SimulatedCluster:
         open_store: OpenStore = open_store,
         machines: str = "n",
         cluster_id: str = CLUSTER_ID,
+        settings_of: Callable[[int], Mapping[str, str]] = lambda _: {},
     ) -> None:
         """`open_store` opens the object store of the nodes, unless there is a `tier`. The names of their machines begin
-        with `machines`. A second cluster in the same world needs other names, and another id."""
+        with `machines`. A second cluster in the same world needs other names, and another id. `settings_of` returns
+        further settings of a node, by its id."""
         self.world = world
         self._machines = machines
         self._cluster_id = cluster_id
         self.tier = tier
         self._open_store = open_store if tier is None else tier.open
         self._racks = racks
+        self._settings_of = settings_of
         self._secret = new_secret(world.driver.runtime)
         self._settings = {**(TIER_SETTINGS if tier is not None else {}), **(settings or {})}
         self.members: dict[int, SimulatedMember] = {}
@@ -169,6 +185,7 @@ class SimulatedCluster:
             "transaction.state.log.num.partitions": "3",
             "share.coordinator.state.topic.num.partitions": "3",
             **settings,
+            **self._settings_of(node_id),
         }
         member = self.members[node_id] = SimulatedMember(
             self.world, node_id, config, self._open_store, f"{self._machines}{node_id}"

@@ -19,6 +19,7 @@ from typing import Final
 
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.damage import DiskDamage
+from tools.simulate.machines import MachineFaults
 from tools.simulate.membership import VoterMembership
 from tools.simulate.rivals import Rivals
 from tools.simulate.voters import VoterFaults
@@ -64,10 +65,15 @@ class FaultKind(Enum):
     CACHES_LOST = "caches-lost"
     MOVES = "moves"
     RESTORE = "restore"
+    MACHINE_CRASH = "machine-crash"
+    MACHINE_CUT = "machine-cut"
+    MACHINE_RESTART = "machine-restart"
 
 
 OF_DISKLESS_TOPICS: Final = frozenset({FaultKind.STORE_CUT, FaultKind.CACHES_LOST, FaultKind.MOVES})
 """Faults that strike only worlds with diskless topics, or diskless topics only."""
+OF_MACHINES: Final = frozenset({FaultKind.MACHINE_CRASH, FaultKind.MACHINE_CUT, FaultKind.MACHINE_RESTART})
+"""Faults that strike all nodes of a machine or a rack, in worlds with machines."""
 AT_THE_END: Final = frozenset({FaultKind.RESTORE})
 """Faults that end their world. `run.py` carries them out."""
 LOSES_RECORDS: Final = frozenset({FaultKind.WIPE, FaultKind.VOTERS, FaultKind.CORRUPTION})
@@ -137,6 +143,7 @@ class Nemesis:
         self._voters = VoterFaults(
             world, cluster, self._damage.wipe_one, lambda member, _, length: self._lose_power([member], length)
         )
+        machines = MachineFaults(cluster, self._lose_power, self._cut, self._start)
         self._names = [member.name for member in cluster.members.values()]
         """Joined nodes later are as good as any other; partitions are drawn among all."""
         self._acts: dict[FaultKind, Callable[[random.Random, float], Awaitable[bool]]] = {
@@ -176,6 +183,9 @@ class Nemesis:
             FaultKind.STORE_CUT: self._store_cut,
             FaultKind.CACHES_LOST: self._caches_lost,
             FaultKind.MOVES: self._membership.move_often,
+            FaultKind.MACHINE_CRASH: machines.crash,
+            FaultKind.MACHINE_CUT: machines.isolate,
+            FaultKind.MACHINE_RESTART: machines.restart,
         }
 
     async def run(self, faults: Sequence[SimulatedFault]) -> None:

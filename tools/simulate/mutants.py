@@ -11,6 +11,7 @@ from typing import Final
 
 from tools.simulate.faults import FaultKind
 from tools.simulate.low_limits import LowLimits
+from tools.simulate.machines import MachineLayout
 from tools.simulate.planting import Mutant, planted
 from tools.simulate.run import plan, simulate
 
@@ -75,6 +76,7 @@ _OF_COORDINATORS: Final = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.RESET)
 _OF_LEADERS: Final = (FaultKind.ISOLATION, FaultKind.SPLIT, FaultKind.KILL)
 """Faults that leave a leader with records of which nobody else knows."""
 _DISKLESS: Final = {**_TRANSACTIONS, "transactional": 0, "partitions": 3, "diskless": True}
+_LATE_MACHINES: Final = {**_TRANSACTIONS, "transactional": 0, "layout": MachineLayout((3, 1, 1), late=True)}
 _OF_MOVES: Final = (FaultKind.MOVES, FaultKind.KILL)
 _SHORT_JOURNALS: Final = Mutant("", "sprawl.diskless.writer:JournalWriter._keep", ">= _TOGETHER", ">= 2")
 """A node deletes its objects in small groups, and so more often."""
@@ -348,6 +350,22 @@ MUTANTS: Final = (
         "sprawl.quorum.voter_changes:next_voters",
         "size = max(here, min(_FEWEST, wanted_size(len(registered), limit)))",
         "size = here",
+    ),
+    Mutant(
+        "voters-stay-on-the-first-machine",
+        "sprawl.quorum.voter_changes:next_voters",
+        "coming = choice.better_than(movable)",
+        "pass",
+        kinds=(FaultKind.RESET,),
+        world=_LATE_MACHINES,
+    ),
+    Mutant(
+        "crowded-replicas-stay",
+        "sprawl.routing.healing:Healing._crowded",
+        "if homes == self._spread_over:",
+        "if True:",
+        kinds=(FaultKind.MOVE,),
+        world={**_LATE_MACHINES, "nodes": 6, "layout": MachineLayout((2, 2, 2))},
     ),
     Mutant(
         "what-was-cut-stays-in-memory",

@@ -43,6 +43,7 @@ from tools.simulate.faults import (
     AT_THE_END,
     LOSES_RECORDS,
     OF_DISKLESS_TOPICS,
+    OF_MACHINES,
     FaultKind,
     Nemesis,
     SimulatedFault,
@@ -54,6 +55,7 @@ from tools.simulate.group_times import GroupTimes
 from tools.simulate.invariants import Invariants
 from tools.simulate.leader_acks import LeaderAcks
 from tools.simulate.low_limits import LowLimits
+from tools.simulate.machines import MachineLayout, until_spread
 from tools.simulate.node_timeouts import NodeTimeouts
 from tools.simulate.paces import PACES, WorldPace, draw
 from tools.simulate.restoration import check_restored, has_backup, lose_all_disks_and_restore
@@ -94,12 +96,15 @@ _KEYS: Final = 5
 _ORDERED: Final = 0.5
 _PAUSING: Final = 0.5
 _DELETING: Final = 0.5
+_MACHINES: Final = 0.1
 _DELAYED: Final = 0.3
 """Share of the worlds."""
 _CLOCKS_DIFFER_MS: Final = 1000
 _JITTERS: Final = (0.5, 0.5, 0.5, 5.0)
 _OF_DISKLESS: Final = 4
 """Faults of diskless topics in a world, on average."""
+_OF_MACHINES: Final = 4
+"""Faults of machines in a world, on average."""
 _STORE_AWAY: Final = 600.0
 _WITHOUT_STORE: Final = 3
 """One of so many patient worlds has no store for ten minutes."""
@@ -182,6 +187,8 @@ class WorldPlan:
     """Number of delay topics."""
     undone: int
     """Number of topics that are deleted and undeleted."""
+    layout: MachineLayout | None
+    """None if each node has a machine of its own, and the racks go by turns."""
 
     @property
     def grace(self) -> float:
@@ -236,11 +243,13 @@ def plan(
     diskless: bool = False,
     queues: bool = False,
     undelete: bool = False,
+    machines: bool = False,
 ) -> WorldPlan:
     """`seconds`: on average over many seeds; or, where the `pace` is told, of this one. `only`: the numbers of the
     faults that are to happen. `kinds`: those that may be drawn; None: any. `diskless`: the world has diskless topics,
     and in some patient ones the store is away for ten minutes. `queues`: the world has a share group with an order by
-    key, and a delay topic. `undelete`: the world has a topic that is deleted and undeleted."""
+    key, and a delay topic. `undelete`: the world has a topic that is deleted and undeleted. `machines`: nodes share
+    machines or racks."""
     rng = random.Random(f"plan {seed}")
     drawn = draw(rng)
     if pace is None:
@@ -262,7 +271,7 @@ def plan(
         "min.insync.replicas": "2",  # with 1, the loss of a single disk may be the loss of what was acknowledged
         "replica.selector.class": rng.choice([ReplicaSelector.LEADER.value, ReplicaSelector.RACK_AWARE.value]),
     } | drawn.settings(rng)
-    general = (kind for kind in FaultKind if kind not in OF_DISKLESS_TOPICS | AT_THE_END)
+    general = (kind for kind in FaultKind if kind not in OF_DISKLESS_TOPICS | OF_MACHINES | AT_THE_END)
     allowed = list(general) if kinds is None else sorted(set(kinds) - AT_THE_END, key=lambda kind: kind.value)
     chosen = [kind for kind in allowed if rng.random() > _QUIET_KINDS] or allowed
     faults = schedule(rng, seconds, chosen, rng.choice(drawn.faults), drawn.longest)
@@ -274,6 +283,13 @@ def plan(
         at = own.random() * (seconds - _STORE_AWAY)
         faults.append(SimulatedFault(at, at + 10, FaultKind.STORE_BAD, own.getrandbits(32)))
         faults.append(SimulatedFault(at, _STORE_AWAY, FaultKind.STORE_GONE, own.getrandbits(32)))
+    places = random.Random(f"places {seed}")
+    layout = MachineLayout.drawn(places) if (places.random() < _MACHINES and kinds is None) or machines else None
+    if layout is not None:
+        nodes = layout.founders
+        settings["sprawl.weight.ramp.step.ms"] = str(places.choice([1000, 60_000]))
+        if kinds is None:
+            faults += schedule(places, seconds, OF_MACHINES, seconds / _OF_MACHINES, drawn.longest)
     last = random.Random(f"restore {seed}")
     if last.random() < _RESTORED if kinds is None else FaultKind.RESTORE in kinds:
         faults.append(SimulatedFault(seconds, 0.0, FaultKind.RESTORE, last.getrandbits(32)))
@@ -311,6 +327,7 @@ def plan(
         deleting=diskless and own.random() < _DELETING,
         delayed=int(random.Random(f"delays {seed}").random() < _DELAYED or queues),
         undone=int(undelete),
+        layout=layout,
     )
 
 
@@ -362,7 +379,8 @@ class _Course:
             world,
             plan.nodes,
             plan.settings | streams_settings(self._group_times),
-            racks=True,
+            racks=plan.layout is None,
+            settings_of=(lambda _: {}) if plan.layout is None else plan.layout.settings_of,
             tier=SimulatedTier() if plan.tiered or plan.diskless else None,
         )
         self._invariants = Invariants(self._cluster)
@@ -514,6 +532,8 @@ class _Course:
         for group in self._share_groups:
             await group.begin()
         await self._until_whole("at the start")
+        if self._plan.layout is not None:
+            self._plan.layout.start_the_rest(self._cluster)
 
     async def _disturb(self) -> None:
         await self._nemesis.run([fault for fault in self._plan.faults if fault.kind not in AT_THE_END])
@@ -549,6 +569,10 @@ class _Course:
 
     async def _until_well(self) -> None:
         await self._until_whole("after the last fault")
+        if self._plan.layout is not None:
+            if any(fault.kind in (FaultKind.MOVE, FaultKind.MOVES) for fault in self._plan.faults):
+                self._cluster.members[1].restart()  # an operator's placement stays until a node returns
+            await until_spread(self._cluster, self._invariants)
         healed = self._runtime.clock.monotonic()
         for _ in range(int(_SETTLING)):
             silent = [index for index, seen in enumerate(self._seen) if seen.last_ack <= healed]
