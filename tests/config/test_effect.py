@@ -15,6 +15,7 @@ from sprawl.config.definitions import attribute
 from sprawl.config.topics import TOPIC_DEFINITIONS
 
 READ_THROUGH = {
+    "confluent.schema.registry.url": ["sprawl_schema_registry_url"],
     "sprawl.openid.issuer": ["openid"],
     "sprawl.openid.allowed": ["openid"],
     "sprawl.oauthbearer.groups.claim.name": ["logins"],
