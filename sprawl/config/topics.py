@@ -308,7 +308,7 @@ class TopicConfig(_Derives):
     sprawl_table_columns: str = setting(
         STRING,
         "",
-        "Types of JSON fields in the table, in place of those that follow from their values: `amount decimal(10,2), "
+        "Types of fields in the table, in place of those that follow from values or schemas: `amount decimal(10,2), "
         "customer.since timestamptz`.",
         Allowed(
             "a list of NAME TYPE, such as `amount double, created timestamptz`",

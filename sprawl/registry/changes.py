@@ -6,7 +6,7 @@ twice.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import astuple, dataclass, replace
 from typing import Any, Final
 
@@ -224,10 +224,10 @@ class RegistryChanges:
         parsed, wanted = self.parsed(subject, given, normalize=normalize)
         versions = self._state.versions(subject, with_deleted=with_deleted)
         latest = self.version(subject, LATEST, with_deleted=False)
-        registered = self.find(subject, wanted, parsed, versions)
+        registered = self.find(subject, wanted, parsed, versions, loosely=True)
         if registered is not None or latest is None:
             return registered
-        return self.find(subject, self._with_details(subject, wanted, latest), parsed, versions)
+        return self.find(subject, self._with_details(subject, wanted, latest), parsed, versions, loosely=True)
 
     def references(self, subject: str, references: Sequence[Reference]) -> dict[str, str]:
         """Returns schemas by the name that others have for them. Those without references come first.
@@ -266,9 +266,17 @@ class RegistryChanges:
         return registered if registered is None or with_deleted or not registered.deleted else None
 
     def find(
-        self, subject: str, given: GivenSchema, parsed: ParsedSchema, among: Sequence[RegisteredSchema]
+        self,
+        subject: str,
+        given: GivenSchema,
+        parsed: ParsedSchema,
+        among: Sequence[RegisteredSchema],
+        *,
+        loosely: bool = False,
     ) -> RegisteredSchema | None:
-        """Returns the version that is identical to the submitted schema, or else the newest equivalent version."""
+        """Returns the version that is identical to the submitted schema, or else the newest equivalent version.
+
+        `loosely`: or else the newest version that resembles it."""
         alike = [schema for schema in reversed(among) if schema.kind == given.kind and given.id in (-1, schema.id)]
         details = given.text, given.references, given.metadata, given.rules
         for candidate in alike:
@@ -283,11 +291,13 @@ class RegistryChanges:
             and (not references or self._numbered(subject, schema.references) == references)
         ]
         same = next((each for each in candidates if each.text == given.text), None)
-        return same or next((each for each in candidates if self._parsed_equals(each, parsed)), None)
+        for is_match in (parsed.equals, parsed.resembles) if loosely else (parsed.equals,):
+            same = same or next((schema for schema in candidates if self._matches(schema, is_match)), None)
+        return same
 
-    def _parsed_equals(self, schema: RegisteredSchema, parsed: ParsedSchema) -> bool:
+    def _matches(self, schema: RegisteredSchema, is_match: Callable[[ParsedSchema], bool]) -> bool:
         try:
-            return self.parse(schema).equals(parsed)
+            return is_match(self.parse(schema))
         except SchemaError:
             return False
 

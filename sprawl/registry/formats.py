@@ -57,6 +57,10 @@ class ParsedSchema(ABC):
         """Returns True if both say the same, however they are written."""
         return self.text == other.text
 
+    def resembles(self, other: ParsedSchema) -> bool:
+        """Returns True if a producer that cannot register this schema may use the id of the other one."""
+        return self.equals(other)
+
     def formatted(self, style: str) -> str:
         """Returns the schema in a form that a client asks for. Forms that the format does not have change nothing."""
         return self.text

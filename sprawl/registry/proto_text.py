@@ -1,12 +1,17 @@
 """Writes a Protobuf descriptor as the source of a `.proto` file.
 
 Python's producers register descriptors, but most consumers read source.
+
+Records name a nested message by its position, and producers with a descriptor count the hidden entry types of maps. In
+source, these types have no position. So an entry type that precedes a nested message is written out, as Java does.
 """
 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 from typing import Final
 
 from google.protobuf import text_format
@@ -26,6 +31,11 @@ _LABELS: Final = {
 }
 _LAST_FIELD: Final = 536_870_911
 _LAST_ENUM: Final = 2**31 - 1
+_ENTRY_TYPE: Final = re.compile(
+    r"\bmessage\s+(\w+)\s*\{\s*option\s+map_entry\s*=\s*true\s*;\s*(?:optional\s+)?([\w.]+)\s+key\s*=\s*1\s*;"
+    r"\s*(?:optional\s+)?([\w.]+)\s+value\s*=\s*2\s*;\s*\}"
+)
+_ENTRY_FIELD: Final = re.compile(r"\brepeated\s+(?:[\w.]*\.)?(\w+Entry)(?=\s)")
 Lines = Iterator[str]
 
 
@@ -48,6 +58,23 @@ def proto_text(file: FileDescriptorProto) -> str | None:
     for service in file.service:
         lines += ["", *_block(f"service {service.name}", _methods(service))]
     return "\n".join(lines) + "\n"
+
+
+def with_map_fields(text: str) -> str:
+    """Returns source that has `map<...>` in place of entry types that are written out behind their fields."""
+    fields: dict[str, list[re.Match[str]]] = {}
+    edits = []
+    for match in sorted((*_ENTRY_FIELD.finditer(text), *_ENTRY_TYPE.finditer(text)), key=re.Match.start):
+        if match.re is _ENTRY_FIELD:
+            fields.setdefault(match[1], []).append(match)
+        elif fields.get(match[1]):
+            edits += [(fields[match[1]].pop().span(), f"map<{match[2]}, {match[3]}>"), (match.span(), "")]
+    pieces = []
+    position = 0
+    for (start, end), replacement in sorted(edits):
+        pieces += [text[position:start], replacement]
+        position = end
+    return "".join(pieces) + text[position:]
 
 
 def _is_writable(messages: Sequence[DescriptorProto]) -> bool:
@@ -85,7 +112,8 @@ def _message_body(message: DescriptorProto, *, proto2: bool) -> Lines:
     yield from _reserved(message.reserved_range, message.reserved_name, 1, _LAST_FIELD)
     for span in message.extension_range:
         yield f"extensions {_span(span.start, span.end - 1, _LAST_FIELD)};"
-    maps = {nested.name: nested for nested in message.nested_type if nested.options.map_entry}
+    last_entries = takewhile(lambda nested: nested.options.map_entry, reversed(message.nested_type))
+    maps = {nested.name: nested for nested in last_entries}
     for at, field in enumerate(message.field):
         if not field.HasField("oneof_index") or field.proto3_optional:
             yield _field(field, maps, proto2=proto2)
@@ -100,7 +128,7 @@ def _message_body(message: DescriptorProto, *, proto2: bool) -> Lines:
             )
             yield from _block(f"oneof {message.oneof_decl[field.oneof_index].name}", body)
     for nested in message.nested_type:
-        if not nested.options.map_entry:
+        if nested.name not in maps:
             yield ""
             yield from _block(f"message {nested.name}", _message_body(nested, proto2=proto2))
     for enum in message.enum_type:
@@ -111,7 +139,7 @@ def _message_body(message: DescriptorProto, *, proto2: bool) -> Lines:
 def _field(
     field: FieldDescriptorProto, maps: dict[str, DescriptorProto], *, proto2: bool = False, in_oneof: bool = False
 ) -> str:
-    entry = maps.get(field.type_name.rpartition(".")[2]) if field.type == field.TYPE_MESSAGE else None
+    entry = maps.get(field.type_name.rpartition(".")[2]) if field.label == field.LABEL_REPEATED else None
     if entry is not None:
         label, kind = "", f"map<{_type(entry.field[0])}, {_type(entry.field[1])}>"
     else:

@@ -17,7 +17,7 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor, FileDescript
 from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto
 
 from sprawl.registry.formats import ParsedSchema
-from sprawl.registry.proto_text import json_name_of, proto_text
+from sprawl.registry.proto_text import json_name_of, proto_text, with_map_fields
 from sprawl.schemas.proto_files import ProtoFiles, all_messages, descriptor_in
 from sprawl.schemas.proto_source import parse_proto
 
@@ -183,6 +183,7 @@ class ParsedProtobuf(ParsedSchema):
             parse_proto("", text, strict=True)
         files = ProtoFiles(text, references, incomplete=True)
         self._file = files.main
+        self._is_source = descriptor is None
         self._missing = sorted(files.missing.values())
         self._descriptor = FileDescriptorProto()
         self._file.CopyToProto(self._descriptor)
@@ -192,10 +193,15 @@ class ParsedProtobuf(ParsedSchema):
 
     def normalized(self) -> str:
         """Sorts imports and fields. Custom options, default values and others are known by the source alone, which
-        stays as it is then."""
-        if _ONLY_IN_SOURCE.search(self.text):
-            return self.text
-        return proto_text(_sorted(self._descriptor)) or self.text
+        stays as it is then.
+
+        Java's producers send source, and do not count the entry types of maps if they normalize. Others still do.
+        """
+        text = with_map_fields(self.text) if self._is_source else self.text
+        if _ONLY_IN_SOURCE.search(text):
+            return text
+        descriptor = _sorted(self._descriptor)
+        return proto_text(_with_entries_last(descriptor) if self._is_source else descriptor) or text
 
     def fields(self) -> Iterable[str]:
         return (
@@ -215,6 +221,13 @@ class ParsedProtobuf(ParsedSchema):
         """Compares what the source says. Blanks, comments and the qualification of names do not matter."""
         return isinstance(other, ParsedProtobuf) and _meaning(self._descriptor) == _meaning(other._descriptor)
 
+    def resembles(self, other: ParsedSchema) -> bool:
+        """A descriptor resembles the source that it was compiled from, although maps shift its nested messages."""
+        return isinstance(other, ParsedProtobuf) and self._loose_meaning() == other._loose_meaning()
+
+    def _loose_meaning(self) -> FileDescriptorProto:
+        return _with_entries_last(_meaning(self._descriptor))
+
     def formatted(self, style: str) -> str:
         """`serialized` is a descriptor in base64."""
         if style != "serialized":
@@ -231,6 +244,13 @@ def _sorted(file: FileDescriptorProto) -> FileDescriptorProto:
     for _, message in all_messages("", ordered.message_type):
         message.field.sort(key=lambda declared: declared.number)
     return ordered
+
+
+def _with_entries_last(file: FileDescriptorProto) -> FileDescriptorProto:
+    """Moves the entry types of maps behind the other nested messages, in place."""
+    for _, message in all_messages("", file.message_type):
+        message.nested_type.sort(key=lambda nested: nested.name if nested.options.map_entry else "")
+    return file
 
 
 def _meaning(file: FileDescriptorProto) -> FileDescriptorProto:

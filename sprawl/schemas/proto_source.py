@@ -51,10 +51,10 @@ _META_NUMBER: Final = 1088
 _BRACKETS: Final = {"{": "}", "[": "]", "(": ")", "<": ">"}
 
 
-def parse_proto(name: str, source: str, *, strict: bool = False) -> FileDescriptorProto:
+def parse_proto(name: str, source: str, *, strict: bool = False, as_protoc: bool = False) -> FileDescriptorProto:
     """`name` is what other files import it by. `strict`: refuses fields without a label, which proto2 does not allow.
-    Raises `SchemaError`."""
-    return _ProtoParser(name, source, strict=strict).file()
+    `as_protoc`: the entry type of a map has the position of its field, and not the last one. Raises `SchemaError`."""
+    return _ProtoParser(name, source, strict=strict, as_protoc=as_protoc).file()
 
 
 @cache
@@ -66,7 +66,8 @@ def _meta_class() -> type[Message]:
 
 
 class _ProtoParser:
-    def __init__(self, name: str, source: str, *, strict: bool) -> None:
+    def __init__(self, name: str, source: str, *, strict: bool, as_protoc: bool) -> None:
+        self._as_protoc = as_protoc
         self._strict = strict
         self._tokens = [found["token"] for found in _TOKEN.finditer(source) if found["token"]]
         self._at = 0
@@ -134,6 +135,8 @@ class _ProtoParser:
                     pass
                 case _:
                     self._field(word, message, entries)
+                    if self._as_protoc and entries:
+                        message.nested_type.append(entries.pop())
         # Java's producers count only messages that stand in the source, so that entries of maps come last.
         message.nested_type.extend(entries)
         for each in message.field:

@@ -9,10 +9,12 @@ from __future__ import annotations
 import base64
 from collections.abc import Iterable, Iterator, Mapping
 from copy import deepcopy
+from functools import cached_property
 from typing import Any, Final
 
 from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor
+from google.protobuf.descriptor_pb2 import DescriptorProto
 from google.protobuf.message import DecodeError, EncodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
@@ -20,7 +22,8 @@ from sprawl.schemas.avro_binary import AvroInput, write_long
 from sprawl.schemas.decimal_bytes import read_decimal, show_decimal
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.framing import Framed
-from sprawl.schemas.proto_files import DECIMAL, ProtoFiles
+from sprawl.schemas.proto_files import DECIMAL, ProtoFiles, descriptor_in
+from sprawl.schemas.proto_source import parse_proto
 
 _FIRST: Final = (0,)
 """The indexes that are written as a single 0, because most schemas have one message."""
@@ -33,16 +36,32 @@ class ProtobufCodec:
         self._pool, self._file, self._added = files.pool, files.main, files.added
         self.messages: Final = dict(_places((), self._file.message_types_by_name.values()))
         """By their indexes."""
+        self._text = text
 
     def parse(self, framed: Framed) -> Message:
         """Returns the message as an object. Raises `SchemaError`."""
         source = AvroInput(framed.data if framed.header is None else framed.header)
-        kind = self._at(_read_indexes(source))
+        indexes = _read_indexes(source)
         data = source.take(source.left) if framed.header is None else framed.data
+        kind = self.messages.get(indexes)
+        other = self._counted_by_protoc.get(indexes) if len(indexes) > 1 else None
+        if other not in (None, kind) and (kind is None or (not _fits(kind, data) and _fits(other, data))):
+            kind = other
+        if kind is None:
+            raise SchemaError(f"its Protobuf schema has no message at {list(indexes)}")
         try:
             return GetMessageClass(kind).FromString(data)
         except DecodeError as problem:
             raise SchemaError(f"it is no {kind.full_name}: {problem}") from None
+
+    @cached_property
+    def _counted_by_protoc(self) -> dict[tuple[int, ...], Descriptor]:
+        """Returns the messages by the indexes of producers that were compiled from this source, and count its maps."""
+        if descriptor_in(self._text) is not None:
+            return {}
+        file = parse_proto("", self._text, as_protoc=True)
+        by_name = {kind.full_name: kind for kind in self.messages.values()}
+        return {indexes: by_name[name] for indexes, name in _names((), file.package, file.message_type)}
 
     def decode(self, framed: Framed) -> tuple[Any, str]:
         """Returns the message and its name. Raises `SchemaError`."""
@@ -67,9 +86,7 @@ class ProtobufCodec:
         name: str = message.DESCRIPTOR.full_name
         if not message.IsInitialized():
             raise SchemaError(f"it is no {name}: it lacks {', '.join(message.FindInitializationErrors())}")
-        size = message.ByteSize()
-        message.DiscardUnknownFields()
-        if message.ByteSize() != size:
+        if _discard_unknown_fields(message):
             raise SchemaError(f"it is no {name}: it has fields with other numbers or types")
         return name
 
@@ -108,16 +125,6 @@ class ProtobufCodec:
                 for one in inner if isinstance(inner, list) else [inner]:
                     yield from self._decimals(inner_kind, one)
 
-    def _at(self, indexes: tuple[int, ...]) -> Descriptor:
-        kinds = list(self._file.message_types_by_name.values())
-        for depth, number in enumerate(indexes, start=1):
-            if not 0 <= number < len(kinds):
-                raise SchemaError(f"its Protobuf schema has no message at {list(indexes)}")
-            if depth == len(indexes):
-                return kinds[number]
-            kinds = list(kinds[number].nested_types)
-        raise SchemaError("it names no message of its Protobuf schema")
-
     def _named(self, name: str) -> tuple[tuple[int, ...], Descriptor]:
         """Returns the first message if there is no name. Raises `SchemaError`."""
         for indexes, kind in self.messages.items():
@@ -132,6 +139,30 @@ def _places(around: tuple[int, ...], kinds: Iterable[Descriptor]) -> Iterator[tu
         if not kind.GetOptions().map_entry:
             yield (*around, number), kind
             yield from _places((*around, number), kind.nested_types)
+
+
+def _names(
+    around: tuple[int, ...], scope: str, messages: Iterable[DescriptorProto]
+) -> Iterator[tuple[tuple[int, ...], str]]:
+    for number, message in enumerate(messages):
+        if not message.options.map_entry:
+            name = f"{scope}.{message.name}".lstrip(".")
+            yield (*around, number), name
+            yield from _names((*around, number), name, message.nested_type)
+
+
+def _fits(kind: Descriptor | None, data: bytes) -> bool:
+    try:
+        return kind is not None and not _discard_unknown_fields(GetMessageClass(kind).FromString(data))
+    except DecodeError:
+        return False
+
+
+def _discard_unknown_fields(message: Message) -> bool:
+    """Returns True if the message had some."""
+    size = message.ByteSize()
+    message.DiscardUnknownFields()
+    return bool(message.ByteSize() != size)
 
 
 def _read_indexes(source: AvroInput) -> tuple[int, ...]:

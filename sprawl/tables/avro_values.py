@@ -48,6 +48,8 @@ _PRIMITIVES: Final = {
 }
 _MOMENTS: Final = {"timestamp": pa.timestamp("us", "UTC"), "local-timestamp": pa.timestamp("us")}
 _MOST_DIGITS: Final = 38
+_MOST_DIGITS_BEHIND_POINT: Final = 18
+"""For schemas that allow more digits than a column has, such as Kafka Connect's 64. Their values rarely use them."""
 _EXACT_DECIMAL: Final = "sprawl-exact-decimal"
 """fastavro rounds decimals that have more digits than the schema says. Its readers serve the whole process, which may
 be a user's tests, so Sprawl's reader has a logical type of its own."""
@@ -259,9 +261,11 @@ class _AvroTypes:
         name, _, unit = logical.rpartition("-")
         if logical == "decimal" and kind in ("bytes", "fixed"):
             digits, scale = int(schema.get("precision", 0)), int(schema.get("scale", 0))
-            is_usual = 0 <= scale <= digits and 0 < digits <= _MOST_DIGITS
-            self.is_plain = self.is_plain and is_usual
-            return pa.decimal128(digits, scale) if is_usual else pa.string()
+            is_valid = digits > 0 and 0 <= scale <= digits
+            self.is_plain = self.is_plain and is_valid
+            if is_valid and digits <= _MOST_DIGITS:
+                return pa.decimal128(digits, scale)
+            return pa.decimal128(_MOST_DIGITS, min(max(scale, 0), _MOST_DIGITS_BEHIND_POINT))
         if logical == "uuid" and (kind == "string" or schema.get("size") == 16):
             return pa.uuid()
         if logical == "date" and kind == "int":

@@ -111,7 +111,7 @@ class Converter:
             self._schema = with_rest(self._schema)
         self._types = types
         self._values = ValueColumns(TableMode(begin.mode), types, begin.kinds, has_registry=begin.has_registry)
-        if begin.rows:
+        if begin.rows and not readers_of(begun.columns):  # releases that name schemas also count
             self.kinds.add_uncounted(begun, begin.rows, begin.rest)
         self._has_new_schemas = True
         self._files, self._invalid, self._merged = FileWriter(), FileWriter(), FileWriter()

@@ -13,6 +13,7 @@ from __future__ import annotations
 import enum
 from bisect import bisect_right
 from collections.abc import Collection, Iterator, Mapping
+from math import inf
 from typing import Any, Final
 
 import msgspec
@@ -32,6 +33,9 @@ UNITS: Final = (1, 1000, 1_000_000, 1_000_000_000)
 _UNIT_ENDS: Final = tuple(7_258_118_400 * unit for unit in UNITS[:-1])
 """The year 2200 in each unit."""
 _MOST_FIELDS: Final = 2 * MOST_COLUMNS
+"""Fields whose counts are stored."""
+_MOST_COUNTED: Final = 100_000
+"""Fields whose counts are in memory, until `forget_rare_fields` is called."""
 _MISTAKES: Final = 10
 _VALUES_PER_MISTAKE: Final = 100
 _LARGE_TABLE: Final = 1_000_000
@@ -75,7 +79,7 @@ class FieldCounts(msgspec.Struct, omit_defaults=True):
 
     def kind(self, *, is_text: bool = False) -> JsonKind | None:
         """Returns the kind that has the column; None without values. `is_text`: the column is text at present."""
-        total = sum(self.values.values())
+        total = self.total
         if not total:
             return None
         commonest = max(self.values, key=self.values.__getitem__)
@@ -86,6 +90,10 @@ class FieldCounts(msgspec.Struct, omit_defaults=True):
             return commonest
         allowed = total // _VALUES_PER_MISTAKE // (2 if is_text and total > _LARGE_TABLE else 1)
         return commonest if others <= max(_MISTAKES, allowed) else JsonKind.TEXT
+
+    @property
+    def total(self) -> int:
+        return sum(self.values.values())
 
     def commonest_unit(self) -> int:
         return max(UNITS, key=lambda unit: self.by_unit.get(unit, 0))
@@ -107,6 +115,17 @@ class FieldKinds:
         for column, values in zip(rows.type, rows.flatten(), strict=True):
             if (name := source_name(column.name)) and not has_no_content(column):
                 self._add_array(self._field(self.root, name), values)
+
+    def forget_rare_fields(self, schema: TableSchema, tolerated: int = 0) -> None:
+        """Keeps the counts of all columns, and of the commonest other fields. Of equal fields, the newer ones stay."""
+        if self._size <= _MOST_FIELDS + tolerated:
+            return
+        columns = pa.struct([column.with_name(source_name(column.name) or "") for column in value_type(schema)])
+        others = list(_without_column(self.root, columns, inf))
+        others.sort(key=lambda other: other[0])
+        for _, parent, name in others[: self._size - _MOST_FIELDS]:
+            del parent.fields[name]
+        self._size = _size(self.root)
 
     def add_uncounted(self, schema: TableSchema, rows: int, rest: Mapping[str, int]) -> None:
         """Estimates the counts of columns that a version without counts has written."""
@@ -145,7 +164,7 @@ class FieldKinds:
         counts = parent.fields.get(name)
         if counts is None:
             counts = FieldCounts()
-            if self._size < _MOST_FIELDS and is_utf8(name):
+            if self._size < _MOST_COUNTED and is_utf8(name):
                 parent.fields[name] = counts
                 self._size += 1
         return counts
@@ -224,6 +243,22 @@ def _size(counts: FieldCounts | None) -> int:
     return 0 if counts is None else len(counts.fields) + sum(map(_size, (*counts.fields.values(), counts.items)))
 
 
+def _without_column(
+    counts: FieldCounts, column: pa.DataType | None, most: float
+) -> Iterator[tuple[float, FieldCounts, str]]:
+    """Yields the number of values, the parent and the name of each field without a column, each after its own fields.
+    No field counts more than its parent, or than `most`."""
+    if counts.items is not None:
+        items = column.value_type if column is not None and pa.types.is_list(column) else None
+        yield from _without_column(counts.items, items, most)
+    columns = {part.name: part.type for part in column} if column is not None and pa.types.is_struct(column) else {}
+    for name, part in counts.fields.items():
+        total = min(part.total, most)
+        yield from _without_column(part, columns.get(name), total)
+        if name not in columns:
+            yield total, counts, name
+
+
 def _kind_of(column: pa.DataType) -> JsonKind | None:
     """Returns None for the types that only a schema or a setting gives."""
     if pa.types.is_struct(column):
@@ -248,17 +283,17 @@ def _decided(column: pa.Field, counts: FieldCounts | None, path: str, chosen: Co
     if counts is None or present is None or is_chosen or has_no_content(column):
         return column
     if counts.kind(is_text=present is JsonKind.TEXT) is not present:
-        return column.with_type(_new_type(counts) or column.type)
+        return column.with_type(type_for(counts) or column.type)
     if present is JsonKind.OBJECT:
         parts = [_decided(part, counts.fields.get(part.name), f"{path}.{part.name}", chosen) for part in column.type]
         return column.with_type(pa.struct(parts))
     if present is JsonKind.LIST:
         return column.with_type(pa.list_(_decided(column.type.value_field, counts.items, f"{path}.element", chosen)))
-    wanted = _new_type(counts)
+    wanted = type_for(counts)
     return column.with_type(wanted) if wanted in _WIDER.get(column.type, ()) else column
 
 
-def _new_type(counts: FieldCounts | None) -> pa.DataType | None:
+def type_for(counts: FieldCounts | None) -> pa.DataType | None:
     """Returns None for a field without content."""
     if counts is None:
         return None
@@ -268,10 +303,10 @@ def _new_type(counts: FieldCounts | None) -> pa.DataType | None:
         case JsonKind.BOOLEAN:
             return pa.bool_()
         case JsonKind.OBJECT:
-            parts = [(name, kind) for name, part in counts.fields.items() if (kind := _new_type(part)) is not None]
+            parts = [(name, kind) for name, part in counts.fields.items() if (kind := type_for(part)) is not None]
             return pa.struct(parts) if parts else None
         case JsonKind.LIST:
-            item = _new_type(counts.items)
+            item = type_for(counts.items)
             return pa.list_(pa.string() if item is None else item)
         case JsonKind.TEXT:
             return pa.string()

@@ -20,7 +20,8 @@ import pyarrow as pa
 from sprawl.schemas.exact_json import COMPACT, SpelledNumber, bytes_of_json, bytes_to_json, exact_number, write_json
 from sprawl.tables.arrays import NO_FIELDS
 from sprawl.tables.resolution import Narrowed
-from sprawl.tables.schema import column_name, has_no_content, source_name, value_type
+from sprawl.tables.schema import column_name, has_no_content, is_column_of, source_name, value_type
+from sprawl.tables.simple_kinds import double_rounds
 from sprawl.tables.table_columns import TableSchema
 
 NOTHING: Final = object()
@@ -52,7 +53,9 @@ def has_content(value: Any) -> bool:
 
 
 def content_of(left: Any) -> Any:
-    """Returns an object without its empty fields."""
+    """Returns an object without its empty fields, and with all values as they were written."""
+    if isinstance(left, Narrowed):
+        return left.written
     if not isinstance(left, dict):
         return left
     return {name: content_of(part) for name, part in left.items() if has_content(part)}
@@ -79,6 +82,8 @@ def _plain(value: Any) -> Any:
         return value.written
     if isinstance(value, bytes):
         return bytes_to_json(value)
+    if isinstance(value, Decimal):
+        return format(value, "f")
     return value.isoformat() if isinstance(value, (date, time)) else str(value)
 
 
@@ -94,13 +99,18 @@ def _typed_struct(columns: pa.StructType, shape: pa.StructType, places: Mapping[
 
 def value_of_row(row: Any, shape: pa.DataType, places: Mapping[str, str], path: str = "") -> Any:
     """Returns the value that `typed_fitter` has made a row of."""
+    if pa.types.is_nested(shape):
+        row = _unquoted(row)  # the user may have chosen text for it
     if isinstance(row, dict) and pa.types.is_struct(shape):
-        columns = {field: places.get(path + field.name if path else column_name(field.name)) for field in shape}
-        return {
-            field.name: value_of_row(row.get(name), field.type, places, f"{path}{name}.")
-            for field, name in columns.items()
-            if name is not None
-        }
+        sources = {field: field.name if path else column_name(field.name) for field in shape}
+        columns = {field: places[path + name] for field, name in sources.items() if path + name in places}
+        others = [name for name in row.keys() - columns.values() if row[name] is not None]
+        value = {}
+        for field, name in columns.items():
+            if row.get(name) is None:  # an earlier release or setting may have put it into a column of another type
+                name = next((other for other in others if is_column_of(other, sources[field])), name)
+            value[field.name] = value_of_row(row.get(name), field.type, places, f"{path}{name}.")
+        return value
     if isinstance(row, dict) and pa.types.is_map(shape):
         return {key: value_of_row(item, shape.item_type, places, f"{path}value.") for key, item in row.items()}
     if isinstance(row, list) and pa.types.is_list(shape):
@@ -118,13 +128,13 @@ def _typed(column: pa.DataType, shape: pa.DataType, places: Mapping[str, str], p
 
 
 def _typed_value(column: pa.DataType, shape: pa.DataType, places: Mapping[str, str], path: str) -> Fitter:
+    if not pa.types.is_nested(column):
+        return _fitter(column)
     if pa.types.is_struct(shape):
         return _typed_struct(column, shape, places, path)
     if pa.types.is_map(shape):
         return _map(_typed(column.item_type, shape.item_type, places, f"{path}value."))
-    if pa.types.is_list(shape):
-        return _list(_typed(column.value_type, shape.value_type, places, f"{path}element."))
-    return _fitter(column)
+    return _list(_typed(column.value_type, shape.value_type, places, f"{path}element."))
 
 
 def _column_fitter(column: pa.Field) -> Fitter:
@@ -165,7 +175,9 @@ def _fitter(kind: pa.DataType) -> Fitter:
             cell = read(plain)
         except (ValueError, OverflowError, InvalidOperation):
             return None, _handed_back(value)
-        return cell, value if rounds and _is_rounded(cell, plain) else NOTHING
+        if not rounds or not _is_rounded(cell, plain):
+            return cell, NOTHING
+        return cell, value if type(plain) is int else Narrowed(cell, value)
 
     return fit
 
@@ -265,6 +277,8 @@ def _number(value: Any) -> int | float | Decimal:
 def _is_rounded(cell: float | Decimal, value: Any) -> bool:
     if isinstance(cell, Decimal):
         return cell != _exact(value)
+    if isinstance(value, (SpelledNumber, Decimal)):
+        return double_rounds(str(value))
     return type(value) is int and cell != value
 
 
@@ -285,8 +299,8 @@ def _integer(value: Any, allowed: range) -> int:
 
 def _decimal(value: Any, kind: pa.DataType) -> Decimal:
     number = _exact(value).quantize(Decimal(1).scaleb(-kind.scale), context=_MANY_DIGITS)
-    if number and number.adjusted() >= kind.precision - kind.scale:
-        raise ValueError("too large")
+    if number.is_nan() or (number and number.adjusted() >= kind.precision - kind.scale):
+        raise ValueError("no number of this size")
     return number
 
 

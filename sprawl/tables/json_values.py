@@ -7,6 +7,7 @@ reads thousands of usual values at once. `fitting.py` fits unusual ones one by o
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
@@ -17,6 +18,7 @@ from pyarrow import json as arrow_json
 from sprawl.tables.arrays import projected
 from sprawl.tables.field_kinds import DEEPEST
 from sprawl.tables.fitting import is_utf8
+from sprawl.tables.resolution import Narrowed
 from sprawl.tables.schema import (
     MOST_COLUMNS,
     NO_CONTENT,
@@ -25,15 +27,18 @@ from sprawl.tables.schema import (
     column_name,
     extended,
     has_no_content,
+    leaves,
     source_name,
     value_type,
 )
-from sprawl.tables.simple_kinds import EXACT_FLOAT, TEXT, Simple, simple
+from sprawl.tables.simple_kinds import EXACT_FLOAT, TEXT, Simple, double_rounds, simple
 from sprawl.tables.table_columns import TableSchema, has_renewed
 
 Shape: TypeAlias = "pa.DataType | Simple | dict[str, Shape] | list[Shape]"
 """Type of a value: objects have names with shapes, lists the shape of their items."""
 _UNKNOWN: Final = pa.null()
+_LONG_FRACTION: Final = re.compile(rb"[:,\[]\s*+-?(?=[0-9.]{17})([0-9]++\.[0-9]++(?:[eE][+-]?[0-9]{1,4}+)?)")
+_AS_ZEROS: Final = bytes.maketrans(b"123456789.", b"0" * 10)
 
 
 class JsonColumns:
@@ -64,7 +69,7 @@ class JsonColumns:
             data.decode()  # Arrow takes any bytes for text
             block = arrow_json.ReadOptions(use_threads=False, block_size=len(data) + 1)
             rows = arrow_json.read_json(pa.BufferReader(data), block, options)["v"].combine_chunks()
-            if len(rows) != len(values) or not _is_exact(rows):
+            if len(rows) != len(values) or not _is_exact(rows) or _has_rounded_fraction(data, expected):
                 return None
             names = [column_name(column.name) for column in rows.type]
             return projected(pa.StructArray.from_arrays(rows.flatten(), names, mask=rows.is_null()), value_type(schema))
@@ -101,6 +106,8 @@ def _shape(value: Any, levels: int) -> Shape:
             return _UNKNOWN
         case str() | int() | float():
             return simple(value)
+        case Narrowed():
+            return _shape(value.written, levels)
         case dict() if levels:
             return {name: _shape(part, levels - 1) for name, part in value.items() if is_utf8(name)}
         case list():
@@ -232,6 +239,20 @@ def _readable_type(kind: pa.DataType) -> pa.DataType:
     if pa.types.is_date(kind):
         return pa.string()
     return pa.decimal256(76, kind.scale) if pa.types.is_decimal(kind) else kind
+
+
+def _has_rounded_fraction(data: bytes, kind: pa.DataType) -> bool:
+    """Returns True if JSON may have a fraction that lost digits in a column of doubles.
+
+    Most long fractions are printed doubles. Arrow finds those by printing them again.
+    """
+    if not any(pa.types.is_floating(leaf.type) for _, leaf in leaves(kind)) or b"0" * 17 not in data.translate(
+        _AS_ZEROS
+    ):
+        return False
+    texts = pa.array(_LONG_FRACTION.findall(data), pa.string())
+    printed = texts.cast(pa.float64()).cast(pa.string())
+    return any(map(double_rounds, texts.filter(compute.not_equal(texts, printed)).to_pylist()))
 
 
 def _is_exact(array: pa.Array) -> bool:

@@ -19,6 +19,7 @@ from sprawl.schemas.protobuf import ProtobufCodec
 from sprawl.tables.fitting import as_bytes
 from sprawl.tables.resolution import Convert, RecordField, Resolution, ValueType, list_type, map_type, record_type
 from sprawl.tables.schema import MOST_MESSAGES
+from sprawl.tables.simple_kinds import EXACT_DECIMAL
 
 Reader = Callable[[Any], Any]
 """Turns the value of a field into one for a column."""
@@ -147,7 +148,7 @@ def _message(kind: Descriptor, around: tuple[str, ...], left: Iterator[int]) -> 
     if name == "google.type.Date":
         return ValueType(pa.date32()), _date
     if name == "confluent.type.Decimal":
-        return ValueType(pa.string()), lambda value: show_decimal(value.scale, value.value)
+        return ValueType(EXACT_DECIMAL), lambda value: show_decimal(value.scale, value.value)
     if name in _WRAPPERS:
         return ValueType(_NUMBERS[kind.fields[0].type]), lambda value: value.value
     if name in _JSON or name in around or next(left, None) is None:

@@ -18,7 +18,7 @@ from sprawl.schemas.exact_json import exact_number
 from sprawl.tables.arrays import from_rows, projected
 from sprawl.tables.fitting import NOTHING, Fitter, as_text, content_of, fitter, has_content, paths_of, value_of_row
 from sprawl.tables.schema import arrow_schema, has_no_content, source_name, split_fields, value_type
-from sprawl.tables.schema_values import SchemaView, places_of
+from sprawl.tables.schema_values import SchemaView
 from sprawl.tables.simple_kinds import EXACT_DECIMAL, EXACT_FLOAT
 from sprawl.tables.table_columns import KAFKA, REST, SCHEMA, TableSchema
 from sprawl.tables.time_units import Path, TimeUnits, with_numbers
@@ -84,19 +84,21 @@ class Refitter:
         self._schema = schema
         self._kind = pa.struct(list(arrow_schema(schema)))
         self._fit: Fitter = fitter(schema)
-        self._schemas = values.schemas
+        self._values = values
         self._times = TimeUnits(schema, values.kinds)
         units = self._times.units()
         self._former_units = {path: unit for path, unit in units_before.items() if units.get(path, unit) != unit}
         views = {view.writer: view for view in values.schemas.views(schema)}
         self._views: dict[str, tuple[SchemaView, Mapping[str, str], SchemaView]] = {
-            view.writer: (view, places_of(before, view), views[view.writer]) for view in values.schemas.views(before)
+            view.writer: (view, values.schemas.places(before, view), views[view.writer])
+            for view in values.schemas.views(before)
         }
         """For the rows of each schema: their view, its columns, and the new view."""
         self._moved = [
             writer
             for writer, (former, places, view) in self._views.items()
-            if former.resolution.effect != view.resolution.effect or places.items() - places_of(schema, view).items()
+            if former.resolution.effect != view.resolution.effect
+            or places.items() - values.schemas.places(schema, view).items()
         ]
         self._joined = [
             pair for pair in split_fields(value_type(before)) if "." not in pair[0] and pair[1] not in self._kind.names
@@ -146,6 +148,7 @@ class Refitter:
         values = projected(rows, pa.struct([column for column in rows.type if column.name != KAFKA]))
         fitted: dict[int, tuple[Any, Any]] = {}
         documents: dict[int, dict[str, Any]] = {}
+        typed: dict[int, tuple[dict[str, Any], SchemaView]] = {}
         for at, row in enumerate(values.to_pylist(maps_as_pydicts="lossy")):
             text = row.pop(REST, None)
             rest = {} if text is None else json.loads(text, parse_float=exact_number)
@@ -156,7 +159,7 @@ class Refitter:
             if writers[at] in self._views:
                 former, places, view = self._views[writers[at]]
                 written = former.resolution.backward(_joined(value_of_row(row, former.shape, places), rest))
-                fitted[at] = self._schemas.fit(view.resolution.forward(written), view, self._schema)
+                typed[at] = view.resolution.forward(written), view
             else:
                 for name, other in self._joined:
                     if row.get(name) is None:
@@ -164,6 +167,7 @@ class Refitter:
                 document = {source: _as_json(cell) for name, cell in row.items() if (source := source_name(name))}
                 documents[at] = _joined(with_numbers(document, self._former_units), rest)
         fitted.update(zip(documents, map(self._fit, self._times.with_times(list(documents.values()))), strict=True))
+        fitted.update(self._values.fit_typed(typed, self._schema))
         for row, left in fitted.values():
             if left is not NOTHING and has_content(left):
                 self.rest.update(paths_of(content_of(left)))

@@ -40,6 +40,10 @@ _PRIMITIVES: Final = {
     "uuid": pa.uuid(),
 }
 _NAMES: Final = {kind: name for name, kind in _PRIMITIVES.items()}
+_TYPE_WORDS: Final = frozenset((*_PRIMITIVES, "decimal", "fixed", "list", "map", "struct"))
+ELEMENT: Final = "element"
+"""Step of a path into a list."""
+ColumnPath = tuple[str, ...]
 _MOST_NAMES: Final = 10
 """Names that are tried for a field whose type has changed."""
 _WHOLE: Final = ("int", "long")
@@ -143,6 +147,30 @@ def split_fields(columns: pa.DataType, path: str = "") -> Iterator[tuple[str, st
             if field != column.name.rstrip("_") and field in names:
                 yield path + field, path + column.name
             yield from split_fields(column.type, f"{path}{column.name}.")
+
+
+def leaves(kind: pa.DataType, path: ColumnPath = ()) -> Iterator[tuple[ColumnPath, pa.Field]]:
+    """Yields the parts of a nested type that have no parts themselves, or no content so far."""
+    if pa.types.is_map(kind):
+        parts = [kind.item_field.with_name("value")]
+    else:
+        parts = [kind.value_field.with_name(ELEMENT)] if pa.types.is_list(kind) else list(kind)
+    for part in parts:
+        if pa.types.is_nested(part.type) and not has_no_content(part):
+            yield from leaves(part.type, (*path, part.name))
+        else:
+            yield (*path, part.name), part
+
+
+def is_column_of(column: str, field: str) -> bool:
+    """Returns True if a column has one of the names that `names_for` gives a field of any type."""
+    name, _, word = column.rstrip("_").rpartition("_")
+    return column == field or (name == field and word in _TYPE_WORDS)
+
+
+def chosen_type(types: Mapping[str, pa.DataType], path: str) -> pa.DataType | None:
+    """Users need not name the step into a list."""
+    return types.get(path) or types.get(path.replace(f".{ELEMENT}.", "."))
 
 
 def has_no_content(field: pa.Field) -> bool:
@@ -258,7 +286,7 @@ class _Extension:
 
         Names cannot be empty or have a zero character, at which DuckDB ends them.
         """
-        here = _in_queries(f"{path}{field.name}")
+        here = name_in_queries(f"{path}{field.name}")
         too_many = field.name != REST and len(self._paths) >= MOST_COLUMNS
         if not field.name or "\0" in field.name or here in self._paths or too_many:
             return False
@@ -272,20 +300,17 @@ class _Extension:
 
     def _column(self, field: pa.Field, path: str) -> Column | None:
         """Returns None if no part of the type can be a column."""
-        number, chosen = self._next(), self._chosen(path)
+        number, chosen = self._next(), chosen_type(self._types, path)
         kind = self._numbered(chosen or field.type, f"{path}.")
         column = {"id": number, "name": field.name, "required": not field.nullable, "type": kind}
         if chosen is None and has_no_content(field):
             column["doc"] = field.metadata[_DOC].decode()
         return column if kind else None
 
-    def _chosen(self, path: str) -> pa.DataType | None:
-        return self._types.get(path) or self._types.get(path.replace(".element.", "."))
-
     def _changed(self, column: Column, field: pa.Field, path: str) -> Column | None:
         """Returns the column with place for the field, too; None if it can have none."""
-        chosen = self._chosen(path)
-        if chosen is not None and not self._siblings:
+        chosen = chosen_type(self._types, path)
+        if chosen is not None:
             return column if column["type"] == type_name(chosen) else self._column(field, path)
         if has_no_content(field):
             return column
@@ -369,14 +394,14 @@ def arrow_type(kind: Any) -> pa.DataType:
     return pa.map_(key, _with_id("value", kind["value"], kind["value-id"]))
 
 
-def _in_queries(path: str) -> str:
+def name_in_queries(path: str) -> str:
     """Returns the same for names that engines take for one, because many ignore the case."""
     return path.translate(_TURKISH_I).casefold()
 
 
 def _paths(column: Column, path: str) -> Iterator[str]:
     """Yields the names of a column and its parts in queries."""
-    here = _in_queries(f"{path}{column['name']}")
+    here = name_in_queries(f"{path}{column['name']}")
     yield here
     yield from _inner_paths(column["type"], f"{here}.")
 

@@ -6,6 +6,7 @@ table names the version that has read the rows of each schema. So rows can follo
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
@@ -22,7 +23,20 @@ from sprawl.tables.json_schema_values import JsonSchemaValues
 from sprawl.tables.protobuf_values import ProtobufValues
 from sprawl.tables.record_columns import RecordColumns
 from sprawl.tables.resolution import Resolution, Resolver
-from sprawl.tables.schema import column_name, in_order_of, placed, with_joined_numbers, without_columns
+from sprawl.tables.schema import (
+    NO_TYPES,
+    ColumnPath,
+    chosen_type,
+    column_name,
+    in_order_of,
+    is_column_of,
+    leaves,
+    placed,
+    split_fields,
+    value_type,
+    with_joined_numbers,
+    without_columns,
+)
 from sprawl.tables.table_columns import TableSchema, readers_of, with_readers
 
 _MARKS: Final = (b"\0", b"\1")
@@ -50,7 +64,9 @@ class SchemaView:
 
 
 class SchemaValues:
-    def __init__(self) -> None:
+    def __init__(self, types: Mapping[str, pa.DataType] = NO_TYPES) -> None:
+        """`types` are chosen for some fields, by their paths."""
+        self._types = types
         self._readers: dict[SchemaId, SchemaReader | SchemaError] = {}
         self._newest: dict[str, str] = {}
         """The newest version of each schema."""
@@ -99,7 +115,7 @@ class SchemaValues:
         """Returns the table's schema for the newest versions. It has renewed columns if rows must change."""
         recorded = readers_of(schema.columns)
         newest = dict(recorded)
-        outdated: set[str] = set()
+        outdated = set(self._misplaced_columns(schema))
         rows_change = False
         for before in self.views(schema):
             reader = self._newest.setdefault(before.writer.partition("#")[0], before.reader)
@@ -107,8 +123,8 @@ class SchemaValues:
             newest[before.writer] = after.reader
             if after.resolution.effect != before.resolution.effect:
                 rows_change = True
-                outdated.update(_outdated_columns(schema, before, after))
-        if newest == recorded:
+                outdated.update(_outdated_columns(self.places(schema, before), before, after))
+        if newest == recorded and not outdated:
             return schema
         changed = with_readers(without_columns(schema, outdated), newest, renew=rows_change)
         for view in self.views(changed):
@@ -122,7 +138,7 @@ class SchemaValues:
                 schema = with_joined_numbers(schema, view.shape)
             schema = with_readers(schema, {**readers_of(schema.columns), view.writer: view.reader})
             for shape in (view.reader_shape, view.shape):
-                schema, _ = placed(schema, _with_column_names(shape), siblings=True)
+                schema, _ = placed(schema, _with_column_names(shape), siblings=True, types=self._types)
             self._extended[view] = schema
         return schema
 
@@ -130,8 +146,30 @@ class SchemaValues:
         """Returns the row, by columns, and what has no place in it."""
         known = self._fitters.get(view)
         if known is None or known[0] is not schema:
-            known = self._fitters[view] = schema, typed_fitter(schema, view.shape, places_of(schema, view))
+            known = self._fitters[view] = schema, typed_fitter(schema, view.shape, self.places(schema, view))
         return known[1](value)
+
+    def places(self, schema: TableSchema, view: SchemaView) -> Mapping[str, str]:
+        """Returns the column of each field, as `placed` does."""
+        return placed(schema, _with_column_names(view.shape), siblings=True, types=self._types)[1]
+
+    def _misplaced_columns(self, schema: TableSchema) -> Iterator[str]:
+        """Yields the columns in which earlier releases have decimals as text, or values beside their chosen column."""
+        columns = value_type(schema)
+        wanted: defaultdict[ColumnPath, list[pa.DataType]] = defaultdict(list)
+        for view in self.views(schema):
+            for path, field in leaves(_with_column_names(view.shape)):
+                wanted[path].append(field.type)
+        fields = {path[0] for path in wanted}
+        for path, column in leaves(columns):
+            is_text = pa.types.is_string(column.type) and chosen_type(self._types, ".".join(path)) is None
+            if is_text and path in wanted and all(map(pa.types.is_decimal, wanted[path])):
+                others = (name for name in columns.names if name not in fields and is_column_of(name, path[0]))
+                yield from (path[0], *others)
+        named = {".".join(path[:length]) for path in wanted for length in range(1, len(path) + 1)}
+        for path, other in split_fields(columns):
+            if path in self._types and path in named and other not in named:
+                yield other.partition(".")[0]
 
     def _new_view(self, writer: str, reader: str) -> SchemaView | None:
         name, _, message = writer.partition("#")
@@ -144,11 +182,6 @@ class SchemaValues:
         if wanted is not None and (resolution := Resolver(source.resolve_scalars).resolve(written, wanted)):
             return SchemaView(writer, reader, resolution, wanted.column, is_json)
         return SchemaView(writer, reader, Resolution(written.column), written.column, is_json)
-
-
-def places_of(schema: TableSchema, view: SchemaView) -> Mapping[str, str]:
-    """Returns the column of each field, as `placed` does."""
-    return placed(schema, _with_column_names(view.shape), siblings=True)[1]
 
 
 def framed_value(records: RecordColumns, at: int, schema: int | None = None) -> Framed | None:
@@ -164,9 +197,8 @@ def framed_value(records: RecordColumns, at: int, schema: int | None = None) -> 
         return None
 
 
-def _outdated_columns(schema: TableSchema, before: SchemaView, after: SchemaView) -> Iterator[str]:
+def _outdated_columns(places: Mapping[str, str], before: SchemaView, after: SchemaView) -> Iterator[str]:
     """Yields the columns of fields that have got another name or type."""
-    places = places_of(schema, before)
     types = {field.name: field.type for field in after.shape}
     for field in before.shape:
         if types.get(field.name) != field.type and column_name(field.name) in places:

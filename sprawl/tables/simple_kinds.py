@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from decimal import Decimal
 from typing import Final, NamedTuple
 
 import pyarrow as pa
@@ -18,6 +19,17 @@ WHOLE_DECIMAL: Final = pa.decimal128(38, 0)
 EXACT_DECIMAL: Final = pa.decimal128(38, 9)
 """Holds 64 bits, also unsigned ones, and fractions. With more digits for these, sums of some thousand values would not
 fit into 128 bits."""
+_DOUBLE_DIGITS: Final = 15
+"""A double holds any number with so many digits."""
+
+
+def double_rounds(text: str) -> bool:
+    """Returns True if a number loses digits as a double. `0.10000000000000001` loses none: C prints a double so."""
+    if len(text) <= _DOUBLE_DIGITS:
+        return False
+    written = Decimal(text)
+    digits = len(bytes(written.as_tuple().digits).rstrip(b"\0"))
+    return digits > _DOUBLE_DIGITS and written not in (Decimal(repr(float(text))), Decimal(f"{float(text):.{digits}g}"))
 
 
 class Kind(enum.IntFlag):

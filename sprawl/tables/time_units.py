@@ -11,7 +11,7 @@ from typing import Any, Final
 import pyarrow as pa
 
 from sprawl.tables.field_kinds import FieldCounts, FieldKinds, unit_of
-from sprawl.tables.schema import source_name, value_type
+from sprawl.tables.schema import ELEMENT, chosen_type, source_name, value_type
 from sprawl.tables.table_columns import TableSchema
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -22,11 +22,16 @@ Path = tuple[str | None, ...]
 
 
 class TimeUnits:
-    def __init__(self, schema: TableSchema, kinds: FieldKinds) -> None:
+    def __init__(self, schema: TableSchema, kinds: FieldKinds, only: Mapping[str, pa.DataType] | None = None) -> None:
+        """`only` limits the columns to those with these chosen types."""
         self._kinds = kinds
         self._paths = [
             path for column in value_type(schema) for path in _time_paths((source_name(column.name),), column.type)
         ]
+        if only is not None:
+            self._paths = [
+                path for path in self._paths if chosen_type(only, ".".join(step or ELEMENT for step in path))
+            ]
 
     def units(self) -> dict[Path, int]:
         """Returns the unit of each column whose rows have read numbers as times."""

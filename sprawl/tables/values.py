@@ -13,6 +13,7 @@ import pyarrow as pa
 from sprawl.schemas.errors import SchemaError, UnknownSchema
 from sprawl.schemas.exact_json import exact_number
 from sprawl.tables.arrays import from_rows
+from sprawl.tables.commonest_fields import with_commonest_fields
 from sprawl.tables.conversion import TableMode
 from sprawl.tables.field_kinds import FieldKinds
 from sprawl.tables.fitting import NOTHING, as_text, content_of, fitter, has_content, paths_of
@@ -25,6 +26,8 @@ from sprawl.tables.time_units import TimeUnits
 
 FEW_VALUES: Final = 50
 """So many are read faster one by one: Arrow takes 0.7 ms to begin."""
+_RARE_FIELDS: Final = 10_000
+"""Further fields that are counted within one call, before the rarest are forgotten."""
 _SEARCHED: Final = 500
 """Fewer values are read one by one if one of them is unusual."""
 
@@ -66,14 +69,14 @@ class ValueColumns:
     def __init__(
         self, mode: TableMode, types: Mapping[str, pa.DataType] = NO_TYPES, kinds: str = "", *, has_registry: bool
     ) -> None:
-        """`types` are chosen for some fields of JSON, by their paths. `kinds` are the table's stored `FieldKinds`."""
+        """`types` are chosen for some fields, by their paths. `kinds` are the table's stored `FieldKinds`."""
         self.kinds = FieldKinds(kinds)
         self._types = types
         self.has_registry = has_registry and mode not in (TableMode.JSON, TableMode.KEY_VALUE)
         """False if values have no schemas."""
         self.schema: int | None = None
         """Id of the schema that all values have; None if each names its own."""
-        self.schemas = SchemaValues()
+        self.schemas = SchemaValues(types)
         self._mode = mode
         self._json = JsonColumns(types)
         self._few_are_unusual = False
@@ -86,6 +89,7 @@ class ValueColumns:
     def settled(self, schema: TableSchema) -> TableSchema:
         """Returns the schema with the types that all values of JSON demand."""
         fixed = {column_name(field.name) for view in self.schemas.views(schema) for field in view.shape}
+        schema = with_commonest_fields(schema, self.kinds.root, self._types, fixed)
         columns = self.kinds.outdated(schema, self._types, fixed)
         if not columns:
             return schema
@@ -104,8 +108,10 @@ class ValueColumns:
         for document in converted.documents:
             if isinstance(document, dict):
                 self.kinds.add(document)
+                self.kinds.forget_rare_fields(converted.schema, tolerated=_RARE_FIELDS)
             else:
                 self.kinds.add_rows(document)
+        self.kinds.forget_rare_fields(converted.schema)
         return converted
 
     def _in_halves(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
@@ -164,8 +170,8 @@ class ValueColumns:
                 plain[at] = value
         lefts: dict[int, Any] = {}
         schema = self._add_objects(objects, rows, lefts, schema)
-        for at, (fields, view) in typed.items():
-            rows[at], lefts[at] = self.schemas.fit(fields, view, schema)
+        for at, fitted in self.fit_typed(typed, schema).items():
+            rows[at], lefts[at] = fitted
         counts: Counter[str] = Counter()
         for at, left in lefts.items():
             if left is not NOTHING and has_content(left):
@@ -180,6 +186,18 @@ class ValueColumns:
         documents = [*objects.values(), *(fields for fields, view in typed.values() if view.is_json)]
         array = from_rows(rows, value_type(schema))
         return ConvertedValues(schema, array, plain, invalid, unusual, counts, writers, documents)
+
+    def fit_typed(
+        self, typed: Mapping[int, tuple[dict[str, Any], SchemaView]], schema: TableSchema
+    ) -> dict[int, tuple[Any, Any]]:
+        """Returns the row of each value with a schema, and the part that has no place in the row."""
+        values: Sequence[dict[str, Any]] = [fields for fields, _ in typed.values()]
+        if self._types and typed:
+            values = TimeUnits(schema, self.kinds, only=self._types).with_times(values)
+        return {
+            at: self.schemas.fit(fields, view, schema)
+            for fields, (at, (_, view)) in zip(values, typed.items(), strict=True)
+        }
 
     def _document(self, value: bytes) -> tuple[Any, str]:
         """Returns the JSON of a value without a schema, or the reason why it is invalid."""

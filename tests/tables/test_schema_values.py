@@ -164,7 +164,7 @@ def test_each_protobuf_type_has_its_column() -> None:
         "state": "SENT",
         "made": datetime(2026, 1, 31, 12, 0, 0, 250000, UTC),
         "day": date(2026, 1, 31),
-        "price": "12.50",
+        "price": Decimal("12.50"),
         "names": [("3", "three")],
         "lines": [{"what": "tea"}],
         "any": '{"a":[1.0]}',
@@ -333,15 +333,15 @@ def test_json_schemas_have_several_ways_to_describe_a_column(schema: Any, text: 
 def test_decimals_may_end_with_zeros_that_their_bytes_leave_out() -> None:
     price = {"value": "-1200", "scale": -2}
     (row,) = convert(("PROTOBUF", PROTO, {"price": price})).rows.to_pylist()
-    assert row["price"] == "-1200"
+    assert row["price"] == -1200
 
 
 @pytest.mark.parametrize(
     ("digits", "expected"),
     [
         ({"precision": 4, "scale": 2}, {"a": None, "rest": '{"a":"1234.56"}'}),
-        ({"precision": 4, "scale": 5}, {"a": "1.23456"}),
-        ({"scale": 2}, {"a": "1234.56"}),
+        ({"precision": 4, "scale": 5}, {"a": Decimal("1.23456")}),
+        ({"scale": 2}, {"a": Decimal("1234.56")}),
     ],
 )
 def test_decimals_keep_digits_that_their_schema_does_not_expect(digits: Any, expected: dict[str, Any]) -> None:
@@ -465,4 +465,4 @@ async def test_readers_know_all_types(tmp_path: Path) -> None:
         Decimal("12.50"),
         datetime(2026, 1, 31, 12, 0, 0, 250000, UTC),
     )
-    assert (proto["price_string"], proto["big"], proto["raw"]) == ("12.50", Decimal((1 << 64) - 1), b"\xff")
+    assert (proto["price"], proto["big"], proto["raw"]) == (Decimal("12.50"), Decimal((1 << 64) - 1), b"\xff")
