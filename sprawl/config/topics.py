@@ -264,8 +264,8 @@ class TopicConfig(_Derives):
     sprawl_deliver_after_ms: int = setting(
         LONG,
         0,
-        "Time after which a delay topic delivers records without the headers `deliverAt` and `deliverAfter`. Can be "
-        "set only when the topic is created.",
+        "Time after which a delay topic delivers records without the headers `deliverAt` and `deliverAfter`. 0: the "
+        "topic refuses such records. Can be set only when the topic is created.",
         between(0, LONGEST_DELAY_MS),
     )
     confluent_value_schema_validation: bool = setting(

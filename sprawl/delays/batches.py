@@ -6,7 +6,14 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from sprawl.delays.delay_index import DelayedRecord, DuePlace
-from sprawl.partitions.delayed_records import MOVED, POSTPONEMENT_BYTES, delayed_records, headers_start, postponement
+from sprawl.partitions.delayed_records import (
+    MOVED,
+    POSTPONEMENT_BYTES,
+    delayed_records,
+    headers_start,
+    postponement,
+    without_delay_headers,
+)
 from sprawl.storage.reading import LogRead
 from sprawl.storage.transactions import AbortedBatches
 from sprawl_protocol.batches import TRANSACTIONAL, BatchHeader, pack_batch
@@ -47,10 +54,9 @@ def copies_of(records: Sequence[DelayedRecord], now_ms: int, oldest_ms: int, pro
 
     Other copies get the present time, because the target would refuse them, or its retention would delete them unread.
     """
-    copies = [
-        (record.place.due_ms if oldest_ms <= record.place.due_ms <= now_ms else now_ms, _as_sent(record))
-        for record in records
-    ]
+    due_times = (record.place.due_ms for record in records)
+    timestamps = (due_ms if oldest_ms <= due_ms <= now_ms else now_ms for due_ms in due_times)
+    copies = list(zip(timestamps, map(without_delay_headers, map(_as_sent, records)), strict=True))
     return _batch_of(copies, max(record.codec for record in records), producer_id, epoch)
 
 

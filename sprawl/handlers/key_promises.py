@@ -7,7 +7,9 @@ a key may go to another partition than the earlier ones. There it cannot cancel 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from typing import Final
+from uuid import UUID
 
 from sprawl.config.delays import WAITING_COUNT
 from sprawl.config.share_groups import KEY_ORDER
@@ -17,7 +19,9 @@ from sprawl.quorum.image import ConfigKind, TopicImage
 from sprawl.routing.common_topic import NodeLane, TopicDependencies
 from sprawl.routing.topic_client import EARLIEST, LATEST, TopicClient
 from sprawl.security.access import ANONYMOUS
+from sprawl.share.partition_state import PartitionState
 from sprawl.share.record_states import KeyOrderMode
+from sprawl.share.settings import OffsetReset, ResetPoint
 from sprawl.share.state_client import ShareStateClient
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -30,6 +34,7 @@ class KeyPromises:
     def __init__(self, dependencies: TopicDependencies, share_states: ShareStateClient) -> None:
         self._cluster = NodeLane(dependencies, "key promises", _SECONDS)
         self._share_states = share_states
+        self._clock = dependencies.clock
 
     async def check_may_grow(self, name: str, count: int) -> None:
         """Raises `ApiError` POLICY_VIOLATION, also if a node that knows the answer is silent."""
@@ -53,11 +58,14 @@ class KeyPromises:
         for group_id, own in image.configs.get(ConfigKind.GROUP, {}).items():
             if own.get(KEY_ORDER, KeyOrderMode.OFF) == KeyOrderMode.OFF:
                 continue
-            unfinished = await self._unfinished(group_id, topic)
+            unfinished = await self._unfinished(
+                group_id, OffsetReset.parse(own.get("share.auto.offset.reset", "latest")), topic
+            )
             if unfinished:
                 return (
                     f"Share group {group_id} keeps the order of keys, and has not finished {unfinished} records. "
-                    f"Stop the producers until the group has no lag, or give up the order with {KEY_ORDER}=off."
+                    "Start its consumers, and stop the producers until the group has no lag. Or give up the order with "
+                    f"{KEY_ORDER}=off."
                 )
             is_read_in_order |= unfinished is not None
         for delay_topic in delay_topics_of(image, topic.name):
@@ -70,25 +78,42 @@ class KeyPromises:
                 )
         return ""
 
-    async def _unfinished(self, group_id: str, topic: TopicImage) -> int | None:
-        """Returns the group's lag; None if it has never read the topic. Raises `ApiError`, `ClientError`."""
-        partitions = [(topic.id, partition.index) for partition in topic.partitions]
-        states = {}
-        for (_, index), state in (await self._share_states.summaries(group_id, partitions)).items():
-            if isinstance(state, ApiError):
-                raise state
-            if state.start_offset >= 0:
-                states[index] = state
-        if not states:
+    async def _unfinished(self, group_id: str, reset: OffsetReset, topic: TopicImage) -> int | None:
+        """Returns the group's lag; None if the group does not read the topic. Raises `ApiError`, `ClientError`.
+
+        A group that has no topic yet may begin with the stored records of any topic.
+        """
+        states = {index: state for (_, index), state in (await self._states(group_id, [topic])).items()}
+        if not states and (
+            reset.point is ResetPoint.LATEST or await self._states(group_id, self._cluster.image.topics.values())
+        ):
             return None
         client = TopicClient(self._cluster, topic.name)
         await client.find()
-        firsts = await client.offsets(EARLIEST, states)
-        ends = await client.offsets(LATEST, states)
-        return sum(
-            min(ends[index] - firsts[index], max(ends[index] - state.start_offset - max(state.finished_records, 0), 0))
-            for index, state in states.items()
-        )
+        firsts = await client.offsets(EARLIEST)
+        ends = await client.offsets(LATEST)
+        begins = firsts if reset.point is ResetPoint.EARLIEST else ends
+        if reset.point is ResetPoint.BY_DURATION:
+            begins = await client.offsets(max(self._clock.wall_ms() - reset.duration_ms, 0))
+        lag = 0
+        for index, end in ends.items():
+            state = states.get(index)
+            if state is not None and state.start_offset >= 0:
+                lag += min(end - firsts[index], max(end - state.start_offset - max(state.finished_records, 0), 0))
+            elif begins[index] >= 0:
+                lag += max(end - begins[index], 0)
+        return lag
+
+    async def _states(self, group_id: str, topics: Iterable[TopicImage]) -> dict[tuple[UUID, int], PartitionState]:
+        """Returns the states of the partitions that the group has subscribed to. Raises `ApiError`."""
+        partitions = [(topic.id, partition.index) for topic in topics for partition in topic.partitions]
+        states = {}
+        for partition, state in (await self._share_states.summaries(group_id, partitions)).items():
+            if isinstance(state, ApiError):
+                raise state
+            if state.state_epoch > 0 or state.start_offset >= 0:
+                states[partition] = state
+        return states
 
     async def _waiting(self, delay_topic: TopicImage) -> int:
         """Returns the number of waiting records. Raises `ApiError`, `ClientError`."""

@@ -44,11 +44,11 @@ _SPREADSHEET: Final = 32_767
 class TableRecords:
     """A `RecordSource`."""
 
-    def __init__(self, warn: Warn, fields: Iterable[SchemaField] = ()) -> None:
-        """`fields` are those of the value's schema."""
+    def __init__(self, warn: Warn, fields: Iterable[SchemaField] = (), separator: str = "") -> None:
+        """`fields` are those of the value's schema. An empty `separator` is guessed."""
         self._warn = warn
         self._fields = {field.name: field for field in fields}
-        self._rows = TableRows(warn)
+        self._rows = TableRows(warn, separator)
         self._title_row: list[str] = []
         self._titles: list[str] = []
         """The part of a record that each column has."""

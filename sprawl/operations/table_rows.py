@@ -17,6 +17,8 @@ _DECLARED: Final = re.compile(r'"?sep=(.)"?[,;]*', re.IGNORECASE)
 """Matches the first line by which a file tells Excel its separator."""
 _SAMPLE_LINES: Final = 30
 """Lines that are read before an unclear layout is decided."""
+_MOST_SAMPLE_LINES: Final = 10_000
+"""Lines that are read while two separators fit all rows."""
 _MOST_HEADINGS: Final = 10
 _LONGEST_CELL: Final = 2**31 - 1
 
@@ -32,12 +34,25 @@ class _TableLayout(NamedTuple):
     """Rows above the titles, without empty ones."""
 
 
+class _LayoutScore(NamedTuple):
+    """Evidence for a layout, the strongest first."""
+
+    splits_first_rows: bool
+    fitting_rows: int
+    """Rows that the separator splits, into no more cells than the titles."""
+    cells_without_quotes: int
+    """Zero or less. Another separator cuts quoted cells, and leaves their quotes in the parts."""
+
+
 class TableRows:
     """Returns the titles as the first row. Leaves out empty rows, and headings with a warning."""
 
-    def __init__(self, warn: Warn) -> None:
+    def __init__(self, warn: Warn, separator: str = "") -> None:
+        """An empty `separator` is guessed."""
         self._warn = warn
-        self._separators: Sequence[str] = _SEPARATORS
+        self._separators: Sequence[str] = (separator,) if separator else _SEPARATORS
+        self._next_look = _SAMPLE_LINES
+        """Size of the sample at which all its rows are compared."""
         self._sample: list[str] = []
         """The first lines, until the layout is known."""
         self._layout: _TableLayout | None = None
@@ -56,19 +71,27 @@ class TableRows:
             self._separators = (declared[1],)
             line = ""
         self._sample.append(line)
-        yield from self._decide(must=len(self._sample) >= _SAMPLE_LINES and any(self._sample))
+        size = len(self._sample)
+        if size >= self._next_look and any(self._sample):
+            self._next_look = min(2 * size, _MOST_SAMPLE_LINES)
+            yield from self._decide(by_all_rows=True, must=size >= _MOST_SAMPLE_LINES)
+        elif size < _SAMPLE_LINES:
+            yield from self._decide(by_all_rows=False, must=False)
 
     def end(self) -> Iterator[TableRow]:
         """Raises `LineError`."""
         if self._layout is None:
-            yield from self._decide(must=True)
+            yield from self._decide(by_all_rows=True, must=True)
         if self._begun:
             raise LineError(f'the text ends within a quoted cell: its " is missing in {self._begun[0][:80]!r}')
 
-    def _decide(self, *, must: bool) -> Iterator[TableRow]:
+    def _decide(self, *, by_all_rows: bool, must: bool) -> Iterator[TableRow]:
+        """Raises `LineError`."""
         text = "\n".join(self._sample)
         tables = {separator: _filled(_parsed(text, separator, strict=False)) for separator in self._separators}
-        layout = self._layout = _plain_layout(tables) or (_likely_layout(tables) if must else None)
+        layout = self._layout = _plain_layout(tables) or (
+            _likely_layout(tables, text, must=must) if by_all_rows else None
+        )
         if layout is not None:
             for line in self._sample:
                 yield from self._rows_ending_in(line, layout)
@@ -112,32 +135,54 @@ def _may_be_titles(cells: Sequence[str]) -> bool:
 
 
 def _plain_layout(tables: dict[str, list[list[str]]]) -> _TableLayout | None:
-    """Returns the layout if the first two rows agree on it, so that most input is written as it arrives."""
-    widths = {
-        separator: len(rows[0])
-        for separator, rows in tables.items()
-        if len(rows) > 1 and _may_be_titles(rows[0]) and len(rows[0]) == len(rows[1])
-    }
-    if widths:
-        return _TableLayout(max(widths, key=widths.__getitem__), 0)
+    """Returns the layout if the first two rows allow only one, so that most input is written as it arrives."""
+    splitting = [
+        separator for separator, rows in tables.items() if len(rows) > 1 and len(rows[0]) > 1 and len(rows[1]) > 1
+    ]
+    if len(splitting) == 1:
+        titles, first, *_ = tables[splitting[0]]
+        if _may_be_titles(titles) and len(titles) == len(first):
+            return _TableLayout(splitting[0], 0)
     if all(rows[:1] == [["value"]] for rows in tables.values()):
         return _TableLayout(_NO_SEPARATOR, 0)
     return None
 
 
-def _likely_layout(tables: dict[str, list[list[str]]]) -> _TableLayout:
-    """Returns the layout that explains most of the rows. Without any, the table has one column."""
-    scores: dict[_TableLayout, tuple[bool, int, int]] = {}
+def _likely_layout(tables: dict[str, list[list[str]]], text: str, *, must: bool) -> _TableLayout | None:
+    """Returns the layout that explains most of the rows. Without any, the table has one column.
+
+    Returns None if two layouts explain as many, unless the function `must` decide. Then it may raise `LineError`.
+    """
+    scores: dict[_TableLayout, _LayoutScore] = {}
     for separator, rows in tables.items():
         headings = next((index for index, cells in enumerate(rows) if _may_be_titles(cells)), None)
         if headings is None or headings > _MOST_HEADINGS:
             continue
         titles, *body = rows[headings:]
-        split = sum(len(cells) > 1 for cells in body)
-        if not headings or 2 * split > len(body):
-            fitting = sum(len(cells) == len(titles) for cells in body)
-            scores[_TableLayout(separator, headings)] = (not headings and split > 0, fitting, len(titles))
-    if scores:
-        return max(scores, key=scores.__getitem__)
-    padding = next((separator for separator, rows in tables.items() if rows and len(rows[0]) > 1), _NO_SEPARATOR)
-    return _TableLayout(padding, 0)
+        if not headings or 2 * sum(len(cells) > 1 for cells in body) > len(body):
+            scores[_TableLayout(separator, headings)] = _LayoutScore(
+                splits_first_rows=all(len(cells) > 1 for cells in rows[:2]),
+                fitting_rows=sum(1 < len(cells) <= len(titles) for cells in rows),
+                cells_without_quotes=-sum('"' in cell for cells in rows for cell in cells),
+            )
+    if not scores:
+        padding = next((separator for separator, rows in tables.items() if rows and len(rows[0]) > 1), _NO_SEPARATOR)
+        return _TableLayout(padding, 0)
+    best = [layout for layout, score in scores.items() if score == max(scores.values())]
+    if len(best) == 1:
+        return best[0]
+    return _layout_by_punctuation(best, text) if must else None
+
+
+def _layout_by_punctuation(layouts: Sequence[_TableLayout], text: str) -> _TableLayout:
+    """Texts have no tabs, and a blank behind their commas, as in `Price, EUR`. Raises `LineError`."""
+    tabs = [layout for layout in layouts if layout.separator == "\t"]
+    unspaced = tabs or [layout for layout in layouts if f"{layout.separator} " not in text]
+    if len(unspaced) == 1:
+        return unspaced[0]
+    first, second, *_ = (layout.separator for layout in layouts)
+    raise LineError(
+        f"both {first!r} and {second!r} may separate the cells, because all rows fit both: name one, for example "
+        f"with --separator {second!r}",
+        1,
+    )

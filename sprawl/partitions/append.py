@@ -134,7 +134,7 @@ def _check_delayed(
             content = content_of(batch, 0, header)
         except ProtocolError as problem:  # all that `check_records` lets through
             raise ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{problem}: send smaller batches") from None
-    check_delays(content, header, config.sprawl_deliver_after_ms)
+    check_delays(content, header, config)
     if target is not None:
         check_deliverable(content, stored_header, config.sprawl_deliver_to, target)
     return stored, stored_header

@@ -1,8 +1,8 @@
 """Reads when the records of a delay topic are due, and refuses records that could not be delivered as wished.
 
 The last header `deliverAt` or `deliverAfter` of a record decides: milliseconds since 1970, or since the record's
-timestamp. So an application may send a record that it received again, with a new header behind the old one. Records
-without either are due after `sprawl.deliver.after.ms`.
+timestamp. Records without either are due after `sprawl.deliver.after.ms`. A topic without such a delay refuses them,
+because the producer may have meant another header. Copies lack both headers, which would decide in a retry topic.
 
 The copier adds headers to records that it appends again, and removes them from the copies: `MOVED` in front, or
 `REFUSED` and `deliverAt` at the end.
@@ -10,11 +10,10 @@ The copier adds headers to records that it appends again, and removes them from 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from sprawl.config.delays import LONGEST_DELAY_MS
+from sprawl.config.delays import DELIVER_AFTER, LONGEST_DELAY_MS
 from sprawl.config.topics import TopicConfig
 from sprawl_protocol.batches import pack_batch
 from sprawl_protocol.compression import Codec, compress
@@ -44,27 +43,7 @@ _REFUSED_SINCE: Final = varint(len(REFUSED)) + REFUSED.encode() + varint(_USUAL_
 _RETRY_AT: Final = varint(len(AT)) + AT.encode() + varint(_USUAL_DIGITS)
 POSTPONEMENT_BYTES: Final = len(_REFUSED_SINCE) + len(_RETRY_AT) + 2 * _USUAL_DIGITS
 """Size of the two headers at the end of a postponed record."""
-
-_NO_LETTER: Final = re.compile(r"[^a-z]")
-_MISSPELT: Final = re.compile(r"x?deliver(at|after)(ms|millis|s|sec|seconds)?")
-"""Matches the letters of a header's name, in lower case."""
-_FOREIGN: Final = re.compile(
-    r"""
-    (x|xopt|jms|amq|kafka|sprawl|sqs|nats|timer|message|start)?
-    (
-        delay(ed)?(for|until|by|time|timelevel|level)?
-        | (deliver|delivery|send|run|process|execute|publish|retry|due|visible|available|fire|enqueue)
-          (at|after|in|delay|time|timestamp)
-        | deliver | notbefore | eta | countdown
-        | sched(ule|uled|uler)?(at|for|time|epoch|delay|delivery|deliverytime|enqueuetime)?
-    )
-    (ms|millis|milliseconds|s|sec|secs|seconds|minutes|utc|epoch)?
-    """,
-    re.VERBOSE,
-)
-"""Matches likewise the names by which other brokers and libraries ask for a delay."""
-_AMOUNT: Final = re.compile(rb"[1-9]|[^\0 -~]")
-"""Finds a digit or a binary byte other than zero, as a time or a duration has."""
+_DELAY_NAMES: Final = (AT.encode(), AFTER.encode())
 
 
 class WrongDelayError(ValueError):
@@ -89,17 +68,37 @@ def due_time(headers: Sequence[tuple[str, Buffer | None]], timestamp: int, after
     return max(timestamp, 0) + after_ms
 
 
-def _refuse_other_wishes(headers: Sequence[tuple[str, Buffer | None]]) -> None:
-    """Raises `WrongDelayError` if only a header that delay topics do not read asks for a delay."""
-    if any(name in (AT, AFTER, MOVED) for name, _ in headers):
+def without_delay_headers(record: bytes) -> bytes:
+    """Removes `deliverAt` and `deliverAfter` from a record that begins with its key."""
+    start = headers_start(record)
+    count, at = read_varint(record, start)
+    kept = []
+    for _ in range(count):
+        name_size, name_at = read_varint(record, at)
+        value_size, value_at = read_varint(record, name_at + name_size)
+        end = value_at + max(value_size, 0)
+        if record[name_at : name_at + name_size] not in _DELAY_NAMES:
+            kept.append(record[at:end])
+        at = end
+    return record if len(kept) == count else b"".join((record[:start], varint(len(kept)), *kept))
+
+
+def _require_delay_header(content: bytes, headers_at: int, end: int) -> None:
+    """Raises `WrongDelayError`. A record that the copier moves was taken before, perhaps by an earlier release."""
+    if content.startswith(_ONLY_AT, headers_at):
         return
-    for name, value in headers:
-        letters = _NO_LETTER.sub("", name[:100].lower())
-        if _MISSPELT.fullmatch(letters) or (_FOREIGN.fullmatch(letters) and _AMOUNT.search(value or b"")):
-            raise WrongDelayError(
-                f"the header {name[:100]!r} delays nothing here: add {AT} with milliseconds since 1970, or {AFTER} "
-                "with milliseconds from now"
-            )
+    names = [name for name, _ in read_record_headers(memoryview(content), headers_at, end)[0]]
+    if not {AT, AFTER, MOVED}.intersection(names):
+        others = f" (it has {', '.join(names)[:200]!r})" if names else ""
+        raise WrongDelayError(
+            f"it has no header that says when it is due{others}: add {AT} with milliseconds since 1970, or {AFTER} "
+            f"with milliseconds from now. Only a topic with a {DELIVER_AFTER} above 0 needs no header"
+        )
+
+
+def _has_value(content: bytes, key_at: int) -> bool:
+    key_size, at = read_varint(content, key_at)
+    return read_varint(content, at + max(key_size, 0))[0] >= 0
 
 
 def postponement(refused_ms: int, retry_ms: int) -> bytes:
@@ -146,16 +145,16 @@ def delayed_records(content: bytes, header: BatchHeader, after_ms: int) -> Itera
         yield offset, due_ms, content[at:end]
 
 
-def check_delays(content: Buffer, header: BatchHeader, after_ms: int) -> None:
-    """Raises `RecordsRefused` if a producer's record has a wrong header."""
+def check_delays(content: Buffer, header: BatchHeader, config: TopicConfig) -> None:
+    """Raises `RecordsRefused` if a producer's record has a wrong header, or lacks one. A cancellation needs none."""
     content = bytes(content)
     wrong: list[int] = []
     reason = ""
-    for index, (_, timestamp, _, headers_at, end) in enumerate(_places(content, header)):
+    for index, (_, timestamp, key_at, headers_at, end) in enumerate(_places(content, header)):
         try:
-            _due_time(content, headers_at, end, timestamp, after_ms)
-            if content[headers_at] and not content.startswith(_ONLY_AT, headers_at):
-                _refuse_other_wishes(read_record_headers(memoryview(content), headers_at, end)[0])
+            _due_time(content, headers_at, end, timestamp, config.sprawl_deliver_after_ms)
+            if not config.sprawl_deliver_after_ms and (not config.compacts or _has_value(content, key_at)):
+                _require_delay_header(content, headers_at, end)
         except WrongDelayError as problem:
             reason = reason or f"record {index} of the batch: {problem}"
             wrong.append(index)

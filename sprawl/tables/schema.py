@@ -8,7 +8,7 @@ JSON field need another type, the column is renewed: it gets another id, and all
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import pyarrow as pa
@@ -43,7 +43,6 @@ _NAMES: Final = {kind: name for name, kind in _PRIMITIVES.items()}
 _TYPE_WORDS: Final = frozenset((*_PRIMITIVES, "decimal", "fixed", "list", "map", "struct"))
 ELEMENT: Final = "element"
 """Step of a path into a list."""
-ColumnPath = tuple[str, ...]
 _MOST_NAMES: Final = 10
 """Names that are tried for a field whose type has changed."""
 _WHOLE: Final = ("int", "long")
@@ -149,17 +148,29 @@ def split_fields(columns: pa.DataType, path: str = "") -> Iterator[tuple[str, st
             yield from split_fields(column.type, f"{path}{column.name}.")
 
 
-def leaves(kind: pa.DataType, path: ColumnPath = ()) -> Iterator[tuple[ColumnPath, pa.Field]]:
+def leaves(kind: pa.DataType, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], pa.Field]]:
     """Yields the parts of a nested type that have no parts themselves, or no content so far."""
-    if pa.types.is_map(kind):
-        parts = [kind.item_field.with_name("value")]
-    else:
-        parts = [kind.value_field.with_name(ELEMENT)] if pa.types.is_list(kind) else list(kind)
-    for part in parts:
+    for part in _parts(kind):
         if pa.types.is_nested(part.type) and not has_no_content(part):
             yield from leaves(part.type, (*path, part.name))
         else:
             yield (*path, part.name), part
+
+
+def type_at(kind: pa.DataType, path: Sequence[str]) -> pa.DataType | None:
+    """Returns None if the type has no such part."""
+    if not path:
+        return kind
+    part = next((part for part in _parts(kind) if part.name == path[0]), None)
+    return None if part is None else type_at(part.type, path[1:])
+
+
+def _parts(kind: pa.DataType) -> Iterable[pa.Field]:
+    if pa.types.is_map(kind):
+        return [kind.item_field.with_name("value")]
+    if pa.types.is_list(kind):
+        return [kind.value_field.with_name(ELEMENT)]
+    return iter(kind) if pa.types.is_struct(kind) else ()
 
 
 def is_column_of(column: str, field: str) -> bool:

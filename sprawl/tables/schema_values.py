@@ -6,8 +6,7 @@ table names the version that has read the rows of each schema. So rows can follo
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 from uuid import UUID
@@ -25,7 +24,6 @@ from sprawl.tables.record_columns import RecordColumns
 from sprawl.tables.resolution import Resolution, Resolver
 from sprawl.tables.schema import (
     NO_TYPES,
-    ColumnPath,
     chosen_type,
     column_name,
     in_order_of,
@@ -33,6 +31,7 @@ from sprawl.tables.schema import (
     leaves,
     placed,
     split_fields,
+    type_at,
     value_type,
     with_joined_numbers,
     without_columns,
@@ -156,19 +155,18 @@ class SchemaValues:
     def _misplaced_columns(self, schema: TableSchema) -> Iterator[str]:
         """Yields the columns in which earlier releases have decimals as text, or values beside their chosen column."""
         columns = value_type(schema)
-        wanted: defaultdict[ColumnPath, list[pa.DataType]] = defaultdict(list)
-        for view in self.views(schema):
-            for path, field in leaves(_with_column_names(view.shape)):
-                wanted[path].append(field.type)
-        fields = {path[0] for path in wanted}
+        shapes = [_with_column_names(view.shape) for view in self.views(schema)]
+
+        def types_at(path: Sequence[str]) -> list[pa.DataType]:
+            return [kind for shape in shapes if (kind := type_at(shape, path)) is not None]
+
         for path, column in leaves(columns):
             is_text = pa.types.is_string(column.type) and chosen_type(self._types, ".".join(path)) is None
-            if is_text and path in wanted and all(map(pa.types.is_decimal, wanted[path])):
-                others = (name for name in columns.names if name not in fields and is_column_of(name, path[0]))
-                yield from (path[0], *others)
-        named = {".".join(path[:length]) for path in wanted for length in range(1, len(path) + 1)}
-        for path, other in split_fields(columns):
-            if path in self._types and path in named and other not in named:
+            if is_text and (wanted := types_at(path)) and all(map(pa.types.is_decimal, wanted)):
+                yield path[0]
+                yield from (name for name in columns.names if is_column_of(name, path[0]) and not types_at([name]))
+        for field, other in split_fields(columns):
+            if field in self._types and types_at(field.split(".")) and not types_at(other.split(".")):
                 yield other.partition(".")[0]
 
     def _new_view(self, writer: str, reader: str) -> SchemaView | None:

@@ -184,7 +184,7 @@ async def test_markers_of_transactions_are_no_records(tmp_path: Path) -> None:
     async with queue(tmp_path, {"share.key.order.mode": "off"}) as api:
         await api.ask("POST", "/v1/topics", {"name": "later", "configs": {"sprawl.deliver.to": "orders"}})
         for key in "ab":
-            await produce(api, key, "later")
+            await produce(api, key, "later", headers=[{"name": "deliverAfter", "value": "0"}])
             records = await receive(api, max=1, wait_ms=LONG_MS)
             assert list(records) == [f"{key}0"]
             assert (await acknowledge(api, accept=list(records.values())))[0] == 200

@@ -17,13 +17,13 @@ def read(batch: bytearray) -> LogRead:
     return LogRead([batch], len(batch), 0)
 
 
-def test_a_copy_has_everything_but_the_time() -> None:
+def test_a_copy_has_everything_but_the_time_and_its_delay() -> None:
     records = [Record(0, NOW, b"k1", b"v1", AFTER), Record(0, NOW + 9, None, None, [])]
     found = delayed_in(read(build_batch(records, base_offset=40, compression=Codec.ZSTD)), 0, 700)
     assert [each.place for each in found] == [DuePlace(NOW + 500, 40), DuePlace(NOW + 709, 41)]
     copies = list(records_of(copies_of(found, NOW + 1000, 0, 5, 2)))
     assert [(each.timestamp, each.key, each.value, each.headers) for each in copies] == [
-        (NOW + 500, b"k1", b"v1", AFTER),
+        (NOW + 500, b"k1", b"v1", [("x", None)]),
         (NOW + 709, None, None, []),
     ]
 
@@ -58,7 +58,7 @@ def test_a_postponed_record_is_copied_as_it_was_sent_after_growing_pauses() -> N
         pauses.append((record.place.due_ms - now_ms) // 1000)
     assert pauses == [5, 5, 10, 20, 40, 80, 160, 320, 600, 600]
     (copy,) = records_of(copies_of([record], NOW, 0, 5, 2))
-    assert (copy.key, copy.value, copy.headers) == (None, b"v", AFTER)
+    assert (copy.key, copy.value, copy.headers) == (None, b"v", [("x", None)])
 
 
 def test_a_value_that_ends_like_a_postponed_record_stays() -> None:
@@ -67,3 +67,10 @@ def test_a_value_that_ends_like_a_postponed_record_stays() -> None:
     headers: list[tuple[str, Buffer | None]] = [("quoted", postponed.rest)]
     quoting = delayed_in(read(build_batch([Record(0, NOW, None, b"v", headers)])), 0, 0)
     assert [copy.headers for copy in records_of(copies_of(quoting, NOW, 0, 5, 2))] == [headers]
+
+
+def test_a_copy_that_is_sent_to_a_retry_topic_waits_there() -> None:
+    headers: list[tuple[str, Buffer | None]] = [("a", b"1"), ("deliverAt", b"%d" % NOW), *AFTER, ("deliverAtX", b"")]
+    copy = copies_of(delayed_in(read(build_batch([Record(0, NOW, b"k", b"v", headers)])), 0, 0), NOW + 500, 0, 5, 2)
+    assert [record.headers for record in records_of(copy)] == [[("a", b"1"), ("x", None), ("deliverAtX", b"")]]
+    assert [record.place.due_ms for record in delayed_in(read(copy), 0, 600_000)] == [NOW + 500 + 600_000]

@@ -42,7 +42,7 @@ async def delaying(tmp_path: Path, policy: str = "delete") -> AsyncIterator[Aske
 
 
 async def create(api: Asked, policy: str = "delete") -> None:
-    configs = {"sprawl.deliver.to": "orders", "cleanup.policy": policy}
+    configs = {"sprawl.deliver.to": "orders", "sprawl.deliver.after.ms": "1", "cleanup.policy": policy}
     assert (await api.ask("POST", "/v1/topics", {"name": "later", "configs": configs}))[0] == 201
 
 
@@ -216,7 +216,7 @@ async def test_a_record_that_the_target_has_come_to_refuse_holds_back_no_other(
         await delivered(api, 3)
         copies = await uncommitted(api)
         assert [copy.value for copy in copies] == [b"before", b"behind", record[1]]
-        assert copies[2].headers == [("deliverAt", b"%d" % FAR)]
+        assert copies[2].headers == []
 
 
 @pytest.mark.parametrize("newer", [b"newer", None], ids=["replaced", "cancelled"])

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from sprawl.wire.client import ClientError
-from tests.api.asked import Asked
+from tests.api.asked import Asked, asked
 from tests.delays.test_due_records import FAR, delaying, send, waiting
 
 
@@ -65,3 +65,34 @@ async def test_a_silent_leader_is_not_taken_for_an_empty_one(tmp_path: Path, mon
     async with delaying(tmp_path, "compact") as api:
         monkeypatch.setattr(api.world.built[0].shares.key_promises._cluster, "ask", silent)
         assert "It is not known" in await refusal_of_growth(api)
+
+
+@pytest.mark.parametrize("has_joined", [False, True])
+@pytest.mark.parametrize(
+    ("reset", "lag"), [("earliest", 5), ("by_duration:P36500D", 5), ("by_duration:PT0S", 0), ("latest", 0)]
+)
+async def test_a_group_that_has_not_fetched_yet_keeps_the_partitions(
+    tmp_path: Path, reset: str, lag: int, has_joined: bool
+) -> None:
+    async with asked(tmp_path) as api:
+        await api.world.create("orders")
+        records = [{"value": "order", "timestamp": 1000}] * 5
+        assert (await api.ask("POST", "/v1/topics/orders/records", {"records": records}))[0] == 200
+        settings = {"share.key.order.mode": "strict", "share.auto.offset.reset": reset}
+        assert (await api.ask("PATCH", "/v1/groups/invoices/configs", settings))[0] < 300
+        if has_joined:
+            await read_in_order(api, -1)
+        refusal = await refusal_of_growth(api)
+        assert f"has not finished {lag} records" in refusal if lag else not refusal
+
+
+async def test_a_group_that_reads_another_topic_lets_the_topic_grow(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        for name in ("orders", "jobs"):
+            await api.world.create(name)
+            await api.world.produce(name, 5)
+        settings = {"share.key.order.mode": "strict", "share.auto.offset.reset": "earliest"}
+        assert (await api.ask("PATCH", "/v1/groups/invoices/configs", settings))[0] < 300
+        _, received = await api.ask("POST", "/v1/groups/invoices/receive", {"topics": ["jobs"], "wait_ms": 20_000})
+        assert received["records"]
+        assert await refusal_of_growth(api) == ""

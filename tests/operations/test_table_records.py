@@ -145,3 +145,33 @@ def test_fields_of_json_beside_the_value_are_named_once() -> None:
     line = b'{"sensor": "boiler", "value": 21.5, "offset": 3}'
     assert len(list(JsonRecords(warnings.append).read(line + line))) == 2
     assert ["left out: 'sensor'." in text for text in warnings] == [True]
+
+
+@pytest.mark.parametrize(
+    ("text", "last"),
+    [
+        ("Name;Price, EUR\nAda;5,50", {"Name": "Ada", "Price, EUR": "5,50"}),
+        ("Name;Price,EUR\n" + "Ada;5,50\n" * 200 + "Bo;7", {"Name": "Bo", "Price,EUR": 7}),
+        ("Name;Price,EUR\nAda;5,50\nBo,Jr;7,25", {"Name": "Bo,Jr", "Price,EUR": "7,25"}),
+        ("Name;Price, EUR;Note\nAda;5,50\nBo;7,25;new", {"Name": "Bo", "Price, EUR": "7,25", "Note": "new"}),
+        ('Name;"Price,EUR"\nAda;"5,50"', {"Name": "Ada", "Price,EUR": "5,50"}),
+        ("Name, given;Net, EUR\nAda, L;5,50", {"Name, given": "Ada, L", "Net, EUR": "5,50"}),
+        ("Name\tPrice,EUR\nAda\t5,50", {"Name": "Ada", "Price,EUR": "5,50"}),
+        ("Name|Price, EUR\nAda|5,50", {"Name": "Ada", "Price, EUR": "5,50"}),
+        ("name,size;colour\nAda,S;red\nBo,M", {"name": "Bo", "size;colour": "M"}),
+        ("Prices, March\nName;Price\nAda;5,50\nBo;7,25", {"Name": "Bo", "Price": "7,25"}),
+        ("Prices, March;\nName;Price, EUR\nAda;5,50", {"Name": "Ada", "Price, EUR": "5,50"}),
+    ],
+    ids=range(11),
+)
+def test_all_rows_decide_between_two_separators(text: str, last: dict[str, object]) -> None:
+    assert json.loads(records(text, lambda _: None)[-1].value or b"") == last
+
+
+@pytest.mark.parametrize("rows", [1, 12_000])
+def test_a_table_that_fits_two_separators_needs_its_separator_named(rows: int) -> None:
+    with pytest.raises(LineError, match="both ',' and ';' may separate the cells.*--separator ';'"):
+        records("Name;Price,EUR\n" + "Ada;5,50\n" * rows)
+    source = TableRecords(pytest.fail, separator=";")
+    [record] = [*source.read(b"Name;Price,EUR"), *source.read(b"Ada;5,50")]
+    assert record.value == b'{"Name":"Ada","Price,EUR":"5,50"}'

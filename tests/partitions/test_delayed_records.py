@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import pytest
 
+from sprawl.config.topics import TopicConfig
 from sprawl.partitions.delayed_records import check_delays, delayed_records
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.produced import RecordsRefused
@@ -14,7 +15,11 @@ def due_times(*headers: list[tuple[str, bytes | None]], after_ms: int = 0, times
     batch = build_batch([Record(0, timestamp, b"k", b"v", each) for each in headers], base_offset=7)
     found = list(delayed_records(bytes(batch[HEADER_SIZE:]), read_header(batch), after_ms))
     assert [offset for offset, _, _ in found] == list(range(7, 7 + len(headers)))
-    check_delays(batch[HEADER_SIZE:], read_header(batch), after_ms)
+    check_delays(
+        batch[HEADER_SIZE:],
+        read_header(batch),
+        TopicConfig.of({"sprawl.deliver.after.ms": str(after_ms)}),
+    )
     return [due_ms - NOW for _, due_ms, _ in found]
 
 
@@ -41,7 +46,7 @@ def test_headers_and_the_topics_delay() -> None:
 )
 def test_wrong_headers(header: tuple[str, bytes | None], reason: str) -> None:
     with pytest.raises(RecordsRefused, match=f"record 1 of the batch: .*{reason}") as refusal:
-        due_times([], [header], [])
+        due_times([], [header], [], after_ms=60)
     assert refusal.value.code is ErrorCode.INVALID_RECORD
     assert refusal.value.wrong == (1,)
 
@@ -70,15 +75,23 @@ def test_a_delay_needs_a_timestamp() -> None:
         ("TIMER_DELIVER_MS", b"1790000005000"),
         ("not_before", b"1790000005"),
         ("run_at", b"1790000005"),
+        ("deliverOn", b"1790000005000"),
+        ("retry_topic-backoff-timestamp", b"1790000005000"),
+        ("publish_time", b"2026-01-01T10:00:00Z"),
+        ("runtime", b"python3.11"),
     ],
 )
-def test_a_wish_for_a_delay_in_another_header_is_refused(header: tuple[str, bytes | None]) -> None:
+def test_other_headers_never_decide(header: tuple[str, bytes | None]) -> None:
     with pytest.raises(RecordsRefused, match=f"record 1 .*{header[0]}.* add deliverAt") as refusal:
-        due_times([], [("id", b"7"), header], after_ms=60)
-    assert refusal.value.wrong == (1,)
+        due_times([("deliverAfter", b"0")], [("id", b"7"), header], [])
+    assert refusal.value.wrong == (1, 2)
     assert due_times([header, ("deliverAfter", b"70")]) == [70]
+    assert due_times([header], [], after_ms=60) == [60, 60]
 
 
-def test_headers_that_ask_for_no_delay_pass() -> None:
-    headers = {"x-delay": b"0", "x-delivery-count": b"3", "delivery_id": b"17", "schedule": b"daily", "delayed": None}
-    assert due_times(list(headers.items()), after_ms=60) == [60]
+def test_a_cancellation_and_a_moved_record_need_no_header() -> None:
+    moved = Record(0, NOW, b"k", b"v", [("sprawl.delayed.offset", b"5")])
+    batch = build_batch([moved, Record(1, NOW, b"k", None)])
+    check_delays(batch[HEADER_SIZE:], read_header(batch), TopicConfig.of({"cleanup.policy": "compact"}))
+    with pytest.raises(RecordsRefused, match="record 1 .* no header"):
+        check_delays(batch[HEADER_SIZE:], read_header(batch), TopicConfig.of({}))

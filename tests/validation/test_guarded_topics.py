@@ -294,7 +294,7 @@ async def test_a_guarded_queue_takes_dead_letters_but_no_wrong_records_of_client
 
 async def test_a_delay_topic_refuses_what_its_target_would(tmp_path: Path) -> None:
     async with shop_with(tmp_path, IDS) as shop:
-        later = {"name": "later", "configs": {"sprawl.deliver.to": "orders"}}
+        later = {"name": "later", "configs": {"sprawl.deliver.to": "orders", "sprawl.deliver.after.ms": "1"}}
         assert (await shop.api.ask("POST", "/v1/topics", later))[0] == 201
         assert not await shop.refusal(framed(await shop.register("orders-value")), topic="later")
         assert "orders-value" in await shop.refusal(b"text", topic="later")

@@ -60,7 +60,11 @@ Format = Annotated[
     ),
 ]
 Separator = Annotated[
-    str, typer.Option("--separator", help="Separator of key and value with `--format keyed`. Default: a tab.")
+    str,
+    typer.Option(
+        "--separator",
+        help="Separator of key and value with `--format keyed`. Default: a tab. For `csv`, it replaces the guess.",
+    ),
 ]
 _PROBLEMS: Final = 5
 """Reasons that `topic consume` tells beside the records. JSON lines have all."""
@@ -134,6 +138,8 @@ def topic_produce(
         fail("A tombstone has a --key and no --value.", USAGE)
     if shape is InputFormat.KEYED and not separator:
         fail("--separator must not be empty.", USAGE)
+    if shape is InputFormat.CSV and (len(separator) > 1 or separator in ('"', " ", "\r", "\n")):
+        fail(f"--separator {separator!r}: cells are separated by one character, such as ';'.", USAGE)
     defaults = _RecordDefaults(
         None if key is None else bytes_of(key), tuple(map(_header, headers or ())), partition, any_partition
     )
@@ -347,7 +353,7 @@ def _source(shape: InputFormat, separator: str, fields: Sequence[SchemaField]) -
     if shape is InputFormat.JSON:
         return JsonRecords(_warn)
     if shape is InputFormat.CSV:
-        return TableRecords(_warn, fields)
+        return TableRecords(_warn, fields, "" if separator == "\t" else separator)  # a tab that fits wins the guess
     return RecordPerLine(
         read_value if shape is InputFormat.VALUE else lambda line: read_keyed(line, bytes_of(separator))
     )
