@@ -7,8 +7,10 @@ one. Before that step the bucket shows no change; after it only local files are 
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -22,11 +24,15 @@ from sprawl.groups.requests import StoredGroup
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.objects.store import ObjectStore
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, ClusterRefusedError
+from sprawl.quorum import records as metadata_records
+from sprawl.quorum.cluster_state import CLUSTER_STATE, AfterRestore, StateItem, above_lost_schemas
+from sprawl.quorum.features import INITIAL
 from sprawl.quorum.image import TopicIdPartition
+from sprawl.registry.state import RegistryState
 from sprawl.runtime import Runtime
 from sprawl.storage.directories import partition_directories
-from sprawl.tiers.backup import GroupsBody
-from sprawl.tiers.backup_reading import read_backup
+from sprawl.tiers.backup import ClusterBody, FutureBackup, GroupsBody
+from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.manifest import BadSegment, Manifest
 from sprawl.tiers.restorable import read_restorable
 from sprawl.tiers.restore import Damage, RestoredPartition, RestorePlan, leave_out
@@ -36,6 +42,7 @@ from sprawl.tiers.segments import MANIFEST, object_name
 from sprawl.tiers.verify_bucket import list_segments
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.identifiers import new_uuid, text_of
+from sprawl_protocol.records import headers, records_of
 
 _DRAFT: Final = "restoring"
 _HARMLESS: Final = ("lost+found", LOCK_FILE, _DRAFT)
@@ -60,7 +67,8 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
         etag = await marker_etag(store)
     except NotFound:
         raise ClusterRefusedError(f"{store.url} is no cluster's place. Check bucket and prefix", NOT_FOUND) from None
-    backup = await read_backup(store, request.cluster_id)
+    backup = _with_unused_schema_ids(await read_backup(store, request.cluster_id))
+    metadata = _metadata_of(backup.cluster)
     there = await read_restorable(store, backup, await list_segments(store))
     plan = there.plan
     now_ms = runtime.clock.wall_ms()
@@ -80,12 +88,13 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
     groups = restore_groups(backup.groups, ends, now_ms)
     report = _summary(plan, groups, lost, 1 + len(request.others))
     report["grown_topics"] = list(there.grown_topics)
+    report["state"] = [_state_row(item, plan) for item in CLUSTER_STATE if _had(item, backup.cluster)]
     if request.execute:
         cluster_id = text_of(new_uuid(runtime.token_bytes))
         draft = f"{request.data_dir}/{_DRAFT}"
         if runtime.files.exists(draft):
             runtime.files.remove_tree(draft)
-        restored = Restored(cluster_id, request.node_id, request.others, producers, groups.records)
+        restored = Restored(cluster_id, request.node_id, request.others, producers, groups.records, metadata)
         before = os.umask(0o077)  # there will be a secret in it
         try:
             await build_directory(runtime, draft, plan, restored)
@@ -95,6 +104,27 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
         _move_up(runtime, draft, request.data_dir)
         report["new_cluster_id"] = cluster_id
     return report
+
+
+def _with_unused_schema_ids(backup: Backup) -> Backup:
+    """Raises the floor of schema ids, because records may name schemas that are newer than the backup."""
+    state, batches = RegistryState(), backup.schemas or b""
+    for position, header in headers(batches):
+        for record in () if header.is_control else records_of(batches, position):
+            with suppress(ValueError, KeyError, TypeError, AttributeError, RecursionError):  # no registry wrote it
+                state.apply(bytes(record.key or b""), json.loads(bytes(record.value or b"null")))
+    floor = above_lost_schemas(max([backup.cluster.schema_id_floor, *state.max_ids.values()]))
+    return replace(backup, cluster=replace(backup.cluster, schema_id_floor=floor))
+
+
+def _metadata_of(cluster: ClusterBody) -> list[metadata_records.MetadataRecord]:
+    """Returns feature levels, users, ACLs and quotas. Raises `FutureBackup`."""
+    if cluster.records is None:
+        return [metadata_records.FeatureLevelRecord(name=name, feature_level=level) for name, level in INITIAL.items()]
+    try:
+        return list(map(metadata_records.decode, cluster.records))
+    except metadata_records.UnreadableRecordError as problem:
+        raise FutureBackup(f"the backup has unknown metadata: {problem}. Restore with a newer version") from problem
 
 
 def _damaged(what: Sequence[str]) -> ClusterRefusedError:
@@ -176,6 +206,27 @@ def _summary(plan: RestorePlan, groups: RestoredGroups, damages: list[str], node
             | {"known_until": _time_text(time_ms)}
             for (topic, partition), time_ms in zip(partitions, times, strict=True)
         ],
+    }
+
+
+def _had(item: StateItem, cluster: ClusterBody) -> bool:
+    """Returns False if the backup shows that the cluster had nothing of this item."""
+    if item.topic:
+        return any(topic.name == item.topic for topic in cluster.topics)
+    return cluster.lost_names.get(item.key) != ()
+
+
+def _state_row(item: StateItem, plan: RestorePlan) -> dict[str, Any]:
+    cluster = plan.backup.cluster
+    is_too_old = item.verbatim and cluster.records is None
+    lacks_records = any(topic.partitions[0].losses for topic in plan.topics if topic.topic.name == item.topic)
+    outcome = AfterRestore.LOST if is_too_old or lacks_records else item.after_restore
+    return {
+        "item": item.key,
+        "holds": item.holds,
+        "after_restore": outcome.value,
+        "names": list(cluster.lost_names[item.key]) if item.key in cluster.lost_names else None,
+        "advice": item.advice if outcome is AfterRestore.LOST else "",
     }
 
 

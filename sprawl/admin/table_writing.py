@@ -13,7 +13,7 @@ from sprawl.objects.urls import BadUrl
 from sprawl.operations.errors import USAGE, ClusterRefusedError
 from sprawl.operations.offsets import leaders_of
 from sprawl.operations.topic_registry import TopicRegistry
-from sprawl.routing.own_topics import SCHEMAS_TOPIC
+from sprawl.quorum.image import SCHEMAS_TOPIC
 from sprawl.routing.topic_client import Leader, error_code
 from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.compiled import CompiledSchemas

@@ -230,7 +230,10 @@ class TopicConfig(_Derives):
         enum=Durability,
     )
     sprawl_delete_protection: bool = setting(
-        BOOLEAN, False, "Refuses requests that delete the topic or its records. Retention and compaction go on."
+        BOOLEAN,
+        False,
+        "Refuses requests that delete the topic or its records. Retention and compaction go on. Internal topics and "
+        "`_schemas` have the default true.",
     )
     sprawl_link: str = setting(
         STRING,

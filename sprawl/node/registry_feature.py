@@ -9,6 +9,7 @@ from sprawl.handlers.forwarder import SCHEMAS
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
+from sprawl.node.tiers_feature import TiersFeature
 from sprawl.registry.service import OwnRegistry, RegistryService
 from sprawl.schemas.settings import RegistrySettings, registry_settings
 from sprawl.security.access import Requester
@@ -22,7 +23,9 @@ _SECONDS: Final = 30.0
 
 
 class RegistryFeature(NodeFeature):
-    def __init__(self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature) -> None:
+    def __init__(
+        self, node: NodeParts, metadata: MetadataFeature, tiers: TiersFeature, records: RecordsFeature
+    ) -> None:
         self._node = node
 
         def ask(leader: int, user: Requester, asked: Mapping[str, Any]) -> Awaitable[Mapping[str, Any]]:
@@ -35,6 +38,7 @@ class RegistryFeature(NodeFeature):
             node.runtime.in_thread,
             ask,
             metadata.audit.done,
+            None if tiers.service is None else tiers.service.back_up_schemas,
         )
         metadata.internal_rpc.add(SCHEMAS, self.service.serve, any_node=True)
 

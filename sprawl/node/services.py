@@ -71,7 +71,7 @@ class Services(NodeParts):
         shares = self.shares = SharesFeature(self, metadata, records)
         groups = self.groups = GroupsFeature(self, metadata, records, transactions, shares)
         balancer = self.balancer = BalancerFeature(self, metadata, records, groups)
-        registry = self.registry = RegistryFeature(self, metadata, records)
+        registry = self.registry = RegistryFeature(self, metadata, tiers, records)
         validation = self.validation = ValidationFeature(self, metadata, registry)
         tables = self.tables = TablesFeature(self, metadata, records, groups, registry, unwritten)
         sql = self.sql = SqlFeature(self, registry, tables)

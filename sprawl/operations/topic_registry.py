@@ -14,11 +14,11 @@ from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError
 from sprawl.operations.offsets import leaders_of
 from sprawl.operations.record_reading import Reader, StartPosition, begins
 from sprawl.operations.record_schemas import RecordSchemas
+from sprawl.quorum.image import SCHEMAS_TOPIC
 from sprawl.registry.rest import RegistryApi, RestRequest
 from sprawl.registry.service import RegistryCaller
 from sprawl.registry.state import RegistryState
 from sprawl.registry.subject_access import SubjectAccess
-from sprawl.routing.own_topics import SCHEMAS_TOPIC
 from sprawl.runtime import Runtime
 from sprawl.runtime.http_get import HttpAnswer
 from sprawl.security.access import ANONYMOUS, AllowAll

@@ -22,6 +22,7 @@ from sprawl.config.listeners import plain_key
 from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS
 from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.quorum.addresses import start_command
+from sprawl.quorum.cluster_state import PROTECTION, STATE_TOPICS
 from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage
 from sprawl.quorum.settings import ClusterSettings
 
@@ -71,7 +72,12 @@ class TopicDescriptions:
         self._inherited: Mapping[str, ConfigEntry] = {}
 
     def of_topic(self, image: MetadataImage, name: str) -> list[ConfigEntry]:
-        return self.of(image, self._settings.topic(image, name), image.config(ConfigKind.TOPIC, name))
+        own = image.config(ConfigKind.TOPIC, name)
+        entries = self.of(image, self._settings.topic(image, name), own)
+        if name not in STATE_TOPICS or PROTECTION in own:
+            return entries
+        protected = _entry(TOPIC_DEFINITIONS[PROTECTION], "true", (), read_only=False)
+        return [protected if entry.name == PROTECTION else entry for entry in entries]
 
     def of(self, image: MetadataImage, config: TopicConfig, own: Mapping[str, str]) -> list[ConfigEntry]:
         """Describes the settings of a topic that may not exist yet. `config` is the effect of `own`."""

@@ -26,6 +26,8 @@ LOAD_TOPIC: Final = "__sprawl_load"
 INTERNAL_TOPICS: Final = frozenset(
     {"__consumer_offsets", "__transaction_state", "__share_group_state", EVENTS_TOPIC, TIER_TOPIC, LOAD_TOPIC}
 )
+SCHEMAS_TOPIC: Final = "_schemas"
+"""The registry's topic. Clients may write to it, so it is no internal topic for them."""
 LOST: Final = UUID(int=1)
 """Directory id of a replica that does not have its data, or not all of it. Kafka reserves this id (KIP-858)."""
 OFFLINE: Final = UUID(int=2)
@@ -43,7 +45,7 @@ class ConfigKind(IntEnum):
     TOPIC = 2
     BROKER = 4
     BROKER_LOGGER = 8
-    """Levels of loggers are not stored. The metadata has notes of deleted topics and facts of links here."""
+    """Levels of loggers are not stored. The metadata has deleted topics, facts of links and schema ids here."""
     CLIENT_METRICS = 16
     GROUP = 32
     LINK = 64

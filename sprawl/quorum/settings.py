@@ -15,11 +15,13 @@ from typing import Any, Final
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError, attribute
 from sprawl.config.topics import FOREVER, Durability, TopicConfig
+from sprawl.quorum.cluster_state import is_protected
 from sprawl.quorum.features import DISKLESS
 from sprawl.quorum.image import (
     CLUSTER_WIDE,
     INTERNAL_TOPICS,
     NO_SETTINGS,
+    SCHEMAS_TOPIC,
     TIER_TOPIC,
     ConfigKind,
     MetadataImage,
@@ -97,6 +99,10 @@ class ClusterSettings:
         if self.static.sprawl_diskless_node and topic in INTERNAL_TOPICS:
             segment_bytes = min(config.segment_bytes, _COPIED_SEGMENT_BYTES)
             return replace(config, sprawl_durability=Durability.STORE, segment_bytes=segment_bytes)
+        if topic == SCHEMAS_TOPIC:
+            config = replace(
+                config, sprawl_delete_protection=is_protected(topic, image.config(ConfigKind.TOPIC, topic))
+            )
         if config.sprawl_link:
             return mirror_config(config, image.config(ConfigKind.TOPIC, topic))
         return config
@@ -146,6 +152,7 @@ _FIXED: Final[Mapping[str, Any]] = {
     "message.timestamp.after.max.ms": FOREVER,
 }
 """The settings of a journal that would delete or refuse live state, or let its files pile up."""
+_RETENTION: Final = ("retention.ms", "retention.bytes")
 _FIXED_ATTRIBUTES: Final = {attribute(name): value for name, value in _FIXED.items()}
 
 
@@ -154,11 +161,14 @@ def obeyed(topic: str, config: TopicConfig) -> TopicConfig:
 
     As in Kafka, any setting of an internal topic can be changed. Here some have no effect, because live offsets and
     tier metadata must never be deleted. A journal holds live state: its writer appends that state anew and trims what
-    lies before it. Every other internal topic holds history, and retention deletes it.
+    lies before it. Every other internal topic holds history, and retention deletes it. Retention never deletes
+    schemas, although a client may have created their topic with the default settings.
     """
     if topic in JOURNALS:
         largest = max(config.max_message_bytes, _DEFAULTS.max_message_bytes)
         return replace(config, max_message_bytes=largest, **_FIXED_ATTRIBUTES)
+    if topic == SCHEMAS_TOPIC:
+        return replace(config, retention_ms=-1, retention_bytes=-1)
     if topic in INTERNAL_TOPICS and config.compacts:
         return replace(config, cleanup_policy=("delete",))
     return config
@@ -166,7 +176,7 @@ def obeyed(topic: str, config: TopicConfig) -> TopicConfig:
 
 def obeys(topic: str, name: str) -> bool:
     """Returns True if the topic's logs obey a setting. A setting that they ignore is still stored and described."""
-    return topic not in JOURNALS or name not in _FIXED
+    return name not in _RETENTION if topic == SCHEMAS_TOPIC else topic not in JOURNALS or name not in _FIXED
 
 
 def check_client_may_write(topic: str) -> None:

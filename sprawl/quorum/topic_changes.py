@@ -16,6 +16,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.tables import check_table
 from sprawl.config.tiers import check_tier
 from sprawl.config.topics import TopicConfig
+from sprawl.quorum.cluster_state import above_lost_schemas, floor_record, schema_id_floor
 from sprawl.quorum.delay_topics import (
     check_may_grow_alone,
     delay_topics_of,
@@ -27,6 +28,7 @@ from sprawl.quorum.features import DISKLESS, check_topic_settings
 from sprawl.quorum.image import (
     INTERNAL_TOPICS,
     METADATA_TOPIC,
+    SCHEMAS_TOPIC,
     TIER_TOPIC,
     BrokerImage,
     ConfigKind,
@@ -38,7 +40,13 @@ from sprawl.quorum.image import (
 from sprawl.quorum.mirrors import HISTORY, check_mirror_settings
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord
 from sprawl.quorum.snapshots import partition_record
-from sprawl.quorum.topic_policy import check_protection, check_unprotected, check_validation, without_repeated_defaults
+from sprawl.quorum.topic_policy import (
+    check_protection,
+    check_state_stays,
+    check_unprotected,
+    check_validation,
+    without_repeated_defaults,
+)
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _DISKLESS: Final = "diskless.enable"
@@ -164,8 +172,12 @@ def delete_topic(image: MetadataImage, topic_id: UUID) -> list[MetadataRecord]:
             ErrorCode.INVALID_TOPIC_EXCEPTION,
             f"'{topic.name}' cannot be deleted, because all records in the cloud tier would be lost.",
         )
+    check_state_stays(image, topic.name)
     check_unprotected(image, topic.name)
-    return [RemoveTopicRecord(topic_id=topic_id)]
+    records: list[MetadataRecord] = [RemoveTopicRecord(topic_id=topic_id)]
+    if topic.name == SCHEMAS_TOPIC:
+        records.append(floor_record(above_lost_schemas(schema_id_floor(image))))
+    return records
 
 
 def _checked_configs(ground: Ground, request: WantedTopic) -> dict[str, str]:

@@ -3,22 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import InvalidValueError
 from sprawl.config.delays import DELIVER_AFTER, DELIVER_TO
 from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.config.validation import SWITCHES
+from sprawl.quorum.cluster_state import PROTECTION, STATE_TOPICS, is_protected
 from sprawl.quorum.features import VALIDATION, without_undelete
-from sprawl.quorum.image import INTERNAL_TOPICS, BrokerImage, ConfigKind, MetadataImage
+from sprawl.quorum.image import BrokerImage, ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import FOLLOWED, LINK, LINKS_OWN
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, PartitionRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
-
-PROTECTION: Final = "sprawl.delete.protection"
-_OWN_TOPICS: Final = INTERNAL_TOPICS | {"_schemas"}
-"""Nodes create these topics and write to them, also while a cluster has only one node."""
 
 
 def without_repeated_defaults(
@@ -48,7 +44,7 @@ def check_new_topic(broker: BrokerConfig, name: str, records: Sequence[MetadataR
     settings = {record.name: record.value for record in records if isinstance(record, ConfigRecord)}
     replicas = min(len(partition.replicas) for partition in partitions)
     least = broker.sprawl_topic_replicas_min
-    if replicas < least and name not in _OWN_TOPICS and settings.get("diskless.enable") != "true":
+    if replicas < least and name not in STATE_TOPICS and settings.get("diskless.enable") != "true":
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
             f"Topic '{name}' would have {replicas} replica(s), but sprawl.topic.replicas.min is {least}: ask for a "
@@ -59,7 +55,7 @@ def check_new_topic(broker: BrokerConfig, name: str, records: Sequence[MetadataR
 def check_partition_count(broker: BrokerConfig, name: str, count: int) -> None:
     """Raises `ApiError`."""
     most = broker.sprawl_topic_partitions_max
-    if count > most and name not in _OWN_TOPICS:
+    if count > most and name not in STATE_TOPICS:
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
             f"Topic '{name}' would have {count} partitions, but sprawl.topic.partitions.max is {most}: ask for fewer.",
@@ -75,7 +71,7 @@ def check_validation(
     ]
     if not turned_on:
         return
-    if name in _OWN_TOPICS:
+    if name in STATE_TOPICS:
         raise ApiError(ErrorCode.INVALID_CONFIG, f"{turned_on[0]}: the records of {name} have no schemas.")
     if older := sorted(broker.id for broker in brokers if VALIDATION not in broker.features):
         raise ApiError(
@@ -100,6 +96,16 @@ def check_unprotected(image: MetadataImage, name: str) -> None:
     if _is_protected(image.config(ConfigKind.TOPIC, name)):
         raise ApiError(
             ErrorCode.POLICY_VIOLATION, f"Topic '{name}' is protected from deletion: set {PROTECTION}=false first."
+        )
+
+
+def check_state_stays(image: MetadataImage, name: str) -> None:
+    """Refuses to delete a topic with state of the cluster, unless its protection was lifted. Raises `ApiError`."""
+    if name in STATE_TOPICS and is_protected(name, image.config(ConfigKind.TOPIC, name)):
+        raise ApiError(
+            ErrorCode.POLICY_VIOLATION,
+            f"Topic '{name}' is protected from deletion, because it holds {STATE_TOPICS[name].holds}. To give them "
+            f"up, set {PROTECTION}=false on the topic first.",
         )
 
 

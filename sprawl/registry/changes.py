@@ -376,7 +376,7 @@ class RegistryChanges:
         state = self._state
         guid = guid_of(submitted.text, submitted.references, submitted.metadata, submitted.rules)
         if submitted.id < 0:
-            return state.id_of(context, guid) or state.max_ids.get(context, 0) + 1
+            return state.id_of(context, guid) or state.next_id(context)
         if any(schema.guid != guid for schema in state.by_id(context, submitted.id)):
             place = "" if context == DEFAULT_CONTEXT else f":{context}:"
             raise refusals.not_permitted(

@@ -16,6 +16,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from sprawl import __version__
+from sprawl.quorum.cluster_state import schema_id_floor
 from sprawl.quorum.image import ConfigKind
 from sprawl.quorum.mirrors import LINK
 from sprawl.quorum.quorum import MetadataQuorum
@@ -167,6 +168,7 @@ class RegistryLeader:
         return {"status": answer.status, "body": answer.body}, pairs
 
     def _decide(self, request: RestRequest, access: SubjectAccess) -> RestAnswer:
+        self._log.state.id_floor = schema_id_floor(self._quorum.image)
         return RegistryApi(self._log.state, self._quorum.image.cluster_id, __version__).answer(request, access)
 
     async def _make_topic(self) -> None:

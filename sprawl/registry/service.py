@@ -12,10 +12,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+from sprawl.quorum.image import SCHEMAS_TOPIC
 from sprawl.registry.audited_changes import NoteAct, audit_change
 from sprawl.routing.common_topic import CommonTopic, TopicDependencies
 from sprawl.routing.keyed_log import KeyedLog
-from sprawl.routing.own_topics import SCHEMAS_TOPIC
 from sprawl.routing.router import Router
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.turns import InThread
@@ -53,7 +53,10 @@ class RegistryService:
         in_thread: InThread,
         ask_node: AskRegistry,
         note_act: NoteAct,
+        back_up: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
+        """`back_up` puts new schemas into the cluster's backup."""
+        self._back_up = back_up
         self._note_act = note_act
         self._quorum = dependencies.quorum
         self._topic = CommonTopic(SCHEMAS_TOPIC, dependencies, {"cleanup.policy": "compact"})
@@ -108,6 +111,8 @@ class RegistryService:
             )
         answer = await self._leader.answer(requester, request)
         audit_change(self._note_act, requester, request, answer)
+        if self._back_up is not None and request["method"] == "POST":
+            await self._back_up()  # before the client writes records with the id, which a restore may have
         return answer
 
     async def _ask_leader(self, leader: int, requester: Requester, request: Mapping[str, Any]) -> Mapping[str, Any]:

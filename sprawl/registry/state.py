@@ -33,6 +33,8 @@ class RegistryState:
         """Subjects that another registry gave to topics, by the key of their record."""
         self.max_ids: dict[str, int] = {}
         """The highest id of each context that was ever given."""
+        self.id_floor = 0
+        """New ids are higher, because a restore or a deletion of the topic has lost schemas with lower ones."""
         self._by_id: dict[tuple[str, int], dict[tuple[str, int], None]] = {}
         self._by_guid: dict[tuple[str, UUID], int] = {}
         self._referring: dict[tuple[str, int], set[tuple[str, int]]] = {}
@@ -112,6 +114,9 @@ class RegistryState:
         value = record.encoded_value()
         numbered = sorted(self._numbered_spellings.get(record.key, ())) if value is None else []
         return [(key, value) for key in (*numbered, self._spellings.get(record.key) or record.key.encoded())]
+
+    def next_id(self, context: str) -> int:
+        return max(self.max_ids.get(context, 0), self.id_floor) + 1
 
     def highest_ids(self) -> JsonObject:
         """Returns a value for `NOOP` that keeps the ids of permanently deleted schemas from being given again."""

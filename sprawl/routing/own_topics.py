@@ -17,13 +17,11 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from typing import Final
 
 from sprawl.placement.dht import Candidate, ReplicaMove
+from sprawl.quorum.image import SCHEMAS_TOPIC, TopicImage
 from sprawl.quorum.image import Move as Copying
-from sprawl.quorum.image import TopicImage
 
 OWN_REPLICAS: Final = 3
 """Default replication factor of internal topics."""
-SCHEMAS_TOPIC: Final = "_schemas"
-"""The registry's topic. Clients may write to it, so that it is no internal topic for them."""
 MIN_IN_SYNC: Final = "min.insync.replicas"
 _WIDE: Final = 3
 _OF_WIDE: Final = "2"

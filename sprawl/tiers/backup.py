@@ -2,10 +2,13 @@
 
 The backup has sections. Each is an object of its own, with one writer:
 
-    backup/<cluster id>/cluster.json     the active controller: topics, settings, the next producer id
+    backup/<cluster id>/cluster.json     the active controller: topics, settings, users, ACLs, quotas, the next ids
     backup/<cluster id>/tier-<n>.json    the leader of `__sprawl_tier`-n: the segments that this partition speaks of
     backup/<cluster id>/node-<id>.json   each node: where the logs that it leads begin, and what was committed
     backup/<cluster id>/groups-<n>.json  the leader of `__consumer_offsets`-n: its groups' records, as they lie there
+    backup/<cluster id>/schemas.json     the leader of `_schemas`: its committed batches
+
+`quorum/cluster_state.py` lists the state that these sections must have.
 
 A section has two lines of JSON: a heading with format, cluster and a checksum over all of it, and the body. Pure.
 """
@@ -15,7 +18,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final, Self
 from uuid import UUID
 
@@ -32,6 +35,9 @@ CLUSTER: Final = "cluster"
 TIER: Final = "tier-"
 NODE: Final = "node-"
 GROUPS: Final = "groups-"
+SCHEMAS: Final = "schemas"
+TOPIC_ID: Final = "topic_id"
+"""Field of the bodies that copy a topic. Leader epochs begin anew if the topic is deleted and created again."""
 _CLUSTER_ID: Final = "cluster_id"
 
 
@@ -65,6 +71,10 @@ class Section:
     """Epoch of its writer. A writer never replaces a section of a later epoch."""
     time_ms: int
     body: Mapping[str, Any]
+
+    def is_of(self, topic_id: UUID) -> bool:
+        """Returns False if the section copies another topic. Older versions did not name the topic."""
+        return not isinstance(self.body, Mapping) or self.body.get(TOPIC_ID) in (None, str(topic_id))
 
     def pack(self) -> bytes:
         body = json.dumps(self.body, separators=(",", ":")).encode()
@@ -166,12 +176,20 @@ class ClusterBody:
     configs: Mapping[int, Mapping[str, Mapping[str, str]]]
     """Settings of brokers, groups and client metrics: by kind, by resource."""
     next_producer_id: int
+    records: tuple[bytes, ...] | None = None
+    """Encoded metadata records of the items that are copied verbatim. None: an older version wrote the section."""
+    lost_names: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """Things that a restore loses, by the key of their item. A missing key means that they are not known."""
+    schema_id_floor: int = 0
 
     def to_json(self) -> dict[str, Any]:
         return {
             "topics": [each.to_json() for each in self.topics],
             "configs": {str(kind): {name: dict(own) for name, own in of.items()} for kind, of in self.configs.items()},
             "next_producer_id": self.next_producer_id,
+            "records": None if self.records is None else list(map(_text, self.records)),
+            "lost_names": {key: list(names) for key, names in self.lost_names.items()},
+            "schema_id_floor": self.schema_id_floor,
         }
 
     @classmethod
@@ -184,6 +202,9 @@ class ClusterBody:
                 for kind, of in fields["configs"].items()
             },
             int(fields["next_producer_id"]),
+            None if fields.get("records") is None else tuple(map(_bytes, fields["records"])),
+            {str(key): tuple(map(str, names)) for key, names in fields.get("lost_names", {}).items()},
+            int(fields.get("schema_id_floor", 0)),
         )
 
 
@@ -280,6 +301,21 @@ class GroupsBody:
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
         return cls(tuple((_bytes(key), _bytes(value)) for key, value in fields["records"]))
+
+
+@dataclass(frozen=True, slots=True)
+class SchemasBody:
+    topic: BackedTopic
+    """The section may be newer than the list of topics."""
+    batches: bytes
+    """All committed batches, with their offsets."""
+
+    def to_json(self) -> dict[str, Any]:
+        return {"topic": self.topic.to_json(), "batches": _text(self.batches)}
+
+    @classmethod
+    def from_json(cls, fields: Mapping[str, Any]) -> Self:
+        return cls(BackedTopic.from_json(fields["topic"]), _bytes(fields["batches"]))
 
 
 def _strings(fields: Mapping[str, Any]) -> dict[str, str]:

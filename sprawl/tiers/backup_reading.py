@@ -6,19 +6,20 @@ In: an object store. Out: a `Backup`, or an error that names the object and the 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
 from sprawl.objects.errors import MALFORMED_JSON, Corrupt, NotFound
 from sprawl.objects.probe import read_marker
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.quorum.image import SCHEMAS_TOPIC, TopicIdPartition
 from sprawl.tiers.backup import (
     BACKUP,
     CLUSTER,
     GROUPS,
     NODE,
+    SCHEMAS,
     TIER,
     BackedPartition,
     BadBackup,
@@ -28,6 +29,7 @@ from sprawl.tiers.backup import (
     NoBackup,
     NoCluster,
     NodeBody,
+    SchemasBody,
     Section,
     TierBody,
     damaged_body,
@@ -52,6 +54,8 @@ class Backup:
     """Time at which the store got the list of topics, by the store's clock."""
     extents_ms: Mapping[TopicIdPartition, int] = field(default_factory=dict)
     """Time of each extent. Records that were committed later may be behind its end, also before `time_ms`."""
+    schemas: bytes | None = None
+    """The batches of the topic `_schemas` in `cluster`. None if the backup has no section for that topic."""
 
     def may_lack_topic_of(self, stored_ms: int) -> bool:
         """Returns True if an object of an unknown topic belongs to a new topic, and not to a deleted one.
@@ -77,6 +81,7 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
             "not"
         )
     sections = {name: await _section(store, cluster_id, name) for name in names}
+    cluster = body_of(sections[CLUSTER], ClusterBody.from_json)
     tier: dict[TopicIdPartition, BackedPartition] = {}
     extents: dict[TopicIdPartition, LogExtent] = {}
     extents_ms: dict[TopicIdPartition, int] = {}
@@ -89,11 +94,23 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
                 known = extents.get(extent.key)
                 if known is None or (extent.leader_epoch, extent.committed) > (known.leader_epoch, known.committed):
                     extents[extent.key], extents_ms[extent.key] = extent, section.time_ms
-        elif name.startswith(GROUPS):
+        elif name.startswith(GROUPS) and any(section.is_of(topic.id) for topic in cluster.topics):
             groups[int(name.removeprefix(GROUPS))] = body_of(section, GroupsBody.from_json)
-    cluster = body_of(sections[CLUSTER], ClusterBody.from_json)
     time_ms = max(section.time_ms for section in sections.values())
-    return Backup(cluster_id, time_ms, cluster, tier, extents, groups, names[CLUSTER], extents_ms)
+    backup = Backup(cluster_id, time_ms, cluster, tier, extents, groups, names[CLUSTER], extents_ms)
+    if SCHEMAS in sections:
+        return _with_schemas(backup, body_of(sections[SCHEMAS], SchemasBody.from_json), names[SCHEMAS])
+    return backup
+
+
+def _with_schemas(backup: Backup, schemas: SchemasBody, stored_ms: int) -> Backup:
+    """Leaves out the schemas of a deleted topic, and adds a topic that is newer than the list of topics."""
+    topics = backup.cluster.topics
+    if all(topic.id != schemas.topic.id for topic in topics):
+        if not backup.may_lack_topic_of(stored_ms):
+            return backup
+        topics = (*(topic for topic in topics if topic.name != SCHEMAS_TOPIC), schemas.topic)
+    return replace(backup, cluster=replace(backup.cluster, topics=topics), schemas=schemas.batches)
 
 
 async def _names(store: ObjectStore, cluster_id: str) -> dict[str, int]:

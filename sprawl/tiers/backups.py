@@ -9,27 +9,34 @@ the next round.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass, replace
 from itertools import count
 from typing import Any, Final, Protocol
+from uuid import UUID
 
 from crc32c import crc32c
 
 from sprawl.objects.errors import Corrupt, ForeignBucket, NotFound, PreconditionFailed, StoreError, StoreUnavailable
 from sprawl.objects.probe import read_marker
 from sprawl.objects.streaming import list_all
+from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import METADATA_TOPIC, ConfigKind, MetadataImage, TopicIdPartition
+from sprawl.quorum.cluster_state import RESTORED_SETTINGS, lost_names, schema_id_floor, verbatim_records
+from sprawl.quorum.image import METADATA_TOPIC, SCHEMAS_TOPIC, ConfigKind, MetadataImage, TopicIdPartition, TopicImage
 from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.quorum.records import encode
 from sprawl.tiers.backup import (
     BACKUP,
     CLUSTER,
     GROUPS,
     NODE,
+    SCHEMAS,
     TIER,
+    TOPIC_ID,
     BackedPartition,
     BackedSegment,
     BackedTopic,
@@ -39,6 +46,7 @@ from sprawl.tiers.backup import (
     GroupsBody,
     LogExtent,
     NodeBody,
+    SchemasBody,
     Section,
     TierBody,
     section_key,
@@ -47,6 +55,8 @@ from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Entry
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.owned_partitions import OwnedPartitions
+from sprawl.tiers.restore import OFFSETS_TOPIC
+from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger(__name__)
 
@@ -56,8 +66,11 @@ _SOON_SECONDS: Final = 1.0
 """Time until new topics, added partitions and changed settings are in the backup."""
 _SOON_AGAIN_SECONDS: Final = 3.0
 """Time after which further changes follow, because a list of many topics takes long to write."""
-_KEPT: Final = (ConfigKind.BROKER, ConfigKind.CLIENT_METRICS, ConfigKind.GROUP)
-"""Kinds of settings that are kept, besides those of topics."""
+_READ_BYTES: Final = 256 * 1024
+_SCHEMAS_NOW_SECONDS: Final = 3.0
+"""Longest time for which a registration waits for the backup."""
+_SCHEMAS_NOW_BYTES: Final = 1024 * 1024
+"""With more schemas, registrations do not wait, because each would write all of them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +94,8 @@ class _Due:
     """The body is unchanged if all of these are. Empty: only the body itself shows a change."""
     time_ms: int | None = None
     """Time until which the body is known to be complete. None: the present."""
+    topic_id: UUID | None = None
+    """The topic that the section copies, and to which `epoch` belongs."""
 
     def is_as(self, put: _Put) -> bool:
         before = put.made_of
@@ -90,6 +105,10 @@ class _Due:
 
 def _same(first: object, second: object) -> bool:
     return first == second if isinstance(first, int) else first is second
+
+
+def _besides_topics(image: MetadataImage) -> tuple[object, ...]:
+    return image.configs, image.security, image.features
 
 
 def _has_more_partitions(image: MetadataImage, before: MetadataImage) -> bool:
@@ -102,6 +121,33 @@ def _has_more_partitions(image: MetadataImage, before: MetadataImage) -> bool:
     )
 
 
+def _version_of(schemas: Partition) -> tuple[int, ...]:
+    return schemas.topic_id.int, schemas.leader_epoch, schemas.high_watermark
+
+
+def _backed_topic(image: MetadataImage, topic: TopicImage) -> BackedTopic:
+    return BackedTopic(
+        topic.name,
+        topic.id,
+        tuple(partition.leader_epoch for partition in topic.partitions),
+        max(len(partition.replicas) for partition in topic.partitions),
+        image.config(ConfigKind.TOPIC, topic.name),
+    )
+
+
+async def _committed_batches(partition: Partition, end: int) -> list[bytes] | None:
+    """Returns None if some are still on their way from the cloud tier. Raises `ApiError`."""
+    offset, pieces = partition.log.log_start_offset, list[bytes]()
+    while offset < end:
+        read = await partition.read(offset, _READ_BYTES, end, minimum_one=True)
+        if read.next_offset == offset:
+            return None
+        pieces += map(bytes, read.buffers)
+        offset = read.next_offset
+        await sleep(0)
+    return pieces
+
+
 class Backups:
     def __init__(
         self,
@@ -109,7 +155,7 @@ class Backups:
         owned_partitions: OwnedPartitions,
         contents: BucketContents,
         quorum: MetadataQuorum,
-        partitions: Callable[[], Iterable[Partition]],
+        partitions: Callable[[], PartitionManager],
         groups: GroupRecords,
         interval: float,
         surely_leading: Callable[[], bool],
@@ -131,6 +177,9 @@ class Backups:
         self._put: dict[str, _Put] = {}
         self._seen: MetadataImage | None = None
         """The last image without news for the backup."""
+        self._writing_schemas = asyncio.Lock()
+        self._schemas_are_quick = True
+        """False while the section of the schemas is large, or cannot be written."""
 
     async def run(self) -> None:
         """Ends with the node. Raises `ForeignBucket`."""
@@ -141,19 +190,21 @@ class Backups:
                 await sleep(min(left, pause))
                 left -= pause
                 pause = _SOON_SECONDS
-                if left > 0 and self._has_news():
+                if left > 0 and (self._has_news() or self._unsaved_schemas() is not None):
                     await self.round(topics_only=True)
                     pause = _SOON_AGAIN_SECONDS
             await self.round()
 
     def _has_news(self) -> bool:
         """Returns True if a restore would lack a topic or a partition, although the bucket may have its records. Also
-        if it would have former settings: a shorter retention would delete records."""
+        if it would have former settings: a shorter retention would delete records, and a former ACL admit a user."""
         if not self._quorum.leading:
             self._seen = None  # the former controller may not have written its last changes
             return False
         seen, image = self._seen, self._quorum.image
-        if seen is None or seen.configs is not image.configs or _has_more_partitions(image, seen):
+        if seen is None or _has_more_partitions(image, seen):
+            return True
+        if not all(map(_same, _besides_topics(seen), _besides_topics(image))):
             return True
         self._seen = image
         return False
@@ -164,6 +215,10 @@ class Backups:
         try:
             await self._still_ours()
             there = await self._look_what_is_there()
+            try:
+                await self._write_schemas()
+            except BadBackup as problem:  # keeps no other section from being written
+                self._note_error(problem)
             await self._write_all(there, topics_only=topics_only)
             self._seen = image
             if not topics_only:
@@ -171,8 +226,11 @@ class Backups:
         except ForeignBucket:
             raise
         except (StoreError, BadBackup) as problem:
-            self._bucket.counters.backup_errors += 1
-            log.warning("backup in the bucket not updated, retrying: %s", problem)
+            self._note_error(problem)
+
+    def _note_error(self, problem: Exception) -> None:
+        self._bucket.counters.backup_errors += 1
+        log.warning("backup in the bucket not updated, retrying: %s", problem)
 
     async def _write_all(self, there: Container[str], *, topics_only: bool) -> None:
         """Writes one by one, so that the event loop never waits for all of them. A section that cannot be replaced, for
@@ -190,6 +248,17 @@ class Backups:
                 failed = failed or problem
         if failed is not None:
             raise failed
+
+    async def write_schemas_now(self) -> None:
+        """Writes new schemas without a wait for the next round, unless that would hold up registrations."""
+        if not self._schemas_are_quick:
+            return
+        try:
+            async with asyncio.timeout(_SCHEMAS_NOW_SECONDS):
+                await self._write_schemas()
+        except (StoreError, BadBackup, TimeoutError) as problem:
+            self._schemas_are_quick = False
+            log.warning("new schemas are not in the backup yet, retrying: %s", str(problem) or "the store is slow")
 
     async def _still_ours(self) -> None:
         marker = await read_marker(self._store)
@@ -211,7 +280,7 @@ class Backups:
     def _due(self, there: Container[str]) -> Iterator[_Due]:
         image = self._quorum.image
         if self._quorum.leading:
-            made_of = (image.topics, image.configs, image.next_producer_id)
+            made_of = (image.topics, image.next_producer_id, *_besides_topics(image))
             yield _Due(CLUSTER, self._quorum.epoch, lambda: self._cluster(image).to_json(), made_of)
         yield from self._tier()
         me = image.brokers.get(self._bucket.node_id)
@@ -219,24 +288,30 @@ class Backups:
             if self._surely_leading():
                 self._sure_ms = self._runtime.clock.agreed_ms()
             yield _Due(f"{NODE}{self._bucket.node_id}", me.epoch, self._node().to_json, time_ms=self._sure_ms)
-        for index, epoch, records in self._groups():
+        offsets = image.topics.get(OFFSETS_TOPIC)
+        for index, epoch, records in () if offsets is None else self._groups():
             name = f"{GROUPS}{index}"
             if records or section_key(self._cluster_id, name) in there:  # most partitions never had a group
-                yield _Due(name, epoch, GroupsBody(tuple(records)).to_json)
+                yield _Due(name, epoch, GroupsBody(tuple(records)).to_json, topic_id=offsets.id)
 
     def _cluster(self, image: MetadataImage) -> ClusterBody:
-        topics = tuple(
-            BackedTopic(
-                topic.name,
-                topic.id,
-                tuple(partition.leader_epoch for partition in topic.partitions),
-                max(len(partition.replicas) for partition in topic.partitions),
-                image.config(ConfigKind.TOPIC, topic.name),
-            )
-            for topic in image.topics.values()
+        kinds = [kind for kind in RESTORED_SETTINGS if kind is not ConfigKind.TOPIC and image.configs.get(kind)]
+        return ClusterBody(
+            tuple(_backed_topic(image, topic) for topic in image.topics.values()),
+            {int(kind): image.configs[kind] for kind in kinds},
+            image.next_producer_id,
+            tuple(map(encode, verbatim_records(image))),
+            lost_names(image),
+            schema_id_floor(image),
         )
-        configs = {int(kind): {name: image.config(kind, name) for name in image.configured(kind)} for kind in _KEPT}
-        return ClusterBody(topics, {kind: of for kind, of in configs.items() if of}, image.next_producer_id)
+
+    def _unsaved_schemas(self) -> Partition | None:
+        """Returns the partition of `_schemas` if this node leads it, and the backup lacks some of its records."""
+        partition = self._partitions().find(SCHEMAS_TOPIC, 0)
+        if partition is None or not partition.replica.established:
+            return None
+        last = self._put.get(SCHEMAS)
+        return None if last is not None and last.made_of == _version_of(partition) else partition
 
     def _tier(self) -> Iterator[_Due]:
         for owned in self._owned_partitions.now():
@@ -268,21 +343,43 @@ class Backups:
 
     # -- writing ----------------------------------------------------------------------------------------------
 
+    async def _write_schemas(self) -> None:
+        """Raises `StoreError`, `BadBackup`."""
+        async with self._writing_schemas:
+            image, partition = self._quorum.image, self._unsaved_schemas()
+            if partition is None or partition.topic_id not in image.topics_by_id:
+                return
+            topic = _backed_topic(image, image.topics_by_id[partition.topic_id])
+            epoch, version = partition.leader_epoch, _version_of(partition)
+            try:
+                pieces = await _committed_batches(partition, partition.high_watermark)
+            except ApiError as problem:
+                raise BadBackup(f"{SCHEMAS_TOPIC} cannot be read: {problem}") from problem
+            if pieces is None:
+                return
+
+            def body() -> dict[str, Any]:
+                return SchemasBody(topic, b"".join(pieces)).to_json()
+
+            await self._write(_Due(SCHEMAS, epoch, body, version, topic_id=topic.id))
+            self._schemas_are_quick = sum(map(len, pieces)) <= _SCHEMAS_NOW_BYTES
+
     async def _write(self, due: _Due) -> None:
         """Raises `StoreError`, `BadBackup`."""
         key, last = section_key(self._cluster_id, due.name), self._put.get(due.name)
         if last is not None and due.is_as(last):
             return
         time_ms = self._runtime.clock.agreed_ms() if due.time_ms is None else due.time_ms
+        of_topic = {} if due.topic_id is None else {TOPIC_ID: str(due.topic_id)}
         packed = await self._runtime.in_thread(
-            lambda: Section(due.name, self._cluster_id, due.epoch, time_ms, due.body()).pack()
+            lambda: Section(due.name, self._cluster_id, due.epoch, time_ms, due.body() | of_topic).pack()
         )
         body = crc32c(packed[packed.index(b"\n") :])
         if last is not None and (last.epoch, last.crc32c) == (due.epoch, body):
             self._put[due.name] = replace(last, made_of=due.made_of)
             return
         try:
-            etag = await self._etag_of(key, due.epoch) if last is None or last.epoch != due.epoch else last.etag
+            etag = await self._etag_of(key, due) if last is None or last.epoch != due.epoch else last.etag
             info = await self._store.put(key, packed, if_absent=etag is None, if_match=etag)
         except PreconditionFailed:
             self._put.pop(due.name, None)  # the next round reads the other node's section
@@ -291,7 +388,7 @@ class Backups:
         self._put[due.name] = _Put(info.etag, due.epoch, body, due.made_of)
         self._bucket.counters.backups += 1
 
-    async def _etag_of(self, key: str, epoch: int) -> str | None:
+    async def _etag_of(self, key: str, due: _Due) -> str | None:
         """Returns the etag of a section that may be replaced; None if there is none.
 
         Raises `PreconditionFailed`, `StoreError`."""
@@ -305,8 +402,8 @@ class Backups:
         except (BadBackup, Corrupt) as problem:
             log.error("%s is damaged; replacing it: %s", key, problem)
             return info.etag
-        if section.epoch > epoch:
-            raise PreconditionFailed(f"{key} was written in epoch {section.epoch}, this node is in {epoch}")
+        if section.epoch > due.epoch and (due.topic_id is None or section.is_of(due.topic_id)):
+            raise PreconditionFailed(f"{key} was written in epoch {section.epoch}, this node is in {due.epoch}")
         return info.etag
 
 

@@ -10,6 +10,7 @@ Pure.
 New records continue at the tier's end. A log without records in the tier is empty, and begins at its last known end, so
 that the offsets that groups have committed stay valid. The newest records of a diskless topic are in a journal, where
 its first leader finds them. All its records must be in the bucket, so each gap there is a `Loss` that is not expected.
+So is each gap in `_schemas`, which has a section of its own in the backup.
 """
 
 from __future__ import annotations
@@ -20,11 +21,12 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.diskless.tails import LeftRecords
-from sprawl.quorum.image import INTERNAL_TOPICS, TopicIdPartition
+from sprawl.quorum.image import INTERNAL_TOPICS, SCHEMAS_TOPIC, TopicIdPartition
 from sprawl.tiers.backup import BackedPartition, BackedSegment, BackedTopic, LogExtent
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.records import RecordKind, TierRecord
 from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
+from sprawl_protocol.records import headers
 
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 UNKNOWN: Final = -1
@@ -70,6 +72,8 @@ class RestoredPartition:
     damages: tuple[Damage, ...]
     left: LeftRecords | None = None
     """The records behind the segments, if they are in a journal."""
+    batches: bytes = b""
+    """All records, if they are in the backup itself."""
 
     @property
     def in_journal(self) -> int:
@@ -141,7 +145,53 @@ def _topic(
         key = (topic.id, index)
         traces = _Traces(key, topic.diskless, backup.tier.get(key), backup.extents.get(key), _newest(left.get(key, ())))
         partitions.append(_partition(traces, epoch, sizes))
-    return RestoredTopic(topic, tuple(partitions))
+    restored = RestoredTopic(topic, tuple(partitions))
+    return _with_schemas(restored, backup) if topic.name == SCHEMAS_TOPIC else restored
+
+
+def _with_schemas(restored: RestoredTopic, backup: Backup) -> RestoredTopic:
+    """Takes the schemas from their section, unless segments and journal have all of them."""
+    topic, (partition, *others) = restored.topic, restored.partitions
+    batches = _without_open_transactions(backup.schemas or b"")
+    batch_headers = [header for _, header in headers(batches)]
+    section_end = batch_headers[-1].next_offset if batches else 0
+    has_records = bool(partition.segments) or partition.left is not None
+    has_gaps = partition.damages or any(loss.start < partition.end for loss in partition.losses)
+    if batches and (not has_records or has_gaps or partition.end < section_end):
+        topic = replace(topic, configs={key: value for key, value in topic.configs.items() if key != "diskless.enable"})
+        known_end = max(partition.end, *(loss.end for loss in partition.losses), section_end)
+        partition = RestoredPartition(
+            index=partition.index,
+            start=batch_headers[0].base_offset,
+            end=section_end,
+            leader_epoch=max(partition.leader_epoch, batch_headers[-1].partition_leader_epoch + _EPOCHS_SKIPPED),
+            segments=(),
+            claimed_epoch=partition.claimed_epoch,
+            losses=(Loss(section_end, known_end, "was not in the backup yet"),) if section_end < known_end else (),
+            damages=(),
+            batches=batches,
+        )
+    is_too_old = backup.cluster.records is None  # older versions saved no schemas, so the bucket is not damaged
+    losses = [
+        replace(loss, expected=loss.expected and is_too_old)
+        for loss in partition.losses
+        if loss.end != UNKNOWN or backup.schemas is None
+    ]
+    return RestoredTopic(topic, (replace(partition, losses=tuple(losses)), *others))
+
+
+def _without_open_transactions(batches: bytes) -> bytes:
+    """Cuts off transactions without a marker, which a mirror may have. The registry would wait for their end."""
+    open_producers: set[int] = set()
+    size = 0
+    for position, header in headers(batches):
+        if header.is_control:
+            open_producers.discard(header.producer_id)
+        elif header.is_transactional:
+            open_producers.add(header.producer_id)
+        if not open_producers:
+            size = position + header.size
+    return batches[:size]
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,24 +8,27 @@ former cluster stop when they read the new marker. The former cluster's backup s
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from uuid import UUID
 
 from sprawl.diskless.objects import start_key
 from sprawl.objects.errors import PreconditionFailed
 from sprawl.objects.probe import MARKER, Marker, read_marker
 from sprawl.objects.store import ObjectStore
+from sprawl.quorum.image import SCHEMAS_TOPIC
 from sprawl.tiers.backup import (
     CLUSTER,
     GROUPS,
     NODE,
+    SCHEMAS,
     TIER,
     BackedPartition,
     BackedTopic,
     BadBackup,
-    ClusterBody,
     GroupsBody,
     LogExtent,
     NodeBody,
+    SchemasBody,
     Section,
     TierBody,
     section_key,
@@ -97,11 +100,13 @@ def _sections(
             tier.setdefault(home_of(*key), []).append(BackedPartition(key, one.claimed_epoch, one.segments))
             extents.append(LogExtent(key, one.leader_epoch, one.start, one.end))
     topics += [each for each in plan.backup.cluster.topics if each.name == OFFSETS_TOPIC]
-    cluster = plan.backup.cluster
     bodies = {
         **{f"{TIER}{index}": TierBody(tuple(partitions)).to_json() for index, partitions in tier.items()},
         f"{NODE}{node_id}": NodeBody(tuple(extents)).to_json(),
         **{f"{GROUPS}{index}": GroupsBody(tuple(records)).to_json() for index, records in groups.items()},
-        CLUSTER: ClusterBody(tuple(topics), cluster.configs, cluster.next_producer_id).to_json(),
+        CLUSTER: replace(plan.backup.cluster, topics=tuple(topics)).to_json(),
     }
+    for topic in topics:
+        if topic.name == SCHEMAS_TOPIC and plan.backup.schemas is not None:
+            bodies[SCHEMAS] = SchemasBody(topic, plan.backup.schemas).to_json()
     return [Section(name, cluster_id, 0, now_ms, body) for name, body in bodies.items()]

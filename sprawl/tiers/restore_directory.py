@@ -16,8 +16,9 @@ from uuid import UUID
 
 from sprawl.config.identity import SECRET_FILE, Identity, establish, new_secret, open_kept_twice
 from sprawl.config.topics import Durability, TopicConfig
+from sprawl.diskless.tail_copy import write_now
+from sprawl.quorum.cluster_state import floor_record
 from sprawl.quorum.delta import apply
-from sprawl.quorum.features import INITIAL
 from sprawl.quorum.image import (
     INTERNAL_TOPICS,
     METADATA_TOPIC,
@@ -32,7 +33,6 @@ from sprawl.quorum.image import (
 from sprawl.quorum.metadata_log import MetadataLog
 from sprawl.quorum.records import (
     ConfigRecord,
-    FeatureLevelRecord,
     MetadataRecord,
     ProducerIdsRecord,
     TopicRecord,
@@ -75,6 +75,8 @@ class Restored:
     """Producer states at the end of the tier."""
     groups: Mapping[int, Sequence[tuple[bytes, bytes]]]
     """Records of `__consumer_offsets`, by its partition."""
+    metadata: Sequence[MetadataRecord]
+    """Feature levels, users, ACLs and quotas."""
 
 
 class _Homes:
@@ -130,9 +132,7 @@ def _identify(runtime: Runtime, directory: str, restored: Restored) -> Identity:
 
 
 def _image(runtime: Runtime, plan: RestorePlan, restored: Restored, identity: Identity) -> MetadataImage:
-    records: list[MetadataRecord] = [
-        FeatureLevelRecord(name=name, feature_level=level) for name, level in INITIAL.items()
-    ]
+    records = [*restored.metadata, floor_record(plan.backup.cluster.schema_id_floor)]
     for topic in plan.topics:
         epochs = [each.leader_epoch for each in topic.partitions]
         homes = _Homes(identity, restored.others, topic.topic.replicas)
@@ -180,6 +180,12 @@ async def _keep_metadata(runtime: Runtime, logs: LogManager, image: MetadataImag
 
 async def begin_log(log: Log, partition: RestoredPartition, producers: bytes) -> None:
     """Begins an empty log where the restored part ends. `producers`: their states there, as dumped."""
+    if partition.batches:
+        await log.truncation.reset_to(partition.start)
+        held = memoryview(bytearray(partition.batches))
+        write_now(log, held, headers(held))
+        await log.make_stable()
+        return
     if not partition.segments or partition.left is not None:  # its leader deletes the files of a diskless log
         await log.truncation.reset_to(partition.end)
         return

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 from uuid import UUID
 
@@ -25,7 +25,6 @@ from sprawl.objects.probe import probe
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BadUrl
 from sprawl.partitions.manager import PartitionManager
-from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica_reader import ReplicaReader
 from sprawl.quorum.image import ConfigKind, TopicIdPartition
 from sprawl.quorum.lifecycle import BrokerLifecycle
@@ -73,7 +72,7 @@ class TierService:
         identity: Identity,
         runtime: Runtime,
         dependencies: TopicDependencies,
-        partitions: Callable[[], Iterable[Partition]],
+        partitions: Callable[[], PartitionManager],
         present: Callable[[], BrokerConfig],
         records: Callable[[], KeyedLog],
         group_records: GroupRecords,
@@ -115,6 +114,8 @@ class TierService:
         self._elsewhere = ReplicaReader(identity.node_id, dependencies.peers, lambda: quorum.image)
         self.diskless: DisklessPartitions | None = None
         """Leads the diskless partitions of this node; None if it leads none."""
+        self._first_backups: Backups | None = None
+        """Writes the backup in the first region; None while the store is not usable."""
         self._started = 0.0
         self._probed_store = asyncio.Event()
         """Set while the store has all features that the tier needs, and is this cluster's."""
@@ -243,11 +244,12 @@ class TierService:
         config, bucket = self._config, self._bucket(self._store, self.counters)
         deleted_topics = DeletedTopics(bucket, lambda: self._quorum.image, config.sprawl_tier_orphan_grace_ms)
         interval_ms, rate = config.sprawl_tier_verify_interval_ms, config.sprawl_tier_verify_bytes_per_second
+        self._first_backups = self._backups(bucket, self._contents)
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._archivers(bucket).run())
                 tasks.create_task(deleted_topics.run())
-                tasks.create_task(self._backups(bucket, self._contents).run())
+                tasks.create_task(self._first_backups.run())
                 tasks.create_task(TierScrubber(interval_ms, rate, bucket, self._led, self._found_damaged).run())
                 if self.diskless is not None:
                     tasks.create_task(self.diskless.sweep())
@@ -257,7 +259,13 @@ class TierService:
                     tasks.create_task(self.second_region.run())
         except* ForeignBucket as lost:
             self._probed_store.clear()
+            self._first_backups = None
             log.error("cloud tier: uploads and deletions stopped: %s", lost.exceptions[0])
+
+    async def back_up_schemas(self) -> None:
+        """Lets new schemas reach the bucket before the first records of diskless topics that name them."""
+        if self._first_backups is not None and self.diskless is not None:
+            await self._first_backups.write_schemas_now()
 
     async def stop(self) -> None:
         if self._fetching is not None:

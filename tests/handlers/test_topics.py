@@ -213,15 +213,15 @@ def test_topics_are_deleted(version: int) -> None:
     serve(run)
 
 
-def test_internal_topics_are_deleted_as_in_kafka_unless_records_would_be_lost_with_them() -> None:
+def test_internal_topics_are_protected_from_deletion() -> None:
     async def run(served: Served) -> None:
         await served.member.create("__consumer_offsets", "__sprawl_events", "__sprawl_tier")
         names = sorted(served.member.quorum.image.topics)
         answer = await served.ask(DeleteTopicsRequest(topics=[DeleteTopicState(name=name) for name in names]))
         codes = {each.name: each.error_code for each in answer.responses}
-        refused = ErrorCode.INVALID_TOPIC_EXCEPTION
-        assert codes == {"__consumer_offsets": 0, "__sprawl_events": 0, "__sprawl_tier": refused}
-        assert list(served.member.quorum.image.topics) == ["__sprawl_tier"]
+        protected, refused = ErrorCode.POLICY_VIOLATION, ErrorCode.INVALID_TOPIC_EXCEPTION
+        assert codes == {"__consumer_offsets": protected, "__sprawl_events": protected, "__sprawl_tier": refused}
+        assert sorted(served.member.quorum.image.topics) == names
 
     serve(run)
 

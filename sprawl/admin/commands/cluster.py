@@ -118,7 +118,7 @@ def cluster_restore(
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Restore a cluster from its bucket: topics, settings, uploaded records, and committed offsets of groups.
+    """Restore a cluster from its bucket: topics, uploaded records, schemas, offsets, settings, users and ACLs.
 
     Writes the data directory of the first node, and assigns the bucket to the new cluster. Stop the old cluster first.
 
@@ -143,8 +143,18 @@ def cluster_restore(
             "with the former one before producers start, because further partitions without records may be missing",
             err=True,
         )
+    for row in found["state"]:
+        if row["after_restore"] == "lost":
+            typer.echo(f"not restored: {row['holds']}{_some(row['names'])}; {row['advice']}", err=True)
     later = f"Records committed after {found['known_until']}" if found["known_until"] else "Records"
-    typer.echo(f"{said}. {later} may be missing without being listed, and so may new topics", err=True)
+    typer.echo(f"{said}. {later} may be missing without being listed, and so may new topics and schemas", err=True)
+
+
+def _some(names: list[str] | None, most: int = 10) -> str:
+    if not names:
+        return ""
+    more = f", and {len(names) - most} more" if len(names) > most else ""
+    return f" ({', '.join(names[:most])}{more})"
 
 
 def _nodes(text: str, first: int) -> tuple[int, ...]:
@@ -161,4 +171,4 @@ def _for_people(found: dict[str, Any]) -> dict[str, Any]:
         for each in found["commits_drawn_back"]
     ]
     told = {**found, "commits_drawn_back": "; ".join(drawn) or "-", "damages": "; ".join(found["damages"]) or "-"}
-    return {name: value for name, value in told.items() if value is not None and name != "grown_topics"}
+    return {name: value for name, value in told.items() if value is not None and name not in ("grown_topics", "state")}

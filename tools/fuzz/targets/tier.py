@@ -29,6 +29,7 @@ from sprawl.tiers.backup import (
     GroupsBody,
     LogExtent,
     NodeBody,
+    SchemasBody,
     Section,
     TierBody,
 )
@@ -45,7 +46,7 @@ from tools.fuzz.targets.batches import NOW_MS
 from tools.fuzz.verdicts import FuzzTarget
 
 _TOPIC: Final = UUID(int=7)
-_BODIES: Final = (ClusterBody, TierBody, NodeBody, GroupsBody)
+_BODIES: Final = (ClusterBody, TierBody, NodeBody, GroupsBody, SchemasBody)
 
 
 def _segment(rng: Random) -> TierSegment:
@@ -162,6 +163,7 @@ def _sample_body(rng: Random) -> bytes:
         TierBody((BackedPartition(key, 3, (BackedSegment(_segment(rng), 90),)),)),
         NodeBody((LogExtent(key, 3, 0, 100),)),
         GroupsBody(((b"key", b"value"),)),
+        SchemasBody(BackedTopic("_schemas", _TOPIC, (1,), 3, {}), b"batches"),
     )
     number = rng.randrange(len(bodies))
     return bytes([number]) + json.dumps(bodies[number].to_json()).encode()
