@@ -156,3 +156,31 @@ def test_kept_topics_are_given_up_when_an_older_version_registers() -> None:
             assert deleted.obstacle.partition(" since")[0] == obstacle
 
     tell(6, story, settings=KEEPING)
+
+
+@pytest.mark.parametrize("settings", [PLAIN, {}, DISKLESS], ids=["plain", "tiered", "diskless"])
+def test_swap_keeps_both_topics_although_a_node_misses_it(settings) -> None:
+    async def story(world: TieredWorld) -> None:
+        await fill(world, 3, settings)
+        former = world.seen
+        await world.delete_topic()
+        await world.make_topic(3, settings)
+        world.seen = Seen()
+        world.produce()
+        await world.acknowledged(30)
+        await world.stop_producing()
+        newer, world.seen = world.seen, former
+        late = world.cluster.members[3]
+        late.crash()
+        await asyncio.sleep(15)
+        swapped = await order(world, UNDELETE_TOPIC, replace=True)
+        await world.read_back()
+        late.start()
+        quorum = world.cluster.members[1].node.services.quorum
+        await world.until(lambda: len(quorum.image.topics[TOPIC].partitions[0].isr) == 3)
+        await order(world, UNDELETE_TOPIC, swapped["replaced"], new_name="meanwhile")
+        until = max(newer.acknowledged.values()) + 1
+        check(0, newer, await read_whole(world.operator.links, 0, until, topic="meanwhile"))
+        await world.read_back()
+
+    tell(7, story, nodes=3, settings=KEEPING)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from sprawl.api.declarations import ONLY_PLAN, ApiCall, HttpRoutes, route
-from sprawl.api.shapes import array, integer, obj, text
+from sprawl.api.shapes import array, boolean, integer, obj, text
 from sprawl.handlers.deleted_topics import LIST_DELETED, PURGE_TOPIC, UNDELETE_TOPIC
 
 _LANE: Final = "deleted-topics"
@@ -25,8 +25,21 @@ DELETED_TOPIC = obj(
         "problem": text("The reason why the topic cannot be undeleted now; empty if it can."),
     }
 )
-UNDELETION = obj({}, {"name": text("Default: the former name.", minLength=1, maxLength=249), **ONLY_PLAN})
-UNDELETED_TOPIC = obj({**_TOPIC, "warnings": array(text(), "What is left to do.")})
+UNDELETION = obj(
+    {},
+    {
+        "name": text("Default: the former name.", minLength=1, maxLength=249),
+        "replace": boolean(
+            "Deletes a topic that has the name, and keeps it among the deleted ones. Default: only if brokers create "
+            "topics automatically, and the topic has their defaults."
+        ),
+        **ONLY_PLAN,
+    },
+)
+UNDELETED_TOPIC = obj(
+    {**_TOPIC, "warnings": array(text(), "What is left to do.")},
+    {"replaced": text("Id of the topic that is deleted in exchange.", format="uuid")},
+)
 
 
 class DeletedTopicRoutes(HttpRoutes):
@@ -43,6 +56,7 @@ class DeletedTopicRoutes(HttpRoutes):
     async def undelete_topic(self, call: ApiCall) -> Any:
         """Bring back the deleted topic with this name or id: its records, its settings and the offsets of groups."""
         fields = {"topic": call.path["topic"], "new_name": call.body.get("name"), "plan": call.body.get("plan", False)}
+        fields["replace"] = call.body.get("replace")
         return await self._cluster.controller(call.caller, UNDELETE_TOPIC, lane=_LANE, **fields)
 
     @route("DELETE", "/v1/deleted-topics/{topic}", problems=(404, 409))

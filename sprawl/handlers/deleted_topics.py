@@ -32,11 +32,19 @@ from sprawl.quorum.deleted_topics import (
     mark_returning,
 )
 from sprawl.quorum.features import without_undelete
-from sprawl.quorum.image import MetadataImage
+from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.quorum.records import MetadataRecord
 from sprawl.quorum.topic_changes import Ground
-from sprawl.quorum.undeletion import TABLE_MODE, Holdings, check_may_return, missing_partitions, undelete
+from sprawl.quorum.undeletion import (
+    TABLE_MODE,
+    Holdings,
+    Undeletion,
+    check_may_return,
+    missing_partitions,
+    topic_to_replace,
+    undelete,
+)
 from sprawl.routing.events import Audit
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
@@ -114,34 +122,61 @@ class DeletedTopicOrders:
         }
 
     async def undelete(self, requester: Requester, fields: Mapping[str, Any]) -> dict[str, Any]:
-        """Brings back the `topic` with this name or id, under its own name or a `new_name`. Raises `ApiError`."""
+        """Brings back the `topic` with this name or id, under its own name or a `new_name`.
+
+        `replace`: see `Undeletion`. Raises `ApiError`."""
         deleted = await self._find(requester, str(fields["topic"]))
         name = str(fields.get("new_name") or deleted.name)
         self._check_may_undelete(requester, deleted, name)
+        wanted = Undeletion(name, fields.get("replace"))
         image = self._quorum.image
         check_may_return(image, deleted, name)
+        replaced = self._to_replace(requester, self._controller.ground(), deleted, wanted)
         if fields.get("plan"):
             holdings = _holdings(await self._ask_nodes(image, deleted.id), deleted.id)
-            undelete(image, deleted, name, holdings)
+            undelete(self._controller.ground(), deleted, wanted, holdings, self._runtime.clock.agreed_ms())
         else:
-            await self._bring_back(deleted.id, name)
+            replaced = await self._bring_back(requester, deleted.id, wanted)
             log.info("topic %s: undeleted as %s", deleted.name, name)
+            if replaced is not None:
+                self._audit.done(requester, "topics-deleted", [name])
             self._audit.done(
                 requester, "topics-undeleted", [name if name == deleted.name else f"{deleted.name} as {name}"]
             )
         row = {"name": name, "id": str(deleted.id), "partitions": deleted.partition_count}
-        return {**row, "deleted": deleted.deleted_ms, "warnings": _warnings(deleted)}
+        row |= {} if replaced is None else {"replaced": str(replaced.id)}
+        return {**row, "deleted": deleted.deleted_ms, "warnings": _warnings(deleted, replaced)}
 
     def _check_may_undelete(self, requester: Requester, deleted: DeletedTopic, name: str) -> None:
+        """Another name makes it a move: the owner of the former name loses the records, and the new name gets them."""
         check_access(self._authorizer, requester, Operation.READ, topic(deleted.name))
         if not self._authorizer.authorize(requester, Operation.CREATE, CLUSTER, quiet=True):
             check_access(self._authorizer, requester, Operation.CREATE, topic(name))
+        if name == deleted.name:
+            return
+        self._check_may_delete(requester, deleted.name)
+        check_access(self._authorizer, requester, Operation.WRITE, topic(name))
         masks = map(MaskedField.parse, self._controller.ground().broker.sprawl_masked_fields)
-        if any(mask.is_in(deleted.name) and not mask.is_in(name) for mask in masks):
+        sees_unmasked = self._authorizer.authorize(requester, Operation.ALTER, topic(name), quiet=True)
+        if any(mask.is_in(deleted.name) and (sees_unmasked or not mask.is_in(name)) for mask in masks):
             check_access(self._authorizer, requester, Operation.ALTER, topic(deleted.name))  # the name lifts the mask
 
-    async def _bring_back(self, topic_id: UUID, name: str) -> None:
+    def _check_may_delete(self, requester: Requester, name: str) -> None:
+        if not self._authorizer.authorize(requester, Operation.DELETE, CLUSTER, quiet=True):
+            check_access(self._authorizer, requester, Operation.DELETE, topic(name))
+
+    def _to_replace(
+        self, requester: Requester, ground: Ground, deleted: DeletedTopic, wanted: Undeletion
+    ) -> TopicImage | None:
         """Raises `ApiError`."""
+        newcomer = topic_to_replace(ground, deleted, wanted)
+        if newcomer is not None:
+            self._check_may_delete(requester, newcomer.name)
+        return newcomer
+
+    async def _bring_back(self, requester: Requester, topic_id: UUID, wanted: Undeletion) -> TopicImage | None:
+        """Returns the topic that was deleted in exchange. Raises `ApiError`."""
+        replaced: TopicImage | None = None
         attempt = self._runtime.token_bytes(8).hex()
         self._attempts.add(attempt)
         try:
@@ -149,21 +184,23 @@ class DeletedTopicOrders:
             holdings = _holdings(await self._ask_nodes(marked, topic_id), topic_id)
 
             def decide(ground: Ground) -> list[MetadataRecord]:
+                nonlocal replaced
                 deleted = find_deleted(ground.image, topic_id)
                 if deleted is None or deleted.returning != attempt:
                     raise _changed_meanwhile()
                 unchanged = {node: logs for node, logs in holdings.items() if _is_same_run(marked, ground.image, node)}
-                return undelete(ground.image, deleted, name, unchanged)
+                replaced = self._to_replace(requester, ground, deleted, wanted)  # a producer may just have created it
+                return undelete(ground, deleted, wanted, unchanged, self._runtime.clock.agreed_ms())
 
             await self._controller.commit(decide)
+            return replaced
         finally:
             self._attempts.discard(attempt)  # `run` removes the mark of a failed attempt
 
     async def purge(self, requester: Requester, fields: Mapping[str, Any]) -> None:
         """Gives up the `topic` with this name or id. Raises `ApiError`."""
         deleted = await self._find(requester, str(fields["topic"]))
-        if not self._authorizer.authorize(requester, Operation.DELETE, CLUSTER, quiet=True):
-            check_access(self._authorizer, requester, Operation.DELETE, topic(deleted.name))
+        self._check_may_delete(requester, deleted.name)
         await self._controller.commit(partial(_purge, deleted.id))
         self._audit.done(requester, "topics-purged", [deleted.name])
 
@@ -268,9 +305,14 @@ def _is_same_run(before: MetadataImage, now: MetadataImage, node: int) -> bool:
     return broker is not None and broker.active and broker.epoch == before.brokers[node].epoch
 
 
-def _warnings(deleted: DeletedTopic) -> list[str]:
+def _warnings(deleted: DeletedTopic, replaced: TopicImage | None) -> list[str]:
     """Returns what the operator has to do after the undeletion."""
-    mode = deleted.settings().get(TABLE_MODE, "off")
-    if mode == "off":
-        return []
-    return [f"the topic's table does not come back: set {TABLE_MODE}={mode} to write its records to one"]
+    warnings = []
+    if replaced is not None:
+        warnings.append(
+            f"the newer topic {replaced.name} is deleted in exchange, with the records that it got meanwhile: "
+            f"`topic undelete {replaced.id} --as NAME` brings them back"
+        )
+    if (mode := deleted.settings().get(TABLE_MODE, "off")) != "off":
+        warnings.append(f"the topic's table does not come back: set {TABLE_MODE}={mode} to write its records to one")
+    return warnings

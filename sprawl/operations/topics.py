@@ -8,10 +8,12 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
-from sprawl.operations.configs import setting_of
+from sprawl.operations.configs import setting_of, settings_of
 from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.listings import list_topics
 from sprawl.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
+from sprawl.quorum.deleted_topics import why_kind_is_not_kept
+from sprawl.quorum.image import INTERNAL_TOPICS
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     CreatableTopic,
@@ -33,6 +35,7 @@ from sprawl_protocol.messages import (
 
 DELETED_TOPICS: Final = "/v1/deleted-topics"
 _PROTECTION: Final = "sprawl.delete.protection"
+_KEPT_MS: Final = "sprawl.deleted.topic.retention.ms"
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +88,32 @@ async def plan_delete(cluster: ClusterQueries, names: Sequence[str]) -> list[dic
         for row in rows:
             row["without_leader"] = sum(part[0] == row["name"] and leaders[part] < 0 for part in leaders)
     return rows
+
+
+async def undo_notes(cluster: ClusterQueries, names: Sequence[str]) -> list[str]:
+    """Returns a sentence for each topic: the command that undoes its deletion, or the reason why that is final."""
+    try:
+        brokers = await cluster.brokers()
+        answering = sorted(set(brokers) - set(await cluster.silent(brokers)))
+        kept_ms = min([int(await setting_of(cluster, "broker", node, _KEPT_MS) or 0) for node in answering], default=0)
+        return [await _undo_note(cluster, name, kept_ms) for name in names]
+    except ClusterRefusedError:  # a user may have the right to delete a topic, but not to read settings
+        return [
+            "`topic undelete NAME` undoes a deletion while `topic list --deleted` shows the topic; else it is final"
+        ]
+
+
+async def _undo_note(cluster: ClusterQueries, name: str, kept_ms: int) -> str:
+    if not kept_ms:
+        obstacle = "this cluster keeps no deleted topics"
+    elif name in INTERNAL_TOPICS:
+        obstacle = "internal topics are not kept"
+    else:
+        settings = await settings_of(cluster, "topic", name)
+        obstacle = why_kind_is_not_kept({setting.name: setting.value for setting in settings if setting.value})
+    if obstacle:
+        return f"the deletion of {name} is final: {obstacle}"
+    return f"`sprawl-admin topic undelete {name} --yes` undoes the deletion, for up to {kept_ms / 3_600_000:.3g} h"
 
 
 async def delete_topics(cluster: ClusterQueries, names: Sequence[str]) -> None:

@@ -129,7 +129,7 @@ def note_deletion(image: MetadataImage, topic: TopicImage, now_ms: int) -> list[
     """Returns the note of a topic that is removed in the same batch."""
     note = {_NAME: topic.name, _DELETED_MS: str(now_ms), _PARTITION_COUNT: str(len(topic.partitions))}
     settings = image.config(ConfigKind.TOPIC, topic.name)
-    if obstacle := _obstacle(image, settings):
+    if obstacle := why_not_kept(image, settings):
         note[_OBSTACLE] = obstacle
     else:
         note |= {_SETTING + key: value for key, value in settings.items()}
@@ -137,9 +137,14 @@ def note_deletion(image: MetadataImage, topic: TopicImage, now_ms: int) -> list[
     return [_record(topic.id, key, value) for key, value in note.items()]
 
 
-def _obstacle(image: MetadataImage, settings: Mapping[str, str]) -> str:
+def why_not_kept(image: MetadataImage, settings: Mapping[str, str]) -> str:
+    """Returns the reason why the deletion of a topic with these settings is final; empty if it can be undone."""
     if older := without_undelete(image.brokers.values()):
         return f"broker {', '.join(map(str, older))} ran an older version, which keeps no deleted topics"
+    return why_kind_is_not_kept(settings)
+
+
+def why_kind_is_not_kept(settings: Mapping[str, str]) -> str:
     if settings.get("sprawl.link"):
         return "mirrors are not kept: the link copies the topic again"
     if target_of(settings):

@@ -2,22 +2,26 @@
 
 The topic gets its former id, so that the cloud tier, the journal and share groups find their state. Only a replica that
 had all committed records, and whose node confirms that it still has its log, may be in sync. All others follow the
-leader. Pure: an image and the nodes' answers in, records out, or an `ApiError`.
+leader. A newer topic that has the name is deleted in the same batch, so that no producer creates a third one
+in between. Pure: an image and the nodes' answers in, records out, or an `ApiError`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
+from sprawl.config.broker import BrokerConfig
+from sprawl.quorum.cluster_state import PROTECTION, STATE_TOPICS
 from sprawl.quorum.delay_topics import partitions_of_partner
-from sprawl.quorum.deleted_topics import DeletedPartition, DeletedTopic, end_note
+from sprawl.quorum.deleted_topics import DeletedPartition, DeletedTopic, end_note, note_deletion, why_not_kept
 from sprawl.quorum.features import DISKLESS, without_undelete
-from sprawl.quorum.image import INTERNAL_TOPICS, ConfigKind, MetadataImage, PartitionImage, TopicImage
+from sprawl.quorum.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl.quorum.mirrors import LINKS_OWN, LinkedTopic
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, TopicRecord
 from sprawl.quorum.snapshots import partition_record
-from sprawl.quorum.topic_changes import check_new_topic_name
+from sprawl.quorum.topic_changes import Ground, check_new_topic_name, delete_topic
 from sprawl.storage.kept_logs import KeptLog
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -29,8 +33,49 @@ Holdings = Mapping[int, Mapping[int, KeptLog]]
 """The kept logs of one topic, by node and partition. Has only active nodes that answered."""
 
 
+@dataclass(frozen=True, slots=True)
+class Undeletion:
+    name: str
+    """The name under which the topic comes back."""
+    replace: bool | None = None
+    """True: a topic that has the name is deleted. None: only if it is as a producer creates it."""
+
+
+def topic_to_replace(ground: Ground, deleted: DeletedTopic, wanted: Undeletion) -> TopicImage | None:
+    """Returns the topic that has the name now, and is deleted in exchange. Raises `ApiError` if it must stay."""
+    image, broker = ground.image, ground.broker
+    newcomer = image.topics.get(wanted.name)
+    if newcomer is None:
+        return None
+    own = image.config(ConfigKind.TOPIC, wanted.name)
+    is_automatic = wanted.name == deleted.name and _is_as_auto_created(broker, newcomer, own)
+    if not (is_automatic if wanted.replace is None else wanted.replace):
+        raise ApiError(
+            ErrorCode.TOPIC_ALREADY_EXISTS,
+            f"Topic '{wanted.name}' exists: swap both topics (--replace), or choose another name (--as).",
+        )
+    if not broker.delete_topic_enable:
+        raise ApiError(ErrorCode.POLICY_VIOLATION, "Topic deletion is disabled: choose another name (--as).")
+    obstacle = why_not_kept(image, own) if broker.sprawl_deleted_topic_retention_ms else "deleted topics are not kept"
+    if obstacle:
+        raise ApiError(
+            ErrorCode.POLICY_VIOLATION,
+            f"The present topic '{wanted.name}' would be lost in a swap ({obstacle}): delete it first, or choose "
+            "another name (--as).",
+        )
+    return newcomer
+
+
+def _is_as_auto_created(broker: BrokerConfig, topic: TopicImage, own: Mapping[str, str]) -> bool:
+    """The metadata does not tell who has created a topic."""
+    inherited = {"diskless.enable", "remote.storage.enable"} if broker.log_diskless_enable else set()
+    return (
+        broker.auto_create_topics_enable and len(topic.partitions) == broker.num_partitions and own.keys() <= inherited
+    )
+
+
 def check_may_return(image: MetadataImage, deleted: DeletedTopic, name: str) -> None:
-    """Checks all that does not depend on the disks. Raises `ApiError`."""
+    """Checks all that depends neither on the disks nor on a topic that has the name. Raises `ApiError`."""
     if deleted.obstacle:
         raise ApiError(ErrorCode.POLICY_VIOLATION, f"Topic '{deleted.name}' cannot be undeleted: {deleted.obstacle}.")
     if older := without_undelete(image.brokers.values()):
@@ -40,11 +85,7 @@ def check_may_return(image: MetadataImage, deleted: DeletedTopic, name: str) -> 
             ErrorCode.POLICY_VIOLATION,
             f"Topic '{deleted.name}' cannot be undeleted: a link has copied it again as '{copy.name}', over its files.",
         )
-    if name in image.topics:
-        raise ApiError(
-            ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' exists: delete it first, or choose another name (--as)."
-        )
-    if name in INTERNAL_TOPICS:
+    if name in STATE_TOPICS and name != deleted.name:
         raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"'{name}' is the name of an internal topic.")
     check_new_topic_name(name, image.lookalikes)
     partitions_of_partner(image, name, {}, deleted.partition_count)
@@ -89,15 +130,26 @@ def _longest_logs(index: int, partition: DeletedPartition, holdings: Holdings) -
     return {node: log for node, log in logs.items() if log.end == newest}
 
 
-def undelete(image: MetadataImage, deleted: DeletedTopic, name: str, holdings: Holdings) -> list[MetadataRecord]:
+def undelete(
+    ground: Ground, deleted: DeletedTopic, wanted: Undeletion, holdings: Holdings, now_ms: int
+) -> list[MetadataRecord]:
     """Raises `ApiError`."""
+    image, name = ground.image, wanted.name
     check_may_return(image, deleted, name)
+    newcomer = topic_to_replace(ground, deleted, wanted)
     if missing := missing_partitions(image, deleted, holdings):
         raise ApiError(ErrorCode.REPLICA_NOT_AVAILABLE, f"Topic '{deleted.name}' cannot be undeleted now: {missing}.")
     topic = TopicImage(name, deleted.id, (), internal=False)
     has_link = name == deleted.name and image.config(ConfigKind.LINK, LinkedTopic.of(deleted.settings()).link)
     left_out = {TABLE_MODE} if has_link else {TABLE_MODE, *LINKS_OWN}
-    records: list[MetadataRecord] = [TopicRecord(name=name, topic_id=topic.id)]
+    if name in STATE_TOPICS:
+        left_out.add(PROTECTION)  # it was lifted for the deletion
+    records: list[MetadataRecord] = []
+    known_epoch = -1  # clients ignore leaders with lower epochs than they know for the name
+    if newcomer is not None:
+        records += delete_topic(image, newcomer.id) + note_deletion(image, newcomer, now_ms)
+        known_epoch = max(partition.leader_epoch for partition in newcomer.partitions)
+    records.append(TopicRecord(name=name, topic_id=topic.id))
     records += [
         ConfigRecord(resource_type=ConfigKind.TOPIC, resource_name=name, name=key, value=value)
         for key, value in deleted.settings().items()
@@ -114,7 +166,7 @@ def undelete(image: MetadataImage, deleted: DeletedTopic, name: str, holdings: H
         partition = PartitionImage(
             index=index,
             leader=in_sync[0],
-            leader_epoch=former.leader_epoch + 1,
+            leader_epoch=max(former.leader_epoch, known_epoch) + 1,
             partition_epoch=former.partition_epoch + 1,
             replicas=replicas,
             isr=in_sync,

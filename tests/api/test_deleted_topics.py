@@ -9,7 +9,7 @@ import pytest
 
 from sprawl.operations.groups import share_offsets
 from sprawl.operations.seeking import seek
-from sprawl.operations.topics import NewTopic, create_topic, plan_purge, purge_topics
+from sprawl.operations.topics import NewTopic, create_topic, plan_purge, purge_topics, undo_notes
 from sprawl.quorum.image import ConfigKind
 from tests.api.asked import RESTRICTED, asked
 from tests.api.test_undo import SessionWithApi
@@ -146,6 +146,9 @@ async def test_undeleting_takes_rights_on_both_names(tmp_path: Path) -> None:
             await api.allow("User:ANONYMOUS", name, right)
             assert (await undelete(api, "orders", name="copy"))[0] == 403
         assert (await api.ask("DELETE", f"{DELETED}/orders"))[0] == 403
+        for name, right in (("orders", "delete"), ("copy", "write")):
+            await api.allow("User:ANONYMOUS", name, right)
+            assert (await undelete(api, "orders", name="copy"))[0] == 403
         await api.allow("User:ANONYMOUS", "orders", "alter")
         assert (await undelete(api, "orders", name="copy"))[0] == 200
 
@@ -167,3 +170,93 @@ async def test_offsets_survive_a_coordinator_that_missed_the_deletion(tmp_path: 
         assert (await undelete(api, "orders", name="old"))[0] == 200
         assert await session.offsets("billing") == {("orders", 0): 1, ("old", 0): 5}
         assert await session.offsets("audit") == {("old", 0): 6}
+
+
+async def restrict(api, rights) -> None:
+    rule = {"resource_type": "cluster", "resource": "kafka-cluster", "pattern": "literal", "host": "*"}
+    rule |= {"permission": "allow", "principal": "User:ANONYMOUS", "operation": "alter"}
+    assert (await api.ask("POST", "/v1/acls", rule))[0] == 201
+    for name, operations in rights.items():
+        await api.allow("User:ANONYMOUS", name, *operations)
+
+
+@pytest.mark.parametrize(
+    ("masks", "former", "new", "missing"),
+    [
+        ("", ["read"], ["all"], ("orders", "delete")),
+        ("", ["read", "delete"], ["create"], ("mine", "write")),
+        ("*:value.pin", ["read", "delete"], ["all"], ("orders", "alter")),
+    ],
+    ids=["a reader takes the topic", "a creator plants records", "the owner of the new name sees no mask"],
+)
+async def test_another_name_takes_the_rights_of_a_move(tmp_path: Path, masks, former, new, missing) -> None:
+    async with asked(tmp_path, sprawl_masked_fields=masks, **RESTRICTED) as api:
+        await api.world.create("orders")
+        await api.world.delete("orders")
+        await restrict(api, {"orders": former, "mine": new})
+        assert (await undelete(api, "orders", name="mine"))[0] == 403
+        await api.allow("User:ANONYMOUS", *missing)
+        assert (await undelete(api, "orders", name="mine"))[0] == 200
+
+
+async def test_swap_takes_the_right_to_delete_the_newer_topic(tmp_path: Path) -> None:
+    async with asked(tmp_path, **RESTRICTED) as api:
+        await api.world.create("orders")
+        await api.world.delete("orders")
+        await api.world.create("orders")
+        await restrict(api, {"orders": ["read", "create", "write"]})
+        assert (await undelete(api, "orders", replace=True))[0] == 403
+        await api.allow("User:ANONYMOUS", "orders", "delete")
+        assert (await undelete(api, "orders", replace=True))[0] == 200
+
+
+async def test_swap_keeps_the_records_and_offsets_of_both_topics(tmp_path: Path) -> None:
+    async with asked(tmp_path, auto_create_topics_enable="true") as api:
+        session = SessionWithApi(api)
+        await api.world.coordinated("billing")
+        await create_topic(session, NewTopic("orders", 2))
+        await api.world.produce("orders", 7)
+        await api.world.commit("billing", "orders", 5)
+        await api.world.delete("orders")
+        newer = await create_topic(session, NewTopic("orders"))
+        await api.world.produce("orders", 2)
+        await api.world.commit("billing", "orders", 1)
+        assert (await undelete(api, "orders", replace=False))[0] == 409
+        assert (await undelete(api, "orders", plan=True))[1]["replaced"] == newer["id"]
+        assert await next_offsets(api, "orders") == [2]
+        status, topic = await undelete(api, "orders")
+        assert (status, newer["id"] in topic["warnings"][0]) == (200, True)
+        assert await next_offsets(api, "orders") == [7, 0]
+        assert await session.offsets("billing") == {("orders", 0): 5}
+        assert (await undelete(api, newer["id"], name="meanwhile"))[0] == 200
+        assert await next_offsets(api, "meanwhile") == [2]
+        assert await session.offsets("billing") == {("orders", 0): 5, ("meanwhile", 0): 1}
+
+
+@pytest.mark.parametrize(
+    ("settings", "status"),
+    [({"retention.ms": "5000"}, 200), ({"sprawl.delete.protection": "true"}, 422), ({"sprawl.deliver.to": "t"}, 422)],
+    ids=["plain", "protected", "not kept"],
+)
+async def test_topic_with_settings_is_swapped_only_on_request_and_if_it_can_return(tmp_path, settings, status) -> None:
+    async with asked(tmp_path, auto_create_topics_enable="true") as api:
+        await api.world.create("t")
+        await api.world.create("orders")
+        await api.world.delete("orders")
+        await create_topic(SessionWithApi(api), NewTopic("orders", settings=settings))
+        assert (await undelete(api, "orders"))[0] == 409
+        assert (await undelete(api, "orders", replace=True))[0] == status
+
+
+async def test_deletion_tells_its_undo_or_that_it_is_final(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        session = SessionWithApi(api)
+        await api.world.create("orders")
+        await create_topic(session, NewTopic("later", settings={"sprawl.deliver.to": "orders"}))
+        assert await undo_notes(session, ["orders", "later"]) == [
+            "`sprawl-admin topic undelete orders --yes` undoes the deletion, for up to 24 h",
+            "the deletion of later is final: delay topics are not kept",
+        ]
+        controller = api.world.built[0].metadata.controller
+        await controller.set_config(ConfigKind.BROKER, "", "sprawl.deleted.topic.retention.ms", "0")
+        assert "is final" in (await undo_notes(session, ["orders"]))[0]

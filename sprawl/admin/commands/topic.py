@@ -42,6 +42,7 @@ from sprawl.operations.topics import (
     plan_purge,
     purge_topics,
     trim,
+    undo_notes,
 )
 
 if TYPE_CHECKING:
@@ -138,10 +139,11 @@ def topic_delete(
 
     Example: `sprawl-admin topic delete orders --yes`
     """
+    notes = ["a purge is final"] if purge else run(where, lambda session: undo_notes(session, names))
     if not yes:
         plan = plan_purge if purge else plan_delete
         show_rows(run(where, lambda session: plan(session, names)), output)
-        typer.echo("nothing was deleted; --yes does it", err=True)
+        typer.echo("\n".join([*notes, "nothing was deleted; --yes does it"]), err=True)
         return
     if purge:
         planned = run(where, lambda session: plan_purge(session, names))
@@ -149,6 +151,8 @@ def topic_delete(
     else:
         run(where, lambda session: delete_topics(session, names))
     report(f"{'purged' if purge else 'deleted'} {', '.join(names)}", [{"name": name} for name in names], output)
+    for note in notes:
+        typer.echo(note, err=True)
 
 
 @app.command("undelete")
@@ -156,6 +160,15 @@ def topic_undelete(
     where: NodeTarget,
     name: Annotated[str, typer.Argument(help="The topic's name, or its id from `topic list --deleted`.")],
     new_name: Annotated[str, typer.Option("--as", help="Bring it back under this name.", metavar="NAME")] = "",
+    replace: Annotated[
+        bool | None,
+        typer.Option(
+            "--replace/--no-replace",
+            help="Delete a topic that has the name, and keep it for `topic undelete`. Default: only one that a "
+            "producer may have created.",
+            show_default=False,
+        ),
+    ] = None,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -164,6 +177,8 @@ def topic_undelete(
     Example: `sprawl-admin topic undelete orders --as orders-old --yes`
     """
     body = {"plan": not yes, **({"name": new_name} if new_name else {})}
+    if replace is not None:
+        body["replace"] = replace
     topic = ask(where, "POST", f"{DELETED_TOPICS}/{quote(name, safe='')}/undelete", body)
     warnings = topic["warnings"]
     if for_people(output):

@@ -11,10 +11,11 @@ import { ago, bytes, duration, plural, time, visible } from "../text.mjs";
 
 function Undelete({ topic, close }) {
   const [name, setName] = useState(topic.name);
+  const [replace, setReplace] = useState(false);
   const [warnings, setWarnings] = useState(null);
   const undelete = async () => {
     const path = at`/v1/deleted-topics/${topic.id}/undelete`;
-    const wanted = { name: name.trim() };
+    const wanted = replace ? { name: name.trim(), replace } : { name: name.trim() };
     if (warnings === null) {
       const plan = await ask("POST", path, { ...wanted, plan: true });
       if (plan.warnings.length) return setWarnings(plan.warnings);
@@ -25,9 +26,12 @@ function Undelete({ topic, close }) {
   const verb = warnings ? "Undelete all the same" : "Undelete";
   return html`<${FormDialog} key=${verb} title=${`Undelete topic ${visible(topic.name)}?`} verb=${verb} act=${undelete} close=${close} ready=${name.trim() !== ""} stays>
     <p>Its ${plural(topic.partitions, "partition")} come back with their records, settings and the offsets of groups.</p>
-    <${Field} label="Name" note="Choose another one if a new topic has the former name">
-      <input value=${name} onInput=${(event) => setName(event.target.value)} autocomplete="off" spellcheck="false" />
+    <${Field} label="Name" note="If a new topic has the former name, choose another one or swap both">
+      <input value=${name} onInput=${(event) => (setName(event.target.value), setWarnings(null))} autocomplete="off" spellcheck="false" />
     <//>
+    <label>
+      <input type="checkbox" checked=${replace} onInput=${(event) => (setReplace(event.target.checked), setWarnings(null))} /> Swap with a topic that has this name
+    </label>
     ${warnings?.map((warning) => html`<p class="stale" role="status">Mind that ${visible(warning)}.</p>`)}
   <//>`;
 }
