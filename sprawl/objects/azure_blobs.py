@@ -7,7 +7,6 @@ blocks, and drops them after a week.
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
@@ -38,7 +37,6 @@ _MARK: Final = "sprawl_mark"
 _CHECKSUM: Final = "sprawl_crc32c"
 _CONTINUED: Final = "?"
 """Begins and divides the token of the next page: the key behind which the list begins, and Azure's marker."""
-_SINGLE_DELETES: Final = 16
 _ONE_REQUEST: Final = 1 << 32
 _OPTIONS: Final[dict[str, Any]] = {
     "retry_total": 0,
@@ -119,8 +117,7 @@ class AzureBlobs:
                 await blob.delete_blob(delete_snapshots="include")
 
     async def delete_many(self, keys: Sequence[str]) -> None:
-        for at in range(0, len(keys), _SINGLE_DELETES):
-            await asyncio.gather(*map(self.delete, keys[at : at + _SINGLE_DELETES]))
+        raise Unsupported(f"{self.url} gets one request for each deletion")
 
     async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
         return Upload(key, mark, self._clock.wall_ms())

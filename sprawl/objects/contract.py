@@ -138,7 +138,9 @@ class Backend(Protocol):
         """Succeeds even if the object does not exist."""
         ...
 
-    async def delete_many(self, keys: Sequence[str]) -> None: ...
+    async def delete_many(self, keys: Sequence[str]) -> None:
+        """Raises `Unsupported` if one request cannot delete several objects."""
+        ...
 
     async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
         """`complete_upload` gets the same condition. Stores differ in the request that has it."""

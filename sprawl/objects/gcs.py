@@ -3,6 +3,7 @@
 Implements `Backend`. An object's generation is its etag, because conditions name generations. A large object is one
 resumable upload: its parts follow each other, and its condition is sent first and checked last. Google lists no such
 uploads, charges nothing for them, and drops them after a week. The library blocks, so each request has a thread.
+A cancelled request gives its thread back at once (`blocking_requests.py`).
 """
 
 from __future__ import annotations
@@ -22,9 +23,10 @@ import urllib3
 from google.api_core.exceptions import GoogleAPICallError, from_http_response
 from google.auth.credentials import AnonymousCredentials
 from google.auth.exceptions import GoogleAuthError, TransportError
-from google.auth.transport.requests import AuthorizedSession
+from google.auth.transport.requests import AuthorizedSession, Request
 from google.cloud import storage
 
+from sprawl.objects.blocking_requests import AbortableAdapter, abortable
 from sprawl.objects.contract import ALWAYS, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
 from sprawl.objects.errors import (
     AccessDenied,
@@ -44,9 +46,8 @@ R = TypeVar("R")
 _MARK: Final = "sprawl-mark"
 _BINARY: Final = "application/octet-stream"
 _THREADS: Final = 32
-_SINGLE_DELETES: Final = 16
 _TIMEOUT: Final = (5.0, 60.0)
-"""Seconds to connect, and without a byte. A thread goes on for so long after its caller has given up."""
+"""Seconds to connect, and without a byte."""
 _ONCE: Final = {"retry": None, "timeout": _TIMEOUT}
 _QUANTUM: Final = 256 * 1024
 """Each request of an upload but the last has a multiple of so many bytes."""
@@ -69,6 +70,7 @@ class GoogleCloudStorage:
         self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="gcs")
         self._connecting = asyncio.Lock()
         self._session: Any = None
+        self._for_tokens = requests.Session()
         self._bucket: Any = None
         self._last_parts: dict[str, bytes] = {}
         """By the ids of their uploads. A short part would complete its upload, and so waits for the checksum."""
@@ -139,8 +141,7 @@ class GoogleCloudStorage:
             await self._ask(key, lambda blob: blob.delete(**_ONCE))
 
     async def delete_many(self, keys: Sequence[str]) -> None:
-        for at in range(0, len(keys), _SINGLE_DELETES):
-            await asyncio.gather(*map(self.delete, keys[at : at + _SINGLE_DELETES]))
+        raise Unsupported(f"{self.url} gets one request for each deletion")
 
     async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
         def begin(blob: Any) -> Upload:
@@ -196,17 +197,17 @@ class GoogleCloudStorage:
 
     async def close(self) -> None:
         self._threads.shutdown(wait=False, cancel_futures=True)
+        self._for_tokens.close()
         if self._session is not None:
             self._session.close()
 
     async def _ask(self, key: str, request: Callable[[Any], R]) -> R:
         """Calls `request` in a thread, with the library's object for the key."""
-        in_thread = partial(asyncio.get_running_loop().run_in_executor, self._threads)
         try:
             async with self._connecting:
                 if self._bucket is None:
-                    self._session, self._bucket = await in_thread(self._connect)
-            return await in_thread(request, self._bucket.blob(self._prefix + key))
+                    self._session, self._bucket = await abortable(self._threads, self._connect)
+            return await abortable(self._threads, partial(request, self._bucket.blob(self._prefix + key)))
         except GoogleAPICallError as error:
             raise self._refusal(key, int(error.code or 0), str(error.message).partition("upload_id=")[0]) from None
         except (requests.RequestException, urllib3.exceptions.HTTPError, TransportError) as error:
@@ -223,9 +224,10 @@ class GoogleCloudStorage:
         credentials: Any = AnonymousCredentials()
         if not os.environ.get("STORAGE_EMULATOR_HOST"):
             credentials, _ = google.auth.default(scopes=storage.Client.SCOPE)
-        session = AuthorizedSession(credentials)
+        session = AuthorizedSession(credentials, auth_request=Request(self._for_tokens))
         for scheme in ("http://", "https://"):
-            session.mount(scheme, requests.adapters.HTTPAdapter(pool_maxsize=_THREADS))
+            self._for_tokens.mount(scheme, AbortableAdapter())
+            session.mount(scheme, AbortableAdapter(pool_maxsize=_THREADS))
         client = storage.Client(project=None, credentials=credentials, _http=session)
         client._bucket_metadata_cache = None  # only for traces; its thread repeats requests, even after `close`
         return session, client.bucket(self._bucket_name)

@@ -9,7 +9,6 @@ only to use S3, because aiobotocore takes a quarter of a second.
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import contextlib
 import io
@@ -41,7 +40,6 @@ _MINIO: Final = "MinIO"
 _BEHIND_THE_END: Final = frozenset({"InvalidRange", "416"})
 _CONTINUED: Final = "?"
 """Begins the token that follows a page without objects. No key begins with it."""
-_SINGLE_DELETES: Final = 16
 """Deletions at the same time, where the store has no request that deletes many objects."""
 
 
@@ -136,22 +134,14 @@ class S3:
     async def delete_many(self, keys: Sequence[str]) -> None:
         if not keys:
             return
-        try:
-            async with self._asking(keys[0], "s3:DeleteObject") as s3:
-                answer = await s3.delete_objects(
-                    Bucket=self._bucket,
-                    Delete={"Objects": [{"Key": self._prefix + key} for key in keys], "Quiet": True},
-                )
-        except Unsupported:
-            await self._delete_one_by_one(keys)
-            return
+        async with self._asking(keys[0], "s3:DeleteObject") as s3:
+            answer = await s3.delete_objects(
+                Bucket=self._bucket,
+                Delete={"Objects": [{"Key": self._prefix + key} for key in keys], "Quiet": True},
+            )
         errors = [one for one in answer.get("Errors", ()) if one.get("Code") not in ("NoSuchKey", "NoSuchVersion")]
         if errors:
             raise self._not_deleted(errors)
-
-    async def _delete_one_by_one(self, keys: Sequence[str]) -> None:
-        for at in range(0, len(keys), _SINGLE_DELETES):
-            await asyncio.gather(*map(self.delete, keys[at : at + _SINGLE_DELETES]))
 
     async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
         """Asks for a checksum of the whole content; some stores keep only one of the parts' checksums."""

@@ -31,10 +31,19 @@ from sprawl.objects.contract import (
     check_key,
     check_prefix,
 )
-from sprawl.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreError, StoreUnavailable, wrong_checksum
+from sprawl.objects.errors import (
+    Corrupt,
+    NotFound,
+    PreconditionFailed,
+    StoreError,
+    StoreUnavailable,
+    Unsupported,
+    wrong_checksum,
+)
 from sprawl.objects.uploading import send_parts, take
 from sprawl.runtime import Buffer, Runtime
 from sprawl.runtime.pauses import pause_after
+from sprawl.runtime.tasks import side_by_side
 
 log = logging.getLogger(__name__)
 R = TypeVar("R")
@@ -233,7 +242,10 @@ class ObjectStore:
             check_key(key)
         for at in range(0, len(keys), DELETED_AT_ONCE):
             some = keys[at : at + DELETED_AT_ONCE]
-            await self._try(f"deleting {len(some)} objects", partial(self._backend.delete_many, some))
+            try:
+                await self._try(f"deleting {len(some)} objects", partial(self._backend.delete_many, some))
+            except Unsupported:  # each deletion has its own retries, and other work keeps half of the requests
+                await side_by_side(some, self.delete, (self.policy.requests_at_once + 1) // 2)
 
     async def uploads(self, prefix: str = "") -> Sequence[Upload]:
         check_prefix(prefix)

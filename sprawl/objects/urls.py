@@ -13,7 +13,7 @@ from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from sprawl.objects.contract import check_prefix
-from sprawl.objects.errors import InvalidKey
+from sprawl.objects.errors import InvalidKey, WrongCredentials
 
 _BUCKETS: Final = {
     "s3": (re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]", re.ASCII), "a bucket's name has 3 to 63 of a-z 0-9 . -"),
@@ -28,7 +28,9 @@ _QUERIES: Final = {
     "az": re.compile(r"(account)=([a-z0-9]{3,24})", re.ASCII),
 }
 _EXTRAS: Final = {"gs": ("gcs", ["google-cloud-storage"]), "az": ("azure", ["azure-storage-blob", "azure-identity"])}
-_ACCOUNT_NAME: Final = re.compile(r"(?:^|;)\s*AccountName=(\w+)", re.IGNORECASE)
+_AZURE_HOST: Final = re.compile(r"([a-z0-9]+)(?:\.privatelink)?((?:\.z\d+)?)\.(?:blob|dfs)\.(.+)")
+"""Account, DNS zone, and the domain of Azure's cloud."""
+_PUBLIC_AZURE: Final = "core.windows.net"
 _DIRECTORY_BUCKET: Final = "--x-s3"
 _ALLOWED: Final = "it must be file:///a/directory or s3://bucket/prefix, gs://bucket/prefix or az://container/prefix"
 
@@ -114,5 +116,32 @@ def _check_bucket(text: str, scheme: str, name: str) -> None:
 
 def azure_account() -> str:
     """Returns the storage account that the environment names, as for Azure's command line; empty if it names none."""
-    in_connection = _ACCOUNT_NAME.search(os.environ.get("AZURE_STORAGE_CONNECTION_STRING", ""))
-    return in_connection[1] if in_connection else os.environ.get("AZURE_STORAGE_ACCOUNT", "")
+    connection = _azure_connection()
+    endpoint = urlsplit(connection.get("blobendpoint", ""))  # with a signature, only the endpoint names the account
+    host = _AZURE_HOST.fullmatch(endpoint.hostname or "")
+    in_endpoint = host[1] if host else endpoint.path.strip("/").partition("/")[0]
+    return connection.get("accountname") or in_endpoint or os.environ.get("AZURE_STORAGE_ACCOUNT", "")
+
+
+def azure_lake_host(place: BucketAt) -> str:
+    """Returns the host by which readers of tables name the storage account. Raises `WrongCredentials`."""
+    account = place.account or azure_account()
+    if not account:
+        raise WrongCredentials(
+            f"no storage account is named for the tables in {place.url}", "Set AZURE_STORAGE_ACCOUNT"
+        )
+    if account != azure_account():
+        return f"{account}.dfs.{_PUBLIC_AZURE}"
+    connection = _azure_connection()
+    endpoint = (
+        connection.get("blobendpoint", "") if connection else os.environ.get("AZURE_STORAGE_SERVICE_ENDPOINT", "")
+    )
+    if host := _AZURE_HOST.fullmatch(urlsplit(endpoint).hostname or ""):
+        return f"{account}{host[2]}.dfs.{host[3]}"
+    return f"{account}.dfs.{connection.get('endpointsuffix', _PUBLIC_AZURE)}"
+
+
+def _azure_connection() -> dict[str, str]:
+    """Returns the fields of the connection string, by their names in lower case."""
+    fields = (field.partition("=") for field in os.environ.get("AZURE_STORAGE_CONNECTION_STRING", "").split(";"))
+    return {name.strip().lower(): value.strip() for name, _, value in fields if value}

@@ -158,8 +158,8 @@ class NodeTables:
         """Raises `StoreError`."""
         async with self._opening:
             if self._lake is None:
-                store = await self._open_store(self.url, self._runtime)
-                self._lake = Lake(store, location(self.url), self._runtime)
+                for_readers = location(self.url)
+                self._lake = Lake(await self._open_store(self.url, self._runtime), for_readers, self._runtime)
             return self._lake
 
     async def table(self, topic: str) -> TopicTable | None:

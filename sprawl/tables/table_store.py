@@ -21,7 +21,7 @@ from sprawl.objects.errors import NotFound, PreconditionFailed
 from sprawl.objects.opening import open_store
 from sprawl.objects.probe import check_conditions
 from sprawl.objects.store import ObjectStore
-from sprawl.objects.urls import DirectoryAt, azure_account, parse_url
+from sprawl.objects.urls import DirectoryAt, azure_lake_host, parse_url
 from sprawl.runtime import Buffer, Runtime
 
 R = TypeVar("R")
@@ -47,13 +47,14 @@ async def open_table_store(url: str, runtime: Runtime, opened: OpenStore = open_
 
 
 def location(url: str) -> str:
-    """Returns the place as Iceberg's readers know it. Some need a scheme also for files. Raises `BadUrl`."""
+    """Returns the place as Iceberg's readers know it. Some need a scheme also for files.
+
+    Raises `BadUrl`, `StoreError`."""
     place = parse_url(url)
     if isinstance(place, DirectoryAt):
         return f"file://{place.path}"
     if place.scheme == "az":
-        host = f"{place.account or azure_account()}.dfs.core.windows.net"
-        return f"abfss://{place.bucket}@{host}/{place.prefix}".rstrip("/")
+        return f"abfss://{place.bucket}@{azure_lake_host(place)}/{place.prefix}".rstrip("/")
     return f"{place.scheme}://{place.bucket}/{place.prefix}".rstrip("/")
 
 

@@ -10,9 +10,10 @@ from unittest import mock
 import pytest
 from crc32c import crc32c
 
-from sprawl.objects import azure_blobs, errors, urls
-from sprawl.objects.contract import Condition
+from sprawl.objects import azure_blobs, errors, gcs, urls
+from sprawl.objects.contract import Condition, Policy
 from sprawl.objects.opening import new_client
+from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BadUrl, BucketAt, parse_url
 from sprawl.runtime import Runtime
 from sprawl.tables.table_store import location
@@ -137,3 +138,83 @@ def test_a_missing_extra_is_named(url: str, extra: str) -> None:
         pytest.raises(BadUrl, match=rf"sprawl-broker\[{extra}\]"),
     ):
         parse_url(url)
+
+
+@pytest.mark.parametrize(
+    ("connection", "host"),
+    [
+        (
+            "BlobEndpoint=https://main.blob.core.windows.net/;SharedAccessSignature=sv=1&sig=x",
+            "main.dfs.core.windows.net",
+        ),
+        ("BlobEndpoint=https://main.privatelink.blob.core.windows.net", "main.dfs.core.windows.net"),
+        ("BlobEndpoint=https://main.z12.blob.storage.azure.net", "main.z12.dfs.storage.azure.net"),
+        ("BlobEndpoint=http://127.0.0.1:9/main;SharedAccessSignature=sig=x", "main.dfs.core.windows.net"),
+        ("AccountName=main;AccountKey=x;EndpointSuffix=core.usgovcloudapi.net", "main.dfs.core.usgovcloudapi.net"),
+        ("BlobEndpoint=https://files.example.com;SharedAccessSignature=sig=x", None),
+    ],
+)
+def test_paths_of_tables_name_account_and_cloud(monkeypatch: pytest.MonkeyPatch, connection: str, host) -> None:
+    """Nothing is sent."""
+    monkeypatch.delenv("AZURE_STORAGE_ACCOUNT", raising=False)
+    monkeypatch.setenv("AZURE_STORAGE_CONNECTION_STRING", connection)
+    if host is None:
+        with pytest.raises(errors.WrongCredentials, match="Set AZURE_STORAGE_ACCOUNT"):
+            location("az://lake")
+    else:
+        assert location("az://lake") == location("az://lake?account=main") == f"abfss://lake@{host}"
+
+
+@pytest.mark.parametrize("scheme", ["gs", "az"])
+def test_a_large_deletion_repeats_only_the_failed_requests(
+    real: RealPlace, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, scheme: str
+) -> None:
+    requests = []
+
+    async def refuse_some(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        requests.append(await reader.readuntil(b"\r\n\r\n"))
+        is_refused = len(requests) in (20, 35)
+        writer.write(answer_of(scheme, 503, "ServerBusy") if is_refused else answer_of(scheme, 404, "BlobNotFound"))
+        writer.close()
+
+    async def scenario(runtime: Runtime) -> None:
+        async with await asyncio.start_server(refuse_some, "127.0.0.1", 0) as server:
+            cloud_environment(monkeypatch, f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", tmp_path)
+            store = ObjectStore(new_client(BucketAt("bucket", "", scheme=scheme), runtime), runtime, Policy())
+            await store.delete_many([f"file-{number}" for number in range(40)])
+            await store.close()
+
+    real.run(scenario, seconds=60)
+    assert len(requests) == 42
+    assert len({request.split()[1].partition(b"?")[0] for request in requests}) == 40
+
+
+def test_a_cancelled_request_to_google_frees_its_thread(
+    real: RealPlace, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(gcs, "_THREADS", 1)
+    monkeypatch.setitem(gcs._ONCE, "timeout", (5.0, 90.0))
+
+    async def scenario(runtime: Runtime) -> None:
+        stalled = asyncio.Event()
+
+        async def stall_once(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            await reader.readuntil(b"\r\n\r\n")
+            if stalled.is_set():
+                writer.write(answer_of("gs", 404, "No such object"))
+            else:
+                stalled.set()
+                await reader.read()
+            writer.close()
+
+        async with await asyncio.start_server(stall_once, "127.0.0.1", 0) as server:
+            cloud_environment(monkeypatch, f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", tmp_path)
+            backend = new_client(BucketAt("bucket", "", scheme="gs"), runtime)
+            abandoned = asyncio.create_task(backend.head("a"))
+            await stalled.wait()
+            abandoned.cancel()
+            with pytest.raises(errors.NotFound):
+                await backend.head("b")
+            await backend.close()
+
+    real.run(scenario, seconds=60)

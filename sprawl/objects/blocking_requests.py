@@ -1,0 +1,97 @@
+"""Runs calls of the library `requests` in threads, and ends a call when its caller is cancelled.
+
+A thread cannot be cancelled, so its socket is shut down. Otherwise requests to a stalled store would keep all threads
+until their own timeouts, long after the store is back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from concurrent.futures import Executor
+from contextlib import suppress
+from contextvars import ContextVar, copy_context
+from typing import Any, Final, TypeVar
+
+from requests.adapters import HTTPAdapter
+from urllib3.connection import HTTPConnection, HTTPSConnection
+from urllib3.connectionpool import HTTPConnectionPool, HTTPSConnectionPool
+
+R = TypeVar("R")
+
+
+class _BlockingCall:
+    """Each of its two threads sets its own field before it reads the other one. So one of them ends the call."""
+
+    def __init__(self) -> None:
+        self._socket: socket.socket | None = None
+        self._is_aborted = False
+
+    def use(self, connected: socket.socket | None) -> None:
+        """Raises `OSError` if the caller has given up."""
+        self._socket = connected
+        if self._is_aborted:
+            raise ConnectionAbortedError("the caller has given up")
+
+    def abort(self) -> None:
+        self._is_aborted = True
+        if (connected := self._socket) is not None:
+            with suppress(OSError):  # it is closed already
+                socket.socket.shutdown(
+                    connected, socket.SHUT_RDWR
+                )  # the method of TLS sockets is not for other threads
+
+
+_call: Final[ContextVar[_BlockingCall]] = ContextVar("blocking call")
+
+
+async def abortable(threads: Executor, work: Callable[[], R]) -> R:
+    """Calls `work` in a thread. Its requests must go through an `AbortableAdapter`."""
+    call, context = _BlockingCall(), copy_context()
+    context.run(_call.set, call)
+    try:
+        return await asyncio.get_running_loop().run_in_executor(threads, context.run, work)
+    except asyncio.CancelledError:
+        call.abort()
+        raise
+
+
+def _use(connected: socket.socket | None) -> None:
+    if (call := _call.get(None)) is not None:
+        call.use(connected)
+
+
+class _AbortableConnection(HTTPConnection):
+    def request(self, *arguments: Any, **options: Any) -> None:
+        if self.sock is None:
+            self.connect()
+        _use(self.sock)
+        super().request(*arguments, **options)
+
+
+class _AbortableTlsConnection(_AbortableConnection, HTTPSConnection):
+    pass
+
+
+class _AbortablePool(HTTPConnectionPool):
+    ConnectionCls = _AbortableConnection
+
+
+class _AbortableTlsPool(HTTPSConnectionPool):
+    ConnectionCls = _AbortableTlsConnection
+
+
+_POOLS: Final = {"http": _AbortablePool, "https": _AbortableTlsPool}
+
+
+class AbortableAdapter(HTTPAdapter):  # type: ignore[misc]
+    def init_poolmanager(self, *arguments: Any, **options: Any) -> None:
+        super().init_poolmanager(*arguments, **options)
+        self.poolmanager.pool_classes_by_scheme = _POOLS
+
+    def proxy_manager_for(self, proxy: str, **options: Any) -> Any:
+        manager = super().proxy_manager_for(proxy, **options)
+        if proxy.lower().startswith("http"):  # SOCKS has connections of its own
+            manager.pool_classes_by_scheme = _POOLS
+        return manager
