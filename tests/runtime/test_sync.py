@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from types import SimpleNamespace
+from unittest import mock
+
+import pytest
 
 from sprawl.runtime.real.files import strongest
 
@@ -24,3 +28,13 @@ def test_macos_reaches_the_disk():
 def test_without_fdatasync_all_is_synced():
     system = SimpleNamespace(fsync=object())
     assert strongest(system, None) == (system.fsync, system.fsync)
+
+
+def test_macos_syncs_a_network_share_as_far_as_it_can_but_hides_no_failed_sync():
+    system = mock.Mock()
+    answers = [OSError(errno.ENOTSUP, "not supported"), OSError(errno.EIO, "lost")]
+    data, _ = strongest(system, SimpleNamespace(F_FULLFSYNC=51, fcntl=mock.Mock(side_effect=answers)))
+    data(3)
+    with pytest.raises(OSError, match="lost"):
+        data(4)
+    assert system.fsync.call_args_list == [mock.call(3)]

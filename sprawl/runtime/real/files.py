@@ -268,17 +268,27 @@ def _rewrite(fd: int, offset: int, end: int) -> None:
         offset += len(data)
 
 
+_NOT_SUPPORTED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
+
+
 def strongest(system: Any, control: Any) -> tuple[Callable[[int], object], Callable[[int], object]]:
     """Returns the strongest functions of the platform that sync a file's data, and all of a file.
 
-    On macOS neither fsync nor fdatasync reaches the disk: F_FULLFSYNC does. Where there is no fdatasync, fsync does
-    more. `system` and `control` are the modules `os` and `fcntl`.
+    On macOS neither fsync nor fdatasync reaches the disk: F_FULLFSYNC does, unless the file system lacks it, as
+    network shares do. Where there is no fdatasync, fsync does more.
+
+    `system` and `control` are the modules `os` and `fcntl`.
     """
     command = getattr(control, "F_FULLFSYNC", None)
     if command is not None:
 
         def full(fd: int) -> object:
-            return control.fcntl(fd, command)
+            try:
+                return control.fcntl(fd, command)
+            except OSError as problem:
+                if problem.errno not in _NOT_SUPPORTED:
+                    raise  # a second sync could report success for data that the first one has lost
+                return system.fsync(fd)
 
         return full, full
     return getattr(system, "fdatasync", system.fsync), system.fsync
