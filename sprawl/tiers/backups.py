@@ -289,7 +289,9 @@ class Backups:
                 self._sure_ms = self._runtime.clock.agreed_ms()
             yield _Due(f"{NODE}{self._bucket.node_id}", me.epoch, self._node().to_json, time_ms=self._sure_ms)
         offsets = image.topics.get(OFFSETS_TOPIC)
-        for index, epoch, records in () if offsets is None else self._groups():
+        if offsets is None:
+            return
+        for index, epoch, records in self._groups():
             name = f"{GROUPS}{index}"
             if records or section_key(self._cluster_id, name) in there:  # most partitions never had a group
                 yield _Due(name, epoch, GroupsBody(tuple(records)).to_json, topic_id=offsets.id)
