@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import csv
 import enum
 import io
 import json
@@ -16,6 +15,8 @@ from typing import Any, Final
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
+
+_FORMULA_START: Final = re.compile(r"(?:^|(?<=;))\s*([=+@-])")
 
 
 class Output(enum.StrEnum):
@@ -128,14 +129,21 @@ def print_csv(rows: Sequence[Row]) -> None:
     Names from clients may be formulas. An apostrophe before them keeps spreadsheets from calculating them."""
     if not rows:
         return
-    formula = re.compile(r"\s*(=|[+@-].*[(|!])", re.DOTALL)  # names such as @acme/billing are none
-    text = io.StringIO()
-    writer = csv.writer(text, lineterminator="\n")
-    writer.writerow(rows[0])
-    for row in rows:
-        cells = (" ".join(map(str, cell)) if isinstance(cell, list) else cell for cell in row.values())
-        writer.writerow(f"'{cell}" if isinstance(cell, str) and formula.match(cell) else cell for cell in cells)
-    sys.stdout.write(text.getvalue())
+    lines = (",".join(map(_csv_cell, cells)) or '""' for cells in (rows[0], *(row.values() for row in rows)))
+    sys.stdout.write("".join(f"{line}\n" for line in lines))
+
+
+def _csv_cell(cell: object) -> str:
+    """Quotes a carriage return too, which begins a row. Spreadsheets in Europe also begin a cell at each semicolon."""
+    text = " ".join(map(str, cell)) if isinstance(cell, list) else "" if cell is None else str(cell)
+    last_call = max(map(text.rfind, "(|!"))
+
+    def guarded(start: re.Match[str]) -> str:
+        is_formula = start[1] == "=" or start.end() <= last_call  # names such as @acme/billing are none
+        return f"'{start[0]}" if is_formula else start[0]
+
+    text = _FORMULA_START.sub(guarded, text)
+    return '"' + text.replace('"', '""') + '"' if any(sign in text for sign in ',"\r\n') else text
 
 
 def print_names(rows: Sequence[Row]) -> None:

@@ -28,16 +28,18 @@ class ConsoleAdmission:
         self._denied: frozenset[str] = frozenset()
 
     def admits(self, person: Principal, *, has_password: bool) -> bool:
-        """`has_password`: a Kafka user has the same name. The rights of that user alone do not let the person in,
-        because people can choose names such as `admin` at some providers."""
+        """`has_password`: a Kafka user has the same name. The person would get the rights of that user, and people
+        can choose names such as `admin` at some providers. So only a rule with this very name lets the person in."""
         if person == ANONYMOUS:
             return False
+        if has_password:
+            return str(person) in self._allowed
         names = {str(person), *person.groups}
         if self._allowed:
             is_named = not self._allowed.isdisjoint({*names, ANY_PRINCIPAL})
             return is_named or person.name.lower().endswith(self._domains)
         self._follow_changes()
-        return not has_password and not self._granted.isdisjoint(names)
+        return not self._granted.isdisjoint(names)
 
     def groups_in_use(self, groups: frozenset[str]) -> frozenset[str]:
         """Returns the groups that an ACL or a setting names."""

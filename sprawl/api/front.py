@@ -53,8 +53,7 @@ class HttpFront:
         service = next(service for service in self._services if service.serves(request.path))
         try:
             if self._local and (name := misdirected_host(received.headers, self._names)):
-                reason = f"this node serves only its own machine, but the request is for {name!r}"
-                raise Problem(421, f"{reason}: if a proxy passes it on, add this name to sprawl.http.names")
+                raise Problem(421, _why_misdirected(name))
             if service.changes and request.method not in SAFE and (site := foreign_site(request.headers, self._names)):
                 raise Problem(403, f"a page of another site ({site}) may not change {service.changes}")
             return await service.respond(request)
@@ -91,6 +90,18 @@ def misdirected_host(headers: Mapping[str, str], names: Collection[str] = ()) ->
     name = _name_in(headers.get("host", "localhost"))  # health checkers that speak HTTP/1.0 may leave it out
     direct = "keep-alive" in headers.get("connection", "") and not headers.keys() & {"sec-fetch-site", "via"}
     return name if direct and name not in LOOPBACK and name not in names else ""
+
+
+def refuse_misdirected_metrics(names: Collection[str], path: str, headers: Mapping[str, str]) -> HttpPage | None:
+    """Guards the one page that names topics, groups and clients. It needs no login, so logins do not protect it."""
+    if not path.endswith("/metrics") or not (name := misdirected_host(headers, names)):
+        return None
+    return HttpPage(421, "text/plain; charset=utf-8", f"{_why_misdirected(name)}\n".encode())
+
+
+def _why_misdirected(name: str) -> str:
+    reason = f"this node serves only its own machine, but the request is for {name!r}"
+    return f"{reason}: if a proxy passes it on, add this name to sprawl.http.names"
 
 
 def _name_in(host: str) -> str:

@@ -140,8 +140,12 @@ class HttpLogins:
         """Returns the value of `Set-Cookie` for a person of the identity provider. Raises `NotAdmitted`."""
         has_password = self._has_password(person.name)
         if self._admission is None or not self._admission.admits(person, has_password=has_password):
-            clash = ", and a Kafka user with a password has the same name" if has_password else ""
-            raise NotAdmitted(f"sprawl.openid.allowed names neither the person nor one of these groups{clash}")
+            raise NotAdmitted(
+                f"a Kafka user with a password has the same name: if it is this person, put {person} into "
+                "sprawl.openid.allowed"
+                if has_password
+                else "sprawl.openid.allowed names neither the person nor one of these groups"
+            )
         for groups in (person.groups, self._admission.groups_in_use(person.groups)):
             if len(json.dumps(list(groups))) <= _GROUP_BYTES:
                 return self._new_session(person.name, groups, headers)
@@ -192,9 +196,14 @@ class HttpLogins:
         """The session of a person ends as soon as the person would no longer be admitted."""
         token = _cookie_in(headers, self._cookie_name(headers))
         session = self._sessions.find(token, self._runtime.clock.wall_ms()) if token else None
-        if session is None or (not session.groups and self._has_password(session.user)):
+        if session is None:
+            return None
+        has_password = self._has_password(session.user)
+        if has_password and not session.groups:
             return session
-        is_admitted = self._admission is not None and self._admission.admits(session.principal, has_password=False)
+        is_admitted = self._admission is not None and self._admission.admits(
+            session.principal, has_password=has_password
+        )
         return session if is_admitted else None
 
     def _cookie_name(self, headers: Mapping[str, str]) -> str:

@@ -19,7 +19,7 @@ from sprawl.quorum.security_changes import SaltedPassword, ScramChange, TokenLif
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import ANONYMOUS, Authorizer, Operation, Principal, Resource, ResourceType
-from sprawl.security.acl import Permission
+from sprawl.security.acl import Permission, is_for_groups
 from sprawl.security.scram import DelegationToken, TokenPasswords
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
@@ -177,7 +177,7 @@ class TokenHandlers(ApiHandlers):
     def _check_groups_unrestricted(self, owner: Principal) -> None:
         """A token has no groups, so it would escape an ACL that denies something to a group. Raises `ApiError`."""
         for entry in self._image().security.acls.values() if owner.groups else ():
-            if entry.permission is Permission.DENY and entry.principal in owner.groups:
+            if entry.permission is Permission.DENY and is_for_groups(entry, owner.groups):
                 message = f"{owner} gets no token, because an ACL denies something to {entry.principal}."
                 raise ApiError(ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED, message)
 

@@ -72,8 +72,15 @@ class StatusServer:
     """Listens from `start` to `stop`. Creating a page must not block."""
 
     def __init__(
-        self, network: Network, pages: Pages, service: Service | None = None, tls: ssl.SSLContext | None = None
+        self,
+        network: Network,
+        pages: Pages,
+        service: Service | None = None,
+        tls: ssl.SSLContext | None = None,
+        refuse_page: Callable[[str, Mapping[str, str]], HttpPage | None] = lambda path, headers: None,
     ) -> None:
+        """`refuse_page` returns the refusal of a request for a page, or None to serve the page."""
+        self.refuse_page = refuse_page
         self._network = network
         self._tls = tls
         self.pages = pages
@@ -252,6 +259,8 @@ class _Connection(asyncio.Protocol):
             if int(dict(request.headers).get(b"content-length", 0)) > MAX_BODY_BYTES:
                 raise _too_large()
             self._receiving = request, bytearray()
+        elif (refusal := self._server.refuse_page(page, _headers_of(request))) is not None:
+            self._send(refusal)
         else:
             self._answer_with_page(request.method, page)
 
@@ -273,7 +282,7 @@ class _Connection(asyncio.Protocol):
             request.method.decode("latin-1"),
             path,
             query,
-            {name.decode("latin-1"): value.decode("latin-1") for name, value in request.headers},
+            _headers_of(request),
             bytes(body),
             self._client_host,
             self._client_certificate,
@@ -353,6 +362,14 @@ def _with_encoded_target(data: bytes) -> bytes:
     """Percent-encodes letters outside ASCII in the request line: h11 refuses them, but curl sends them as typed."""
     line, end, rest = data.partition(b"\n")
     return _NOT_ASCII.sub(lambda found: b"%%%02X" % found[0][0], line) + end + rest
+
+
+def _headers_of(request: h11.Request) -> dict[str, str]:
+    """Joins the lines of one header, because they are one list (RFC 9110, 5.3). Proxies add lines of their own."""
+    lines: dict[str, list[str]] = {}
+    for name, value in request.headers:
+        lines.setdefault(name.decode("latin-1"), []).append(value.decode("latin-1"))
+    return {name: ("; " if name == "cookie" else ", ").join(values) for name, values in lines.items()}
 
 
 def _too_large() -> h11.RemoteProtocolError:

@@ -107,6 +107,8 @@ class Principal:
 
 
 GROUP_PREFIX: Final = "Group:"
+UNKNOWN_GROUPS: Final = "Group:(unknown)"
+"""Stands for groups that the identity provider did not tell. Each ACL that denies something to a group applies."""
 ANONYMOUS: Final = Principal("User", "ANONYMOUS")
 NODE: Final = "Node"
 """The kind of principal that only nodes of the cluster have, once they have proved it. They may do everything."""

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
-from sprawl.security.access import Operation, Resource, ResourceType, word
+from sprawl.security.access import GROUP_PREFIX, UNKNOWN_GROUPS, Operation, Resource, ResourceType, word
 
 ANY_NAME: Final = "*"
 ANY_HOST: Final = "*"
@@ -87,7 +87,7 @@ class AclEffect(enum.Enum):
 def effect_of(entry: AclEntry, question: AccessQuestion) -> AclEffect:
     if not matches_resource(entry, question.resource):
         return AclEffect.OTHER_RESOURCE
-    if entry.principal not in (question.principal, ANY_PRINCIPAL) and entry.principal not in question.groups:
+    if entry.principal not in (question.principal, ANY_PRINCIPAL) and not is_for_groups(entry, question.groups):
         return AclEffect.OTHER_PRINCIPAL
     allows = entry.permission is Permission.ALLOW
     same = entry.operation in (Operation.ALL, question.operation)
@@ -115,6 +115,12 @@ def matches_resource(entry: AclEntry, resource: Resource) -> bool:
     if entry.pattern is Pattern.PREFIXED:
         return resource.name.startswith(entry.name)
     return entry.name in (resource.name, ANY_NAME)
+
+
+def is_for_groups(entry: AclEntry, groups: frozenset[str]) -> bool:
+    """Returns True if the entry applies to a member of these groups."""
+    denies_a_group = entry.permission is Permission.DENY and entry.principal.startswith(GROUP_PREFIX)
+    return entry.principal in groups or (denies_a_group and UNKNOWN_GROUPS in groups)
 
 
 def matches_host(hosts: str, host: str | None) -> bool:

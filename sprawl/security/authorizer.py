@@ -19,6 +19,7 @@ from sprawl.security.access import (
     EVERYWHERE,
     NODE,
     NOWHERE,
+    UNKNOWN_GROUPS,
     NameSet,
     Operation,
     Principal,
@@ -214,10 +215,16 @@ class AclIndex:
         entries = (
             entry
             for by_principal in about
-            for principal in (question.principal, ANY_PRINCIPAL, *question.groups)
+            for principal in self._principals(question.principal, question.groups)
             for entry in by_principal.get(principal, _NO_ENTRIES).values()
         )
         return allowed(effect_of(entry, question) for entry in entries) is True
+
+    def _principals(self, principal: str, groups: frozenset[str]) -> Iterable[str]:
+        """Returns the principals whose entries may apply to a user."""
+        if UNKNOWN_GROUPS in groups:
+            return dict.fromkeys(name for _, name in self._by_principal)
+        return principal, ANY_PRINCIPAL, *groups
 
     def _about(self, resource: Resource) -> Iterator[Mapping[str, Mapping[UUID, AclEntry]]]:
         kind, name = resource.type, resource.name
@@ -257,7 +264,7 @@ class AclIndex:
         """Returns the entries that allow the operation on some names, and the patterns of those that forbid it."""
         allows: list[AclEntry] = []
         forbids: set[tuple[Pattern, str]] = set()
-        for name in (principal, ANY_PRINCIPAL, *groups):
+        for name in self._principals(principal, groups):
             for entry in self._by_principal.get((kind, name), _NO_ENTRIES).values():
                 question = AccessQuestion(principal, operation, Resource(kind, entry.name), host, groups)
                 effect = effect_of(entry, question)

@@ -26,7 +26,7 @@ from joserfc.jws import JWSRegistry
 from sprawl.config.access import BearerRules
 from sprawl.runtime import Runtime
 from sprawl.runtime.http_get import http_request
-from sprawl.security.access import GROUP_PREFIX, Principal
+from sprawl.security.access import GROUP_PREFIX, UNKNOWN_GROUPS, Principal
 from sprawl.security.logins import AuthenticatedClient, LoginRefused, SaslReply
 
 _ALGORITHMS: Final = (
@@ -133,6 +133,8 @@ def user_in(claims: Mapping[str, Any], rules: BearerRules) -> BearerUser:
     if rules.user_claim == "email" and has_unverified_email(claims):
         raise InvalidToken("the issuer has not verified the email address that names the user")
     groups = frozenset(GROUP_PREFIX + name for name in groups_in(claims, rules.groups_claim) or ())
+    if groups_in(claims, f"_claim_names.{rules.groups_claim}"):  # Entra ID leaves out more than 200 groups
+        groups |= {UNKNOWN_GROUPS}
     return BearerUser(user, _time(claims, "exp"), groups)
 
 

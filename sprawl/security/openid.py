@@ -2,7 +2,7 @@
 
 The provider's own document names its endpoints. Redirects are not followed. The ID token is checked like the tokens of
 Kafka clients (`bearer_tokens.py`), so that a person has the same name and groups in both. UserInfo supplies the claims
-that the ID token lacks.
+that the ID token lacks. A person without the claim of groups has none only if the provider has told all that it knows.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import base64
 import json
 import logging
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 from urllib.parse import quote, urlencode, urlsplit
 
@@ -23,7 +23,7 @@ from sprawl.config.listeners import is_loopback
 from sprawl.config.openid import OpenIdRules
 from sprawl.runtime import Runtime
 from sprawl.runtime.http_get import http_request
-from sprawl.security.access import Principal
+from sprawl.security.access import UNKNOWN_GROUPS, Principal
 from sprawl.security.bearer_tokens import (
     BearerTokens,
     InvalidToken,
@@ -91,7 +91,8 @@ class OpenIdProvider:
     async def user_of(self, code: str, redirect_url: str, nonce: str, verifier: str) -> Principal:
         """Returns the person to whom the provider has given the code. Raises `ProviderUnavailable`, `CodeRefused`."""
         endpoints = await self._endpoints()
-        id_token, access_token = await self._tokens(endpoints, code, redirect_url, verifier)
+        id_token, access_token, scopes = await self._tokens(endpoints, code, redirect_url, verifier)
+        is_complete = self._has_all_scopes(scopes)
         try:
             claims = await endpoints.tokens.claims_of(id_token)
             if claims.get("nonce") != nonce:
@@ -99,7 +100,11 @@ class OpenIdProvider:
             if claims.get("azp", self.rules.client_id) != self.rules.client_id:
                 raise CodeRefused("the token is for another client")
             if endpoints.user_info and access_token and self._lacks_claims(claims):
-                claims = {**await self._user_info(endpoints.user_info, access_token, claims.get("sub")), **claims}
+                user_info = await self._user_info(endpoints.user_info, access_token, claims.get("sub"))
+                if user_info is None and self.rules.user_claim == "email" and "email_verified" not in claims:
+                    raise CodeRefused("UserInfo refuses to tell whether the email address of the user is verified")
+                is_complete = is_complete and user_info is not None
+                claims = {**(user_info or {}), **claims}
             user = user_in(claims, endpoints.tokens.rules)
         except KeysUnavailable as problem:
             raise ProviderUnavailable(str(problem)) from problem
@@ -113,7 +118,14 @@ class OpenIdProvider:
                 f"{user.name!r} has too many groups for a token: let the provider send only those of this application, "
                 "or set sprawl.oauthbearer.groups.claim.name to another claim, or to nothing"
             )
+        if not is_complete and self.rules.groups_claim and groups_in(claims, self.rules.groups_claim) is None:
+            return replace(user.principal, groups=frozenset({UNKNOWN_GROUPS}))
         return user.principal
+
+    def _has_all_scopes(self, granted: str) -> bool:
+        """People can remove scopes from the address of the login, or deny them. Google names scopes by URLs."""
+        wanted = set(self.rules.scopes) - {"openid", "offline_access"}
+        return not granted or all(any(name.endswith(scope) for name in granted.split()) for scope in wanted)
 
     def _lacks_claims(self, claims: Mapping[str, Any]) -> bool:
         rules = self.rules
@@ -123,21 +135,21 @@ class OpenIdProvider:
             or (bool(rules.groups_claim) and groups_in(claims, rules.groups_claim) is None)
         )
 
-    async def _user_info(self, url: str, access_token: str, subject: object) -> Mapping[str, Any]:
-        """Returns no claims if the provider does not let this client ask. Raises `ProviderUnavailable`,
+    async def _user_info(self, url: str, access_token: str, subject: object) -> Mapping[str, Any] | None:
+        """Returns None if the provider does not let this client ask. Raises `ProviderUnavailable`,
         `CodeRefused`."""
         status, claims = await self._ask(url, headers=[("Authorization", f"Bearer {access_token}")])
         if status in (401, 403):
-            log.warning("%s refuses the console with status %d: only the claims of the ID token count", url, status)
-            return {}
+            log.warning("%s refuses the console with status %d: without groups, each DENY of one applies", url, status)
+            return None
         if status != 200:
             raise ProviderUnavailable(f"{url} answers with status {status}")
         if claims.get("sub") != subject:  # OpenID Connect Core, 5.3.2
             raise CodeRefused("UserInfo describes another person than the ID token")
         return claims
 
-    async def _tokens(self, endpoints: _Endpoints, code: str, redirect_url: str, verifier: str) -> tuple[str, str]:
-        """Returns the ID token and the access token, which may be empty."""
+    async def _tokens(self, endpoints: _Endpoints, code: str, redirect_url: str, verifier: str) -> tuple[str, str, str]:
+        """Returns the ID token, the access token and the granted scopes. The last two may be empty."""
         rules = self.rules
         form = {
             "grant_type": "authorization_code",
@@ -159,7 +171,7 @@ class OpenIdProvider:
         id_token = answer.get("id_token")
         if not isinstance(id_token, str):
             raise CodeRefused("the provider has sent no ID token")
-        return id_token, str(answer.get("access_token") or "")
+        return id_token, str(answer.get("access_token") or ""), str(answer.get("scope") or "")
 
     async def _endpoints(self) -> _Endpoints:
         """Raises `ProviderUnavailable`."""

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl import __version__
 from sprawl.api.admission import ConsoleAdmission
-from sprawl.api.front import LOOPBACK, HttpFront, HttpService
+from sprawl.api.front import LOOPBACK, HttpFront, HttpService, refuse_misdirected_metrics
 from sprawl.api.http_logins import HttpLogins
 from sprawl.api.proxies import Proxies
 from sprawl.api.service import ApiService
@@ -27,7 +27,7 @@ from sprawl.node.listeners import Listeners
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.registry.service import RegistryService
-from sprawl.reporting.http import HttpRequest, StatusServer
+from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
 from sprawl.reporting.node_load import LoopUse
 from sprawl.runtime import Runtime
 from sprawl.runtime.late_imports import import_in_thread
@@ -65,6 +65,7 @@ class HttpServer:
         self._config = config
         self._runtime = runtime
         self._node = node
+        self._names = frozenset(map(str.lower, config.sprawl_http_names))
         self._environment = environment if _wants_otel(environment) else {}
         self._services: Services | None = None
         self._logins: HttpLogins
@@ -105,13 +106,18 @@ class HttpServer:
         return HttpFront(
             *services,
             local=where.host in LOOPBACK and not needs_login,
-            names=frozenset(map(str.lower, config.sprawl_http_names)),
+            names=self._names,
             proxies=Proxies(
                 config.sprawl_http_trusted_proxies,
                 config.http_path_prefix,
                 config.sprawl_openid_redirect_url if config.openid else "",
             ),
         )
+
+    def refuse_page(self, path: str, headers: Mapping[str, str]) -> HttpPage | None:
+        where = self._config.http
+        is_local = where is not None and where.host in LOOPBACK
+        return refuse_misdirected_metrics(self._names, path, headers) if is_local else None
 
     def read_certificate(self) -> ssl.SSLContext | None:
         """Returns None if the server speaks plain text. Raises `ConfigError`."""

@@ -268,7 +268,7 @@ class _NodeProcess:
         )
         tls, runtime, where = http_server.read_certificate(), self._runtime, self._config.http
         pages = with_prefix({**console_pages(runtime.files), **status}, self._config.http_path_prefix)
-        server = StatusServer(runtime.network, pages, http_server.front, tls)
+        server = StatusServer(runtime.network, pages, http_server.front, tls, http_server.refuse_page)
         try:
             port = await server.start(where.host, where.port)
         except OSError as problem:

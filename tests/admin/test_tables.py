@@ -25,3 +25,8 @@ def test_json_and_yaml_have_escapes_for_all_control_characters(capsys: pytest.Ca
     for show in (print_json, print_yaml):
         show(["a\x1b\x9bü"])
         assert r"a\u001b\u009bü" in capsys.readouterr().out
+
+
+def test_a_name_begins_no_row_or_cell_with_a_formula(capsys: pytest.CaptureFixture[str]) -> None:
+    print_csv([{"=title": text} for text in ("x\r=1+1", "x;=1+1", 'a;b,"c"', None)])
+    assert capsys.readouterr().out == '\'=title\n"x\r=1+1"\nx;\'=1+1\n"a;b,""c"""\n""\n'

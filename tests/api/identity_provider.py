@@ -25,6 +25,8 @@ class Issuer:
         """Replace those of the token."""
         self.user_info: dict[str, Any] = {"sub": "ann"}
         self.user_info_status = 200
+        self.scope = ""
+        """The granted scopes."""
         self._codes: dict[str, dict[str, str]] = {}
 
     def log_in(self, address: str) -> dict[str, str]:
@@ -74,4 +76,4 @@ class Issuer:
         now = int(time.time())
         claims = {"iss": self.url, "aud": "console", "sub": "ann", "iat": now, "exp": now + 60, "nonce": asked["nonce"]}
         id_token = jwt.encode({"alg": "ES256", "kid": "one"}, claims | self.claims, KEY)
-        return 200, {"id_token": id_token, "access_token": "access"}
+        return 200, {"id_token": id_token, "access_token": "access", "scope": self.scope}

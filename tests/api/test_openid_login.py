@@ -20,7 +20,7 @@ from sprawl.config.definitions import ConfigError
 from sprawl.quorum.security_image import SecurityImage
 from sprawl.reporting.http import HttpRequest
 from sprawl.runtime.real import RealRuntime
-from sprawl.security.access import Operation, Principal, ResourceType
+from sprawl.security.access import UNKNOWN_GROUPS, Operation, Principal, ResourceType
 from sprawl.security.acl import AclEntry, Pattern, Permission
 from sprawl.security.logins import LoginDelays
 from sprawl.security.openid import OpenIdProvider
@@ -213,3 +213,33 @@ def test_the_name_of_a_kafka_user_is_not_enough_to_come_in() -> None:
     admission = ConsoleAdmission(frozenset(), frozenset({"User:admin"}), dict)
     assert admission.admits(Principal("User", "admin"), has_password=False)
     assert not admission.admits(Principal("User", "admin"), has_password=True)
+
+
+@pytest.mark.parametrize("rule", ["User:*", "Group:staff", "User:*@example.com", "User:admin@example.com"])
+def test_only_a_rule_with_its_name_lets_the_namesake_of_a_kafka_user_in(rule: str) -> None:
+    person = Principal("User", "admin@example.com", groups=frozenset({"Group:staff"}))
+    admission = ConsoleAdmission(frozenset({rule}), frozenset(), dict)
+    assert admission.admits(person, has_password=False)
+    assert admission.admits(person, has_password=True) == (rule == str(person))
+
+
+@pytest.mark.parametrize(
+    ("status", "scope", "claims", "groups"),
+    [
+        (403, "", {}, {UNKNOWN_GROUPS}),
+        (401, "", {}, {UNKNOWN_GROUPS}),
+        (200, "openid", {}, {UNKNOWN_GROUPS}),
+        (200, "openid https://id.example.com/userinfo.profile", {}, set()),
+        (403, "openid", {"groups": ["staff"]}, {"Group:staff"}),
+    ],
+)
+async def test_groups_that_the_provider_withholds_are_unknown(status, scope, claims, groups) -> None:
+    async with served() as (issuer, login, logins):
+        issuer.user_info_status, issuer.scope, issuer.claims = status, scope, claims
+        assert (await logins.identify(await logged_in(issuer, login))).groups == groups
+
+
+async def test_an_address_is_refused_if_user_info_does_not_tell_whether_it_is_verified() -> None:
+    async with served("User:*", "email") as (issuer, login, _):
+        issuer.user_info_status, issuer.claims = 403, {"email": "a@example.com"}
+        assert await logged_in(issuer, login) == "refused"

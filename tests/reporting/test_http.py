@@ -188,6 +188,7 @@ class Echo:
 
     async def answer(self, request: HttpRequest) -> HttpPage:
         self.asked += 1
+        self.headers = request.headers
         await self.may_answer.wait()
         if self.fails:
             raise ValueError("broken")
@@ -403,3 +404,10 @@ async def test_a_service_that_breaks_is_an_error_of_this_side() -> None:
     async with echoing() as (echo, port):
         echo.fails = True
         assert (await talk(port, post(b"x"))).startswith(b"HTTP/1.1 500")
+
+
+async def test_the_lines_of_one_header_are_one_list() -> None:
+    lines = "X-Forwarded-For: 192.0.2.7\r\nCookie: a=1\r\nx-forwarded-for: 198.51.100.1\r\nCookie: b=2\r\n"
+    async with echoing() as (echo, port):
+        await talk(port, post(b"", more=lines), end=False)
+        assert (echo.headers["x-forwarded-for"], echo.headers["cookie"]) == ("192.0.2.7, 198.51.100.1", "a=1; b=2")

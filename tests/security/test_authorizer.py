@@ -11,7 +11,17 @@ import pytest
 
 from sprawl.operations.acl_reasons import Settings, answered
 from sprawl.security import authorizer as module
-from sprawl.security.access import CLUSTER, NODE, Operation, Principal, Requester, Resource, ResourceType, topic
+from sprawl.security.access import (
+    CLUSTER,
+    NODE,
+    UNKNOWN_GROUPS,
+    Operation,
+    Principal,
+    Requester,
+    Resource,
+    ResourceType,
+    topic,
+)
 from sprawl.security.acl import AccessQuestion, AclEffect, AclEntry, Pattern, Permission, effect_of
 from sprawl.security.authorizer import AclAuthorizer
 
@@ -274,3 +284,22 @@ def test_entries_for_a_group_count_for_its_members() -> None:
     assert [world.may_any(Operation.READ, caller) for caller in callers] == [True, True, False, False]
     scopes = [world.authorizer.scope(caller, Operation.READ, ResourceType.TOPIC) for caller in callers]
     assert [scope is not None and secret.name in scope for scope in scopes] == [True, False, False, False]
+
+
+def test_a_user_with_unknown_groups_has_the_denials_of_all_groups_and_the_rights_of_none() -> None:
+    rules = [
+        ("User:ann", "bills", Permission.ALLOW),
+        ("User:ann", "notes", Permission.ALLOW),
+        ("User:bob", "notes", Permission.DENY),
+        ("Group:contractors", "bills", Permission.DENY),
+        ("Group:staff", "pay", Permission.ALLOW),
+    ]
+    acls = {
+        UUID(int=number): AclEntry(ResourceType.TOPIC, name, Pattern.LITERAL, principal, "*", READ, permission)
+        for number, (principal, name, permission) in enumerate(rules)
+    }
+    authorizer = AclAuthorizer(lambda: acls, lambda: True, frozenset(), lambda *_: None)
+    unknown = Asking(replace(ANN, groups=frozenset({UNKNOWN_GROUPS})))
+    assert [name for name in ("bills", "notes", "pay") if authorizer.authorize(unknown, READ, topic(name))] == ["notes"]
+    assert authorizer.authorize(Asking(), READ, topic("bills"))
+    assert authorizer.scope(unknown, READ, ResourceType.TOPIC) != authorizer.scope(Asking(), READ, ResourceType.TOPIC)

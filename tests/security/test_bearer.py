@@ -18,7 +18,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.handlers.login import ClientLogins
 from sprawl.runtime.real import RealRuntime
-from sprawl.security.access import Principal
+from sprawl.security.access import UNKNOWN_GROUPS, Principal
 from sprawl.security.bearer_tokens import (
     BearerExchange,
     BearerTokens,
@@ -26,6 +26,7 @@ from sprawl.security.bearer_tokens import (
     KeyRefresh,
     keys_in,
     token_in,
+    user_in,
     verify,
 )
 from sprawl.security.logins import LoginRefused
@@ -302,3 +303,9 @@ def test_an_unverified_email_address_names_no_user() -> None:
         assert await world.log_in(world.token(email="boss@example.com", email_verified=True))
 
     play(story, sasl_oauthbearer_sub_claim_name="email")
+
+
+def test_a_token_that_leaves_out_its_groups_has_unknown_ones() -> None:
+    rules = SimpleNamespace(user_claim="sub", groups_claim="groups")
+    claims = {"sub": "ann", "exp": 1, "_claim_names": {"groups": "src1"}}
+    assert user_in(claims, rules).principal.groups == {UNKNOWN_GROUPS}

@@ -259,12 +259,16 @@ def test_the_second_signal_ends_the_process_at_once(node: type[StandIn], monkeyp
 
 def test_status_pages_tell_the_stages_of_a_life(node: type[StandIn], capsys: pytest.CaptureFixture[str]) -> None:
     seen: dict[str, int] = {}
+    seen_by_other_site: dict[str, int] = {}
 
     def ask(port: int) -> None:
         for path in ("/livez", "/startupz", "/readyz", "/metrics"):
             connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
             connection.request("GET", path)
             seen[path] = connection.getresponse().status
+            connection.close()
+            connection.request("GET", path, headers={"Host": "other.test", "Connection": "keep-alive"})
+            seen_by_other_site[path] = connection.getresponse().status
             connection.close()
 
     class Ready(logging.Handler):
@@ -287,6 +291,7 @@ def test_status_pages_tell_the_stages_of_a_life(node: type[StandIn], capsys: pyt
     finally:
         logging.getLogger("sprawl.server.process").removeHandler(handler)
     assert seen == {"/livez": 200, "/startupz": 200, "/readyz": 200, "/metrics": 200}
+    assert seen_by_other_site == {**seen, "/metrics": 421}
 
 
 def test_a_status_port_in_use_is_told(node: type[StandIn], capsys: pytest.CaptureFixture[str]) -> None:
