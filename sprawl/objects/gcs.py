@@ -3,7 +3,7 @@
 Implements `Backend`. An object's generation is its etag, because conditions name generations. A large object is one
 resumable upload: its parts follow each other, and its condition is sent first and checked last. Google lists no such
 uploads, charges nothing for them, and drops them after a week. The library blocks, so each request has a thread.
-A cancelled request gives its thread back at once (`blocking_requests.py`).
+A cancelled request gives its thread back at once (`abortable`).
 """
 
 from __future__ import annotations
@@ -26,7 +26,6 @@ from google.auth.exceptions import GoogleAuthError, TransportError
 from google.auth.transport.requests import AuthorizedSession, Request
 from google.cloud import storage
 
-from sprawl.objects.blocking_requests import AbortableAdapter, abortable
 from sprawl.objects.contract import ALWAYS, Condition, ListedObject, ObjectInfo, Page, Upload, UploadedPart
 from sprawl.objects.errors import (
     AccessDenied,
@@ -40,6 +39,7 @@ from sprawl.objects.errors import (
 )
 from sprawl.objects.urls import BucketAt
 from sprawl.runtime import Buffer, Runtime
+from sprawl.runtime.real.blocking_requests import AbortableAdapter, abortable
 
 R = TypeVar("R")
 

@@ -85,7 +85,7 @@ class _AbortableTlsPool(HTTPSConnectionPool):
 _POOLS: Final = {"http": _AbortablePool, "https": _AbortableTlsPool}
 
 
-class AbortableAdapter(HTTPAdapter):  # type: ignore[misc]
+class AbortableAdapter(HTTPAdapter):
     def init_poolmanager(self, *arguments: Any, **options: Any) -> None:
         super().init_poolmanager(*arguments, **options)
         self.poolmanager.pool_classes_by_scheme = _POOLS
