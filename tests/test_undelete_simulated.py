@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from sprawl.diskless import partitions as diskless_partitions
-from sprawl.handlers.deleted_topics import PURGE_TOPIC, UNDELETE_TOPIC
+from sprawl.handlers.deleted_topics import LIST_DELETED, PURGE_TOPIC, UNDELETE_TOPIC
 from sprawl.handlers.forwarder import ask_controller
 from sprawl.quorum import brokers
 from sprawl.quorum.deleted_topics import deleted_topics
@@ -76,6 +76,7 @@ def test_only_replica_is_named_while_it_is_down_and_keeps_what_was_deleted_meanw
             await order(world, UNDELETE_TOPIC)
         holder.start()
         await asyncio.sleep(10)
+        assert [topic["copies"] for topic in (await order(world, LIST_DELETED))["topics"]] == [[[holder.node_id]]]
         await order(world, UNDELETE_TOPIC)
         await world.read_back()
 

@@ -10,6 +10,8 @@ from sprawl.api.shapes import INT16, array, boolean, integer, mapping, nullable,
 from sprawl.operations.brokers import unregister
 from sprawl.operations.features import list_features, set_levels
 from sprawl.operations.listings import registered_brokers
+from sprawl.operations.machines import machine_names
+from sprawl.quorum.machines import machine_of
 
 BROKER = obj(
     {
@@ -17,6 +19,7 @@ BROKER = obj(
         "host": text(),
         "port": integer(),
         "rack": nullable("string"),
+        "machine": text("The broker's `sprawl.host`, behind its rack and a slash if other racks have that name too."),
         "state": text(
             "`fenced`: without a session, so that the broker leads no partitions. `silent`: without an answer, but not "
             "fenced yet.",
@@ -75,12 +78,15 @@ class ClusterRoutes(HttpRoutes):
         controller, brokers = await registered_brokers(self._cluster.of(call.caller))
         duties, silent = await self._cluster.visible.duties(), await self._cluster.silent()
         versions = self._cluster.services.versions()
+        registered = self._cluster.services.image().brokers
+        machines = machine_names({broker.id: machine_of(broker) for broker in registered.values()})
         return [
             {
                 "id": broker.broker_id,
                 "host": broker.host,
                 "port": broker.port,
                 "rack": broker.rack,
+                "machine": machines.get(broker.broker_id, broker.host),
                 "state": "fenced" if broker.is_fenced else "silent" if broker.broker_id in silent else "active",
                 "fenced": broker.is_fenced,
                 "controller": broker.broker_id == controller,
@@ -104,7 +110,7 @@ class ClusterRoutes(HttpRoutes):
     async def unregister_broker(self, call: ApiCall) -> list[str]:
         """Remove a broker that has stopped for good. Returns the partitions that need another replica for it."""
         execute = not call.body.get("plan", False)
-        left = await unregister(self._cluster.of(call.caller), call.path["broker"], execute=execute)
+        left = await unregister(self._cluster.of(call.caller), [call.path["broker"]], execute=execute)
         return [partition["id"] for partition in left]
 
     @route("GET", "/v1/features", array(FEATURE))

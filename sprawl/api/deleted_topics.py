@@ -23,7 +23,8 @@ DELETED_TOPIC = obj(
         "disk_bytes": integer("Size of all replicas on the nodes that answered."),
         "tier_bytes": integer("Size of the segments in the cloud tier, without the journal of a diskless topic."),
         "problem": text("The reason why the topic cannot be undeleted now; empty if it can."),
-    }
+    },
+    {"copies": array(array(integer()), "Lists of brokers. An undeletion needs one broker of each list.")},
 )
 UNDELETION = obj(
     {},

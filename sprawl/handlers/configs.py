@@ -26,6 +26,7 @@ from sprawl.quorum.config_descriptions import (
     describe_client_metrics,
     describe_fenced_broker,
     describe_group,
+    describe_machines,
 )
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import CLUSTER_WIDE, ConfigKind, MetadataImage
@@ -123,6 +124,8 @@ class ConfigHandlers(ApiHandlers):
             answer.error_code, answer.error_message = refusal.code, refusal.message
             return answer
         keys = resource.configuration_keys
+        if keys and kind is ConfigKind.BROKER and resource.resource_name == CLUSTER_WIDE:
+            entries = [*entries, *describe_machines(self._image(), frozenset(keys))]
         answer.configs = [_result_of(entry, request) for entry in entries if not keys or entry.name in keys]
         return answer
 

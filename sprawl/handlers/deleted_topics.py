@@ -41,6 +41,7 @@ from sprawl.quorum.undeletion import (
     Holdings,
     Undeletion,
     check_may_return,
+    copies,
     missing_partitions,
     topic_to_replace,
     undelete,
@@ -118,6 +119,7 @@ class DeletedTopicOrders:
             "left_ms": 0 if deleted.obstacle else max(0, kept_until - self._runtime.clock.agreed_ms()),
             "disk_bytes": sum(kept.size_bytes for logs in holdings.values() for kept in logs.values()),
             "tier_bytes": sum(self._tier_bytes(deleted.id, index) for index in tiered),
+            "copies": copies(deleted, holdings),
             "problem": deleted.obstacle or missing_partitions(image, deleted, holdings),
         }
 

@@ -7,18 +7,22 @@ not. Setting the weight back ends the drain.
 from __future__ import annotations
 
 from asyncio.tasks import sleep
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from sprawl.operations import drain_obstacles
-from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import alter_settings, describe_settings
 from sprawl.operations.disks import disks_of
-from sprawl.operations.drain_obstacles import WEIGHT
+from sprawl.operations.drain_obstacles import WEIGHT, is_drained
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.operations.layout import Placed, layout, led_by, replicas_on
 from sprawl.operations.listings import list_brokers, registered_brokers
+from sprawl.operations.machines import known_machines
 from sprawl.operations.partitions import row_of
+from sprawl.operations.topics import DELETED_TOPICS
+from sprawl.quorum.brokers import RAMP, RAMP_STEP_PERCENT
 from sprawl_protocol.messages import (
     DescribeClusterBroker,
     UnregisterBrokerRequest,
@@ -37,6 +41,7 @@ async def describe_broker(cluster: ClusterQueries, broker: int) -> dict[str, Any
     listed = next((row for row in rows if row["id"] == broker), None)
     if listed is None:
         raise _unknown(broker, [row["id"] for row in rows])
+    listed["machine"] = (await known_machines(cluster, rows)).get(broker)
     if listed["state"] != "active":
         return {**listed, "settings": {}, "directories": []}
     settings = await describe_settings(cluster, "broker", str(broker), everything=False)
@@ -57,23 +62,24 @@ async def describe_broker(cluster: ClusterQueries, broker: int) -> dict[str, Any
     }
 
 
-async def drain(cluster: ClusterQueries, broker: int, watch: Callable[[int, int, str], None] | None) -> None:
-    """Has all replicas and leaders of a broker moved to others.
+async def drain(cluster: ClusterQueries, brokers: Sequence[int], watch: Callable[[int, int, str], None] | None) -> None:
+    """Has all replicas and leaders of these brokers moved to others.
 
-    With `watch`, returns once the broker is empty. Calls `watch` twice a second with the replicas and leaders that are
+    With `watch`, returns once they are moved. Calls `watch` twice a second with the replicas and leaders that are
     left, and with the reason why none moves, if there is one.
     """
-    placed = await check_drain(cluster, broker)
-    await _set_weight(cluster, broker, "0")
+    placed = await check_drain(cluster, brokers)
+    for broker in brokers:
+        await _change(cluster, broker, {WEIGHT: "0"})
     before, looks, obstacle = -1, 0, ""
     while watch is not None:
-        left, led = replicas_on(placed, broker), led_by(placed, broker)
+        left = sum(replicas_on(placed, broker) for broker in brokers)
         if left != before:
             before, looks, obstacle = left, 0, ""
         elif looks % _STALLED_LOOKS == 0:
-            obstacle = await _obstacle(cluster, broker, placed)
+            obstacle = await _obstacle(cluster, max(brokers, key=partial(replicas_on, placed)), placed)
         looks += 1
-        watch(left, led, obstacle)
+        watch(left, sum(led_by(placed, broker) for broker in brokers), obstacle)
         if not left:
             return
         await sleep(_LOOK_EVERY)
@@ -88,48 +94,68 @@ async def _obstacle(cluster: ClusterQueries, broker: int, placed: list[Placed]) 
         return f"no replica moves, and the reason cannot be read: {problem}"
 
 
-async def check_drain(cluster: ClusterQueries, broker: int) -> list[Placed]:
-    """Returns the present places of partitions. Raises `ClusterRefusedError` if the broker could never be emptied."""
+async def check_drain(cluster: ClusterQueries, leaving: Sequence[int]) -> list[Placed]:
+    """Returns the present places of partitions. Raises `ClusterRefusedError` if the brokers could never be emptied."""
     _, brokers = await registered_brokers(cluster)
     placed = await layout(cluster)
-    _refuse_if_unknown(broker, brokers)
-    others = sum(other.broker_id != broker and not other.is_fenced for other in brokers)
-    held = (partition for partition in placed if broker in partition.replicas)
+    _refuse_if_unknown(leaving, brokers)
+    others = sum(other.broker_id not in leaving and not other.is_fenced for other in brokers)
+    held = (partition for partition in placed if any(broker in partition.replicas for broker in leaving))
     widest = max(held, key=lambda partition: len(partition.replicas), default=None)
     if widest is not None and len(widest.replicas) > others:  # each replica needs a broker of its own
+        without = f"broker{'s' * (len(leaving) > 1)} {', '.join(map(str, leaving))}"
         raise ClusterRefusedError(
-            f"{widest.topic}-{widest.partition} has {len(widest.replicas)} replicas, and without broker {broker} "
+            f"{widest.topic}-{widest.partition} has {len(widest.replicas)} replicas, and without {without} "
             f"there are {others} active brokers. Add a broker, or reduce the replicas of the topic first"
         )
     return placed
 
 
-async def resume(cluster: ClusterQueries, broker: int) -> None:
-    """Ends a drain, so that the broker gets its share of partitions again."""
-    _refuse_if_unknown(broker, (await registered_brokers(cluster))[1])
-    await _set_weight(cluster, broker, None)
+async def last_copies(cluster: HttpQueries, leaving: Collection[int]) -> list[str]:
+    """Returns the deleted topics that cannot be undeleted without these brokers. A drain does not move their records.
+
+    Copies on brokers that are down or drained do not count. Raises `ClusterRefusedError`.
+    """
+    topics = await cluster.http("GET", DELETED_TOPICS)
+    if any("copies" not in topic for topic in topics):
+        raise ClusterRefusedError("the controller runs an earlier version, which does not tell where they are")
+    here = [(topic["name"], copies) for topic in topics for copies in topic["copies"] if set(copies) & set(leaving)]
+    others = {broker for _, copies in here for broker in copies}.intersection(await cluster.brokers()) - set(leaving)
+    staying = {broker for broker in others if not await is_drained(cluster, broker)}
+    return sorted({name for name, copies in here if staying.isdisjoint(copies)})
 
 
-async def unregister(cluster: ClusterQueries, broker: int, *, execute: bool) -> list[dict[str, Any]]:
-    """Removes a broker that has stopped for good. Returns the partitions with replicas on it, which need new ones.
+async def resume(cluster: ClusterQueries, drained: Sequence[int]) -> None:
+    """Ends a drain. The brokers get their share of partitions again in steps, as new ones do."""
+    _, brokers = await registered_brokers(cluster)
+    _refuse_if_unknown(drained, brokers)
+    fenced = {broker.broker_id for broker in brokers if broker.is_fenced}
+    for broker in drained:
+        has_share = broker not in fenced and not await is_drained(cluster, broker)
+        await _change(cluster, broker, {WEIGHT: None} if has_share else {WEIGHT: None, RAMP: str(RAMP_STEP_PERCENT)})
 
-    Raises `ClusterRefusedError`, also if the broker is active.
+
+async def unregister(cluster: ClusterQueries, stopped: Sequence[int], *, execute: bool) -> list[dict[str, Any]]:
+    """Removes brokers that have stopped for good. Returns the partitions with replicas on them, which need new ones.
+
+    Raises `ClusterRefusedError`, also if one of the brokers is active.
     """
     _, brokers = await registered_brokers(cluster)
-    _refuse_if_unknown(broker, brokers)
-    if any(other.broker_id == broker and not other.is_fenced for other in brokers):
-        raise ClusterRefusedError(f"broker {broker} is active: `broker drain {broker}`, then stop it", CONFLICT)
-    left = [row_of(partition) for partition in await layout(cluster) if broker in partition.replicas]
-    if execute:
+    _refuse_if_unknown(stopped, brokers)
+    if active := [other.broker_id for other in brokers if other.broker_id in stopped and not other.is_fenced]:
+        raise ClusterRefusedError(f"broker {active[0]} is active: `broker drain {active[0]}`, then stop it", CONFLICT)
+    left = [row_of(partition) for partition in await layout(cluster) if set(partition.replicas).intersection(stopped)]
+    for broker in stopped if execute else ():
         answer = await cluster.ask(UnregisterBrokerRequest(broker_id=broker), UnregisterBrokerResponse)
         must_succeed(f"broker {broker}", answer)
     return left
 
 
-def _refuse_if_unknown(broker: int, brokers: list[DescribeClusterBroker]) -> None:
+def _refuse_if_unknown(named: Sequence[int], brokers: list[DescribeClusterBroker]) -> None:
     ids = [broker.broker_id for broker in brokers]
-    if broker not in ids:
-        raise _unknown(broker, ids)
+    for broker in named:
+        if broker not in ids:
+            raise _unknown(broker, ids)
 
 
 def _unknown(broker: int, ids: list[int]) -> ClusterRefusedError:
@@ -137,5 +163,5 @@ def _unknown(broker: int, ids: list[int]) -> ClusterRefusedError:
     return ClusterRefusedError(f"broker {broker} does not exist; existing: {there}", NOT_FOUND)
 
 
-async def _set_weight(cluster: ClusterQueries, broker: int, weight: str | None) -> None:
-    await alter_settings(cluster, "broker", str(broker), {WEIGHT: weight}, only_check=False, anywhere=True)
+async def _change(cluster: ClusterQueries, broker: int, settings: Mapping[str, str | None]) -> None:
+    await alter_settings(cluster, "broker", str(broker), settings, only_check=False, anywhere=True)

@@ -18,6 +18,7 @@ from sprawl.operations.alerts import cause_and_step
 from sprawl.operations.disks import Disk
 from sprawl.operations.layout import Placed
 from sprawl.operations.loads import INACTIVE, load_sentence
+from sprawl.operations.outages import Outage, Outages
 from sprawl.security.acl import AclEntry
 
 MOST_LAG: Final = 100_000
@@ -84,6 +85,10 @@ class Facts:
     """Those of them whose facts this user may not have."""
     skipped: tuple[str, ...] = ()
     """Checks that were not wanted. They have no findings."""
+    machines: Mapping[int, str] = field(default_factory=dict)
+    """The machine of each broker."""
+    racks: Mapping[int, str] = field(default_factory=dict)
+    """The rack of each broker that has one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,6 +127,7 @@ CHECKS: Final = (
     "under-replicated",
     "damage",
     "controller",
+    "machines",
     "clocks",
     "disk",
     "lag",
@@ -163,6 +169,7 @@ PAGES: Final = {
     "damage": "docs/operations.md#a-replica-is-damaged",
     "controller": "docs/operations.md#sprawlquorumatrisk",
     "majority": "docs/operations.md#a-majority-of-the-voters-is-lost",
+    "machines": "docs/operations.md#a-machine-or-rack-must-not-fail",
     "clocks": "docs/operations.md#a-clock-is-wrong",
     "disk": "docs/operations.md#a-disk-is-full",
     "failed-disk": "docs/operations.md#a-disk-is-lost",
@@ -185,6 +192,7 @@ def diagnose(facts: Facts, *, most_lag: int = MOST_LAG) -> list[Finding]:
     found = [*_brokers(facts), *_partitions(facts), *_damage(facts), *_controller(facts), *_clocks(facts)]
     found += [*_disks(facts), *_lags(facts, most_lag), *_settings(facts), *_features(facts), *_loads(facts)]
     found += _bypassed_acls(facts)
+    found += _machines(facts)
     found += _alerts(facts, {each.check for each in found if each.level in (Level.CRITICAL, Level.WARNING)})
     found += [_unknown(facts, check, why) for check, why in facts.unknown.items()]
     judged = {*facts.skipped, *(each.check for each in found)}
@@ -344,6 +352,83 @@ def _controller(facts: Facts) -> Iterator[Finding]:
         remedy = "wait a minute, because the cluster adds voters; if it does not"
         too_few = Finding("controller", Level.WARNING, everyone, told, remedy, PAGES["controller"])
         yield too_few.then_run("sprawl-admin quorum describe")
+
+
+def _machines(facts: Facts) -> Iterator[Finding]:
+    """Tells for each machine and each rack what stops if it goes."""
+    if not facts.machines or "machines" in facts.unknown:
+        return
+    machines, racks = _members(facts.machines), _members(facts.racks)
+    if len(machines) == 1:
+        yield Finding("machines", Level.OK, f"machine {min(machines)}", "has all brokers: all stops if it goes")
+        return
+    by_design, at_present = _outages(facts, only_in_sync=False), _outages(facts, only_in_sync=True)
+    needed_for_now: list[str] = []
+    for kind, places in (("machine", machines), ("rack", racks)):
+        for name, brokers in sorted(places.items()):
+            if outage := by_design.without(brokers):
+                level = Level.ADVICE if brokers == facts.machines.keys() else Level.WARNING
+                remedy = _spreading(facts, outage, kind, len(places))
+                yield Finding("machines", level, f"{kind} {name}", _if_it_goes(outage), remedy, PAGES["machines"])
+            elif _outage_now(facts, at_present, brokers):
+                needed_for_now.append(f"{kind} {name}")
+            else:
+                yield Finding("machines", Level.OK, f"{kind} {name}", _if_it_goes(outage))
+    if needed_for_now:
+        message = "must not go now: other replicas or voters are missing, so partitions or the controller would stop"
+        yield Finding("machines", Level.WARNING, _listed(needed_for_now), message, _catch_up(facts), PAGES["machines"])
+
+
+def judge_stop(facts: Facts, subject: str, brokers: frozenset[int]) -> Finding:
+    """Tells whether these brokers may stop now. The facts of the check `machines` must be known."""
+    outage = _outage_now(facts, _outages(facts, only_in_sync=True), brokers)
+    if not outage:
+        return Finding("machines", Level.OK, subject, _if_it_goes(outage))
+    lasting = _outages(facts, only_in_sync=False).without(brokers)
+    remedy = _spreading(facts, lasting, "machine", len(_members(facts.machines))) if lasting else _catch_up(facts)
+    return Finding("machines", Level.CRITICAL, subject, _if_it_goes(outage), remedy, PAGES["machines"])
+
+
+def _members(places: Mapping[int, str]) -> dict[str, frozenset[int]]:
+    return {name: frozenset(broker for broker in places if places[broker] == name) for name in set(places.values())}
+
+
+def _outages(facts: Facts, *, only_in_sync: bool) -> Outages:
+    voters = [voter.node for voter in facts.voters]
+    return Outages(facts.placed, facts.settings, facts.machines.keys(), voters, only_in_sync=only_in_sync)
+
+
+def _outage_now(facts: Facts, outages: Outages, brokers: frozenset[int]) -> Outage:
+    """Returns what stops without these brokers and without those that are away."""
+    late = {voter.node for voter in facts.voters if (voter.behind_ms or 0) > _CURRENT_MS}
+    return outages.without(brokers | {*facts.fenced, *facts.silent}, late)
+
+
+def _if_it_goes(outage: Outage) -> str:
+    effects = []
+    if outage.controller:
+        effects.append("the voters lose their majority, so no leaders are elected and no topics are created")
+    if outage.offline:
+        effects.append(f"no replica is left of {_partitions_counted(outage.offline)} ({_named(list(outage.offline))})")
+    if outage.read_only:
+        effects.append(
+            f"acks=all is refused in {_partitions_counted(outage.read_only)} ({_named(list(outage.read_only))})"
+        )
+    return f"if it goes, {'; '.join(effects) or 'nothing stops'}"
+
+
+def _spreading(facts: Facts, outage: Outage, kind: str, places: int) -> str:
+    """Returns the step after which the cluster outlives a machine or rack. `places` is the number of these."""
+    if places < 3:
+        return f"add {kind}s until there are three: voters and replicas then spread by themselves"
+    stopped = (*outage.offline, *outage.read_only)
+    if narrow := sorted({place.topic for place in stopped if len(place.replicas) <= _least(facts, place)}):
+        return f"give {_listed(narrow)} three replicas and min.insync.replicas=2"
+    return "wait while the cluster spreads voters and replicas; if none move, the page names the causes"
+
+
+def _catch_up(facts: Facts) -> str:
+    return _bring_back(facts, {*facts.fenced, *facts.silent}) or "wait until all replicas and voters have caught up"
 
 
 def _clocks(facts: Facts) -> Iterator[Finding]:

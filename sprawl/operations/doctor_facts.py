@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar
@@ -15,13 +15,15 @@ from sprawl.operations.acls import entries
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import topic_settings
 from sprawl.operations.disks import disks_of
-from sprawl.operations.doctor import CHECKS, NOT_QUICK, Facts, Finding, Level, VoterLag, diagnose, is_well
+from sprawl.operations.doctor import CHECKS, NOT_QUICK, Facts, Finding, Level, VoterLag, diagnose, is_well, judge_stop
 from sprawl.operations.errors import DENIED, ClusterRefusedError
 from sprawl.operations.features import list_features
 from sprawl.operations.group_lags import GroupLagSummary, group_lags
 from sprawl.operations.groups import DEAD, EMPTY
 from sprawl.operations.layout import Placed, layout
 from sprawl.operations.listings import list_brokers, start_command
+from sprawl.operations.machines import NoSuchPlaceError, machines_of, members_of
+from sprawl.operations.outages import DISKLESS
 from sprawl.operations.quorum import quorum_state
 from sprawl.routing.topic_client import Leader, fetch_of
 from sprawl.security.acl import AclEntry
@@ -30,7 +32,7 @@ from sprawl_protocol.errors import ErrorCode
 T = TypeVar("T")
 
 _AGAIN_SECONDS: Final = 1.0
-BEARING: Final = ("min.insync.replicas", "unclean.leader.election.enable", DELIVER_TO)
+BEARING: Final = ("min.insync.replicas", "unclean.leader.election.enable", DISKLESS, DELIVER_TO)
 """Settings of topics that the checks need."""
 _NOWHERE: Final = 2**62
 _AT_ONCE: Final = 100
@@ -45,11 +47,36 @@ async def examine(
     Raises `ClusterRefusedError` if the last examination failed. Earlier ones may fail, because a node
     that is restarting does not answer.
     """
+
+    async def look() -> list[Finding]:
+        return diagnose(await facts_of(cluster), most_lag=most_lag)
+
+    return await _until_well(look, bad, seconds, checks)
+
+
+async def examine_stop(cluster: ClusterQueries, kind: str, name: str, seconds: float) -> list[Finding]:
+    """Tells whether a machine or a rack may stop now. Waits for that for at most `seconds`. Raises as `examine`."""
+
+    async def look() -> list[Finding]:
+        facts = await facts_of(cluster, quick=True)
+        if "machines" in facts.unknown:
+            return [finding for finding in diagnose(facts) if finding.check == "machines"]
+        brokers = members_of(kind, name, facts.racks if kind == "rack" else facts.machines)
+        return [judge_stop(facts, f"{kind} {name}", brokers)]
+
+    return await _until_well(look, (Level.CRITICAL, Level.UNKNOWN), seconds, CHECKS)
+
+
+async def _until_well(
+    look: Callable[[], Awaitable[list[Finding]]], bad: Collection[Level], seconds: float, checks: Collection[str]
+) -> list[Finding]:
     loop = asyncio.get_running_loop()
     deadline = loop.time() + seconds
     while True:
         try:
-            findings = diagnose(await facts_of(cluster), most_lag=most_lag)
+            findings = await look()
+        except NoSuchPlaceError:
+            raise
         except ClusterRefusedError:
             if loop.time() >= deadline:
                 raise
@@ -95,6 +122,9 @@ async def facts_of(
     loads = None if quick or alerts is None else await told("load", cluster.loads(), ())
     if settings is None:
         settings = await told("settings", topic_settings(cluster, {each.topic for each in placed}, BEARING), {})
+    machines = await told("machines", machines_of(cluster, brokers), {})
+    if len(set(machines.values())) > 1 and (missing := _missing_for_outages(placed, settings, voters)):
+        unknown["machines"] = f"what stops with a machine is not known without {missing}"
     access, topic_acls = Settings(), list[AclEntry]()
     if delay_targets(settings) and not silent:
         access, topic_acls = await told("settings", _topic_access(cluster), (access, topic_acls))
@@ -103,6 +133,8 @@ async def facts_of(
         topic_acls=topic_acls,
         active=active,
         fenced=fenced,
+        machines=machines,
+        racks={broker["id"]: broker["rack"] for broker in brokers if broker["rack"]},
         starts={each: await _start_command(cluster, each) for each in fenced},
         placed=tuple(placed),
         controller=controller,
@@ -138,6 +170,12 @@ async def facts_of(
         lags={each.name: each.least for each in behind},
         deserted={each.name for each in behind if each.state in (EMPTY, DEAD)},
     )
+
+
+def _missing_for_outages(placed: Sequence[Placed], settings: Collection[str], voters: Sequence[VoterLag]) -> str:
+    if not voters:
+        return "the voters"
+    return next((f"the settings of {place.topic}" for place in placed if place.topic not in settings), "")
 
 
 async def _hung(cluster: ClusterQueries, brokers: Sequence[Mapping[str, Any]]) -> tuple[int, ...]:

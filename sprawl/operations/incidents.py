@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from sprawl.operations.doctor import WAKE, Finding, Level
 
-_EFFECTS: Final = ("offline", "under-replicated", "controller")
+_EFFECTS: Final = ("offline", "under-replicated", "controller", "machines")
 _BRING_BACK: Final = re.compile(rf"((start |{WAKE})brokers? \d+((, | and )\d+)*(, and )?)+")
 _FENCED: Final = "fenced"
 _UNFENCED: Final = "unfenced"

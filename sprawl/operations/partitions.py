@@ -11,7 +11,8 @@ from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.disks import disks_of
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.layout import Placed, layout
-from sprawl.operations.listings import registered_brokers
+from sprawl.operations.listings import list_brokers
+from sprawl.operations.machines import known_machines
 from sprawl.operations.offsets import EARLIEST, LATEST, offsets_at
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
@@ -138,11 +139,13 @@ async def plan_move(cluster: ClusterQueries, topic: str, partition: int, to: Seq
 async def plan_replicas(cluster: ClusterQueries, topic: str, count: int) -> list[dict[str, Any]]:
     """Plans a new number of replicas for all partitions of a topic.
 
-    Present replicas stay, the leader and those in sync first. New ones go to other racks and to the brokers with the
-    fewest replicas.
+    Present replicas stay, the leader and those in sync first. New ones go to other racks, to other machines, and to the
+    brokers with the fewest replicas.
     """
     placed = await layout(cluster)
-    racks = {broker.broker_id: broker.rack for broker in (await registered_brokers(cluster))[1] if not broker.is_fenced}
+    brokers = await list_brokers(cluster, placed=())
+    machines = await known_machines(cluster, brokers)
+    racks = {broker["id"]: broker["rack"] for broker in brokers if broker["state"] == "active"}
     if count > len(racks):
         raise ClusterRefusedError(f"{count} replicas need as many active brokers, and there are {len(racks)}", CONFLICT)
     load = Counter(broker for partition in placed for broker in partition.replicas)
@@ -151,9 +154,12 @@ async def plan_replicas(cluster: ClusterQueries, topic: str, count: int) -> list
         order = sorted(place.replicas, key=lambda broker: (broker != place.leader, broker not in place.in_sync))
         target = [broker for broker in place.replicas if broker in order[:count]]
         while len(target) < count:
-            used = {racks.get(broker) for broker in target}
+            by_rack, by_machine = Counter(map(racks.get, target)), Counter(map(machines.get, target))
             free = [broker for broker in racks if broker not in target]
-            chosen = min(free, key=lambda broker: (racks[broker] in used, load[broker], broker))
+            chosen = min(
+                free,
+                key=lambda broker: (by_rack[racks[broker]], by_machine[machines.get(broker)], load[broker], broker),
+            )
             load[chosen] += 1
             target.append(chosen)
         if target != list(place.replicas):

@@ -9,8 +9,8 @@ hides values that were set under such another name. Sprawl lists them, because t
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Container, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Final
 
@@ -21,9 +21,10 @@ from sprawl.config.ignored_settings import custom_definition, inert_definitions
 from sprawl.config.listeners import plain_key
 from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS
 from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
-from sprawl.quorum.addresses import start_command
+from sprawl.quorum.addresses import host_label, start_command
 from sprawl.quorum.cluster_state import PROTECTION, STATE_TOPICS
 from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage
+from sprawl.quorum.machines import machine_key
 from sprawl.quorum.settings import ClusterSettings
 
 
@@ -141,6 +142,14 @@ def describe_all_brokers(settings: ClusterSettings, image: MetadataImage) -> lis
             origin = ConfigOrigin(name, value, ConfigSource.DYNAMIC_DEFAULT_BROKER)
             entries.append(_entry(definition, value, [origin], read_only=known is None))
     return entries
+
+
+def describe_machines(image: MetadataImage, keys: Container[str]) -> Iterator[ConfigEntry]:
+    """Describes the machines of the brokers that `keys` name. Any node knows them, also of stopped brokers."""
+    for broker in image.brokers.values():
+        if (key := machine_key(broker.id)) in keys:
+            origin = ConfigOrigin(key, host_label(broker), ConfigSource.STATIC_BROKER)
+            yield replace(_entry(BROKER_DEFINITIONS["sprawl.host"], origin.value, [origin], read_only=True), name=key)
 
 
 def describe_group(settings: ClusterSettings, image: MetadataImage, name: str) -> list[ConfigEntry]:

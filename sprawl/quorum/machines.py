@@ -37,3 +37,8 @@ def crowding(machines: Collection[BrokerMachine]) -> tuple[list[int], list[int]]
     """
     racks = Counter(machine.rack for machine in machines)
     return sorted(racks.values(), reverse=True), sorted(Counter(machines).values(), reverse=True)
+
+
+def machine_key(broker_id: int) -> str:
+    """Returns the name under which DescribeConfigs for all brokers tells a broker's machine, if asked by that name."""
+    return f"sprawl.host.{broker_id}"

@@ -108,6 +108,20 @@ def missing_partitions(image: MetadataImage, deleted: DeletedTopic, holdings: Ho
     return "; ".join(described)
 
 
+def copies(deleted: DeletedTopic, holdings: Holdings) -> list[list[int]]:
+    """Returns the nodes that can bring back a partition, once for all partitions with the same nodes.
+
+    A node that did not answer counts, because it may return.
+    """
+    if deleted.obstacle or deleted.diskless:
+        return []
+    holders = {
+        frozenset(node for node in partition.complete if node not in holdings or index in holdings[node])
+        for index, partition in enumerate(deleted.partitions())
+    }
+    return sorted(map(sorted, holders))
+
+
 def _why_missing(partition: DeletedPartition, holdings: Holdings) -> str:
     reasons = [
         f"node {node} no longer has its records" if node in holdings else f"node {node} does not answer"

@@ -71,5 +71,5 @@ async def test_the_reason_is_looked_for_when_no_replica_moves(monkeypatch: pytes
     monkeypatch.setattr(brokers, "_STALLED_LOOKS", 2)
     monkeypatch.setattr(drain_obstacles, "obstacle_of", obstacle_of)
     seen: list[tuple[int, int, str]] = []
-    await brokers.drain(Stalled(), 3, lambda *look: seen.append(look))  # type: ignore[arg-type]
+    await brokers.drain(Stalled(), [3], lambda *look: seen.append(look))  # type: ignore[arg-type]
     assert seen == [(1, 1, ""), (1, 1, ""), (1, 1, "no room"), (0, 0, "")]

@@ -21,7 +21,7 @@ NOT_RUN = {
     r"^kafka-[a-z-]+\.sh ": "takes Kafka's own tools; compat_tests/java_tools runs them",
     r"^sprawl-admin *(#.*)?$|^sprawl-admin tui|--readonly": "takes a terminal; tests/admin/tui presses its keys",
     r"\bs3://(?!kafka/)": "takes a bucket; docs/how-to/cloud-tier.md has one",
-    r"\bbroker-1\b|\bprod\b|\bfirst:|^sprawl format .* ID |\bold-kafka\b": "takes another machine",
+    r"\bbroker-1\b|\bprod\b|\bfirst:|^sprawl format .* ID |\bold-kafka\b|\bkafka-2\b": "takes another machine",
     r"^sprawl-admin link |--follow": "takes another Kafka cluster; compat_tests/admin/test_link.py has one",
     r"\bregistry:8081\b|--value-schema\b": "takes a schema registry; tests/admin/test_record_schemas.py has one",
     r"\bdoctor --strict --wait\b": "would wait for what this page breaks; tests/admin/test_doctor.py waits",

@@ -7,7 +7,7 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.operations import partitions
+from sprawl.operations import listings, partitions
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.layout import Placed
 from sprawl.operations.partitions import plan_replicas
@@ -31,8 +31,12 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     async def registered(*_: Any) -> tuple[int, list[DescribeClusterBroker]]:
         return 1, brokers
 
+    async def machines(*_: Any) -> dict[int, str]:
+        return {broker: f"machine-{broker}" for broker in racks}
+
     monkeypatch.setattr(partitions, "layout", layout)
-    monkeypatch.setattr(partitions, "registered_brokers", registered)
+    monkeypatch.setattr(listings, "registered_brokers", registered)
+    monkeypatch.setattr(partitions, "known_machines", machines)
 
 
 @pytest.mark.parametrize(("count", "targets"), [(1, {0: [2]}), (2, {1: [3, 1]}), (3, {0: [1, 2, 3], 1: [3, 1, 2]})])

@@ -188,6 +188,7 @@ class PretendedCluster:
                 "host": f"kafka-{id_}.example.com",
                 "port": 9092,
                 "rack": "abc"[id_ % 3],
+                "machine": f"kafka-{id_}",
                 "state": "active",
                 "fenced": False,
                 "version": "0.2.0",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+from dataclasses import dataclass
 from typing import Annotated, Any
 
 import typer
@@ -9,24 +11,38 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from sprawl.admin import completion
+from sprawl.admin.errors import fail
 from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, for_people, listed, show, show_rows
 from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
-from sprawl.operations.brokers import describe_broker, drain, resume, unregister
-from sprawl.operations.listings import list_broker_versions
+from sprawl.operations.brokers import describe_broker, drain, last_copies, resume, unregister
+from sprawl.operations.errors import CONFLICT, USAGE, ClusterRefusedError
 from sprawl.operations.loads import client_name, costliest_clients, list_loads
+from sprawl.operations.machines import brokers_on, list_brokers_with_machines
 
 app = typer.Typer()
 Id = Annotated[int, typer.Argument(help="The broker's id.", min=0, autocompletion=completion.brokers)]
+IdOrNone = Annotated[
+    int | None, typer.Argument(help="The broker's id.", min=0, autocompletion=completion.brokers, show_default=False)
+]
+MachineName = Annotated[str, typer.Option("--machine", help="All brokers of this machine.", metavar="NAME")]
 
 
 @app.command("list")
 def broker_list(where: Target, output: OutputOption = None, watch: Watch = None) -> None:
-    """List brokers with address, state, version, and number of led and stored partitions.
+    """List brokers by machine, with address, state, version, and number of led and stored partitions.
 
     Example: `sprawl-admin broker list`
     """
-    listed(where, list_broker_versions, output, watch)
+
+    async def rows(session: Session) -> list[dict[str, Any]]:
+        brokers = await list_brokers_with_machines(session)
+        if not for_people(output):
+            return brokers
+        brokers.sort(key=lambda broker: (broker["rack"] or "", broker["machine"] or ""))
+        return [{"id": broker["id"], "machine": broker["machine"], **broker} for broker in brokers]
+
+    listed(where, rows, output, watch)
 
 
 @app.command("load")
@@ -89,54 +105,103 @@ def broker_describe(where: Target, broker: Id, output: OutputOption = None) -> N
 
 @app.command("drain")
 def broker_drain(
-    where: Target,
-    broker: Id,
+    where: NodeTarget,
+    broker: IdOrNone = None,
+    machine: MachineName = "",
     no_wait: Annotated[bool, typer.Option("--no-wait", help="Do not wait until the broker is empty.")] = False,
 ) -> None:
-    """Move all partitions of a broker to other brokers, before you remove it. It still serves clients during the drain.
+    """Move all partitions of a broker or a machine to other brokers, before you remove it.
 
-    The drain continues if you stop this command. `resume` cancels it.
+    The broker still serves clients, and the drain continues if you stop this command. `resume` cancels it. Exit code 6:
+    the broker has the last copy of a deleted topic.
 
     Example: `sprawl-admin broker drain 3`
+
+    Drain all brokers of a machine: `sprawl-admin broker drain --machine kafka-2`
     """
+    chosen = _choose(where, broker, machine)
     if no_wait:
-        run(where, lambda session: drain(session, broker, None))
-        typer.echo(f"broker {broker}: drain started")
+        run(where, lambda session: drain(session, chosen.brokers, None))
+        typer.echo(f"{chosen.name}: drain started")
         return
     try:
-        _watched(where, broker)
+        _watched(where, chosen)
     except KeyboardInterrupt:
-        typer.echo(f"broker {broker}: the drain continues; `sprawl-admin broker resume {broker}` cancels it")
+        typer.echo(f"{chosen.name}: the drain continues; {chosen.how_to_cancel}")
         raise typer.Exit(1) from None
-    typer.echo(f"broker {broker} is empty: you can stop it")
+    if deleted := run(where, lambda session: _last_copies(session, chosen)):
+        fail(
+            f"{chosen.name} has no partitions left, but the last copy of deleted topics: {', '.join(deleted)}. "
+            "Undelete them, give them up with `topic delete --purge`, or wait until they expire. Then drain again.",
+            CONFLICT,
+        )
+    typer.echo(f"{chosen.name} is empty: you can stop it")
 
 
 @app.command("resume")
-def broker_resume(where: Target, broker: Id) -> None:
-    """Give a broker its share of partitions again after a drain.
+def broker_resume(where: Target, broker: IdOrNone = None, machine: MachineName = "") -> None:
+    """Give a broker or a machine its share of partitions again after a drain.
 
     Example: `sprawl-admin broker resume 3`
     """
-    run(where, lambda session: resume(session, broker))
-    typer.echo(f"broker {broker}: drain cancelled, partitions return in steps")
+    chosen = _choose(where, broker, machine)
+    run(where, lambda session: resume(session, chosen.brokers))
+    typer.echo(f"{chosen.name}: drain cancelled, partitions return in steps")
 
 
 @app.command("unregister")
-def broker_unregister(where: Target, broker: Id, yes: Yes = False, output: OutputOption = None) -> None:
-    """Remove a broker that has stopped for good. Without `--yes`, only show the partitions with replicas on it.
+def broker_unregister(
+    where: Target, broker: IdOrNone = None, machine: MachineName = "", yes: Yes = False, output: OutputOption = None
+) -> None:
+    """Remove a broker or a machine that has stopped for good. Without `--yes`, only show its partitions.
 
     Example: `sprawl-admin broker unregister 3 --yes`
     """
-    rows = run(where, lambda session: unregister(session, broker, execute=yes))
+    chosen = _choose(where, broker, machine)
+    rows = run(where, lambda session: unregister(session, chosen.brokers, execute=yes))
     show_rows(rows, output)
-    typer.echo(f"broker {broker} is unregistered" if yes else "nothing was changed; --yes does it", err=True)
+    typer.echo(f"{chosen.name} is unregistered" if yes else "nothing was changed; --yes does it", err=True)
 
 
-def _watched(where: Target, broker: int) -> None:
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
+@dataclass(frozen=True, slots=True)
+class _ChosenBrokers:
+    brokers: list[int]
+    name: str
+    arguments: str
+    """The words that choose the same brokers in another command."""
+
+    @property
+    def how_to_cancel(self) -> str:
+        return f"`sprawl-admin broker resume {self.arguments}` cancels it"
+
+
+def _choose(where: Target, broker: int | None, machine: str) -> _ChosenBrokers:
+    if broker is None and not machine:
+        fail("Missing argument: a broker's id, or --machine NAME. `broker list` has both.", USAGE)
+    if broker is not None and machine:
+        fail("name either a broker's id or --machine.", USAGE)
+    if broker is not None:
+        return _ChosenBrokers([broker], f"broker {broker}", str(broker))
+    brokers = run(where, lambda session: brokers_on(session, machine))
+    return _ChosenBrokers(brokers, f"machine {machine}", f"--machine {shlex.quote(machine)}")
+
+
+async def _last_copies(session: Session, chosen: _ChosenBrokers) -> list[str]:
+    """Kafka, and clusters without HTTP, do not list deleted topics. Their brokers can be drained all the same."""
+    try:
+        return await last_copies(session, chosen.brokers)
+    except ClusterRefusedError as problem:
+        if problem.passing:
+            raise
+        typer.echo(f"{chosen.name}: not checked for the last copies of deleted topics: {problem}", err=True)
+        return []
+
+
+def _watched(where: Target, chosen: _ChosenBrokers) -> None:
+    columns = (TextColumn("{task.description}", markup=False), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
     console = Console(stderr=True)
     with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as progress:
-        bar = progress.add_task(f"broker {broker}", total=None)
+        bar = progress.add_task(chosen.name, total=None)
         most, told = 0, ""
 
         def watch(left: int, led: int, obstacle: str) -> None:
@@ -144,12 +209,9 @@ def _watched(where: Target, broker: int) -> None:
             most = max(most, left)
             if obstacle and obstacle != told:
                 progress.stop()
-                typer.echo(
-                    f"broker {broker}: the drain waits: {obstacle}; `sprawl-admin broker resume {broker}` cancels it",
-                    err=True,
-                )
+                typer.echo(f"{chosen.name}: the drain waits: {obstacle}; {chosen.how_to_cancel}", err=True)
                 progress.start()
             told = obstacle
-            progress.update(bar, total=most, completed=most - left, description=f"broker {broker}: leads {led}, moved")
+            progress.update(bar, total=most, completed=most - left, description=f"{chosen.name}: leads {led}, moved")
 
-        run(where, lambda session: drain(session, broker, watch))
+        run(where, lambda session: drain(session, chosen.brokers, watch))

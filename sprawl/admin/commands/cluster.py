@@ -15,7 +15,7 @@ from sprawl.admin.output import visible
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.operations.doctor import CHECKS, RESTART_CHECKS, Finding, Level, is_well
-from sprawl.operations.doctor_facts import examine
+from sprawl.operations.doctor_facts import examine, examine_stop
 from sprawl.operations.errors import UNHEALTHY, USAGE
 from sprawl.operations.listings import describe_cluster
 
@@ -50,18 +50,29 @@ def cluster_doctor(
     wait_seconds: Annotated[
         float, typer.Option("--wait-seconds", help="With --wait: the longest time to wait.", metavar="SECONDS", min=0)
     ] = 600.0,
+    machine: Annotated[
+        str, typer.Option(help="Check only that nothing stops if this machine stops now.", metavar="NAME")
+    ] = "",
+    rack: Annotated[str, typer.Option(help="The same for a rack.", metavar="NAME")] = "",
     output: OutputOption = None,
 ) -> None:
-    """Find problems of the cluster: brokers, partitions, controller, clocks, disks, lag, settings, load.
+    """Find problems of the cluster: brokers, partitions, controller, machines, clocks, disks, lag, settings, load.
 
     Each finding has the next step and a page with an explanation. Exit code 7: there is a critical finding. Findings
     with the level unknown or advice do not change the exit code.
 
     Example: `sprawl-admin cluster doctor --max-lag 1000`
+
+    Wait until a machine may be restarted: `sprawl-admin cluster doctor --machine kafka-2 --wait`
     """
+    seconds = wait_seconds if wait else 0.0
+    if machine and rack:
+        fail("name either --machine or --rack.", USAGE)
+    if machine or rack:
+        _check_stop(where, "rack" if rack else "machine", rack or machine, seconds, output)
+        return
     bad = {Level.CRITICAL, *([Level.WARNING] if strict else []), *([Level.UNKNOWN] if wait else [])}
     checks = RESTART_CHECKS if wait else CHECKS
-    seconds = wait_seconds if wait else 0.0
     findings = run(where, lambda session: examine(session, most_lag, bad, seconds, checks), once=wait)
     if chosen(output) is Output.TABLE:
         _show(findings)
@@ -71,7 +82,18 @@ def cluster_doctor(
         raise typer.Exit(UNHEALTHY)
 
 
-def _show(findings: Sequence[Finding]) -> None:
+def _check_stop(where: Target, kind: str, name: str, seconds: float, output: Output | None) -> None:
+    """A check that was not possible fails too, because scripts stop the machine next."""
+    findings = run(where, lambda session: examine_stop(session, kind, name, seconds), once=seconds > 0)
+    if chosen(output) is Output.TABLE:
+        _show(findings, ("machines",))
+    else:
+        show_rows([asdict(finding) for finding in findings], output)
+    if not is_well(findings, (Level.CRITICAL, Level.UNKNOWN)):
+        raise typer.Exit(UNHEALTHY)
+
+
+def _show(findings: Sequence[Finding], checks: Sequence[str] = CHECKS) -> None:
     """Prints a paragraph for each finding, because commands and pages must stay whole on any terminal."""
     colours = {Level.CRITICAL: "red", Level.WARNING: "yellow", Level.OK: "green"}
     for each in findings:
@@ -82,10 +104,10 @@ def _show(findings: Sequence[Finding]) -> None:
         typer.echo(f"  next: {visible(each.remedy)}")
         typer.echo(f"  page: {each.docs}\n")
     for finding in findings:
-        if finding.check == "load" and finding.level is Level.OK:
-            typer.echo(f"{finding.title}: {visible(finding.message)}")
+        if finding.check in ("machines", "load") and finding.level is Level.OK:
+            typer.echo(f"{visible(finding.title)}: {visible(finding.message)}")
     checked = {finding.check for finding in findings}
-    if unchecked := [check for check in CHECKS if check not in checked]:
+    if unchecked := [check for check in checks if check not in checked]:
         typer.echo(f"not checked, because no broker serves HTTP to this machine: {', '.join(unchecked)}")
     ailing = {finding.check for finding in findings if finding.level is not Level.OK}
     if well := [check for check in CHECKS if check in checked - ailing]:

@@ -14,6 +14,7 @@ from sprawl.operations.brokers import check_drain, drain, resume, unregister
 from sprawl.operations.drain_obstacles import is_drained
 from sprawl.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.operations.listings import list_brokers
+from sprawl.operations.machines import known_machines
 
 
 class BrokersView(View):
@@ -54,7 +55,7 @@ def _tone(broker: dict[str, Any]) -> Tone:
 async def _drain(access: ClusterAccess, row: Row, _: str) -> Plan:
     """Raises `ClusterRefusedError` if the others cannot take its replicas."""
     broker = int(row.key)
-    await check_drain(access.session, broker)
+    await check_drain(access.session, [broker])
     return Plan(
         f"Drain broker {broker}?",
         [
@@ -62,7 +63,7 @@ async def _drain(access: ClusterAccess, row: Row, _: str) -> Plan:
             "The broker still serves clients during the drain. R cancels it.",
         ],
         f"broker drain {broker} --no-wait",
-        lambda access: drain(access.session, broker, None),
+        lambda access: drain(access.session, [broker], None),
         f"broker {broker}: drain started",
     )
 
@@ -76,7 +77,7 @@ async def _resume(access: ClusterAccess, row: Row, _: str) -> Plan:
         f"Give broker {broker} its share of partitions again?",
         ["Ends a drain; partitions come back in steps."],
         f"broker resume {broker}",
-        lambda access: resume(access.session, broker),
+        lambda access: resume(access.session, [broker]),
         f"broker {broker} is given its share again",
     )
 
@@ -84,12 +85,12 @@ async def _resume(access: ClusterAccess, row: Row, _: str) -> Plan:
 async def _unregister(access: ClusterAccess, row: Row, _: str) -> Plan:
     """Raises `ClusterRefusedError` if the broker is active."""
     broker = int(row.key)
-    left = await unregister(access.session, broker, execute=False)
+    left = await unregister(access.session, [broker], execute=False)
     return Plan(
         f"Remove broker {broker} from the cluster?",
         [f"{len(left)} partitions need another replica for it.", "Do this only if it never starts again."],
         f"broker unregister {broker} --yes",
-        lambda access: unregister(access.session, broker, execute=True),
+        lambda access: unregister(access.session, [broker], execute=True),
         f"broker {broker} is removed",
     )
 
@@ -98,16 +99,17 @@ _WIDE: Final = 16
 
 
 class RingView(View):
-    """Draws the number of leaders and replicas of each broker, by rack and host."""
+    """Draws the number of leaders and replicas of each broker, by rack and machine."""
 
     name = "ring"
     command = "broker list"
     every = 5.0
-    columns = header("RACK", "HOST", "BROKER>", "LEADERS>", "", "REPLICAS>", "")
+    columns = header("RACK", "MACHINE", "BROKER>", "LEADERS>", "", "REPLICAS>", "")
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         listed = await list_brokers(access.session, await access.layout())
-        brokers = sorted(listed, key=lambda one: (one["rack"] or "", one["host"], one["id"]))
+        machines = await known_machines(access.session, listed)
+        brokers = sorted(listed, key=lambda one: (one["rack"] or "", machines.get(one["id"], ""), one["id"]))
         active = [each for each in brokers if each["state"] == "active"]
         most_led = max((each["leaders"] for each in brokers), default=0)
         most_kept = max((each["replicas"] for each in brokers), default=0)
@@ -116,7 +118,7 @@ class RingView(View):
             leaders = each["leaders"], bar(each["leaders"], most_led)
             replicas = each["replicas"], bar(each["replicas"], most_kept)
             number = str(each["id"])
-            rows.append(Row(number, (each["rack"], each["host"], number, *leaders, *replicas), _tone(each)))
+            rows.append(Row(number, (each["rack"], machines.get(each["id"]), number, *leaders, *replicas), _tone(each)))
         led, kept = sum(each["leaders"] for each in brokers), sum(each["replicas"] for each in brokers)
         count = max(1, len(active))
         fair = f"{led / count:,.0f} leaders and {kept / count:,.0f} replicas for each of {count} active brokers"

@@ -21,6 +21,7 @@ const COLUMNS = [
   { title: "Broker", by: (row) => row.id, of: (row) => html`<a href=${`#/brokers/${row.id}`}>${row.id}</a>` },
   { title: "State", by: (row) => Object.keys(STATES).indexOf(row.state), of: (row) => html`<${State} broker=${row} />` },
   { title: "Address", by: (row) => row.host, kind: "wide", of: (row) => html`<${Name}>${row.host}:${row.port}<//>` },
+  { title: "Machine", by: (row) => row.machine, kind: "wide", of: (row) => html`<${Name}>${row.machine}<//>` },
   { title: "Rack", by: (row) => row.rack ?? "", kind: "wide", of: (row) => (row.rack === null ? "–" : html`<${Name}>${row.rack}<//>`) },
   { title: "Version", by: (row) => row.version ?? "", kind: "wide", of: (row) => html`<${Name}>${row.version ?? "unknown"}<//>` },
   { title: "Leaders", by: (row) => row.leaders, kind: "number", of: (row) => count(row.leaders) },
@@ -29,6 +30,23 @@ const COLUMNS = [
 
 export const BrokerTable = ({ rows }) =>
   html`<${Table} columns=${COLUMNS} rows=${rows} label="Brokers" keyOf=${(row) => row.id} />`;
+
+/** Shows a table for each machine, or a single table if no two brokers share a machine. */
+function ByMachine({ rows }) {
+  const names = [...new Set(rows.map((row) => row.machine))];
+  if (names.length === rows.length) return html`<${Panel}><${BrokerTable} rows=${rows} /><//>`;
+  const columns = COLUMNS.filter((column) => !["Machine", "Rack"].includes(column.title));
+  return names.map((name) => {
+    const own = rows.filter((row) => row.machine === name);
+    const running = own.filter((row) => row.state === "active").length;
+    const leaders = own.reduce((sum, row) => sum + row.leaders, 0);
+    const rack = own[0].rack === null ? "" : `rack ${visible(own[0].rack)}, `;
+    const note = `${rack}${running} of ${plural(own.length, "broker")} running, ${plural(leaders, "leader")}`;
+    return html`<${Panel} key=${name} title=${`Machine ${visible(name)}`} note=${note}>
+      <${Table} columns=${columns} rows=${own} label=${`Brokers of ${visible(name)}`} keyOf=${(row) => row.id} />
+    <//>`;
+  });
+}
 
 const FEATURES = [
   { title: "Feature", kind: "lead", by: (row) => row.name, of: (row) => html`<${Name}>${row.name}<//>` },
@@ -60,7 +78,7 @@ function Features() {
 export function Brokers() {
   const live = useLive("/v1/brokers");
   return html`<${Heading} title="Brokers" />
-    <${Loaded} live=${live} what="brokers">${(rows) => html`<${Panel}><${BrokerTable} rows=${rows} /><//>`}<//>
+    <${Loaded} live=${live} what="brokers">${(rows) => html`<${ByMachine} rows=${rows} />`}<//>
     <${Load} clients />
     <${Features} />`;
 }
@@ -92,6 +110,7 @@ export function Broker({ at: [, id] }) {
       ${(broker) => html`<${Facts}>
           <${Fact} label="State"><${State} broker=${broker} /><//>
           <${Fact} label="Address"><${Name}>${broker.host}:${broker.port}<//><//>
+          <${Fact} label="Machine"><${Name}>${broker.machine}<//><//>
           <${Fact} label="Version"><${Name}>${broker.version ?? "unknown"}<//><//>
           <${Fact} label="Leaders">${count(broker.leaders)}<//>
           <${Fact} label="Replicas">${count(broker.replicas)}<//>

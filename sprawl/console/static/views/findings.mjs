@@ -11,7 +11,7 @@ const TONES = { critical: "bad", warning: "warn", unknown: "warn", advice: "quie
 const SLOW = ["damage", "disk", "lag"]; // checks that the quick ones leave out
 const URGENT = ["critical", "warning"];
 
-const VIEWS = { brokers: "#/brokers", offline: "#/unhealthy", "under-replicated": "#/unhealthy" };
+const VIEWS = { brokers: "#/brokers", machines: "#/brokers", offline: "#/unhealthy", "under-replicated": "#/unhealthy" };
 
 /** Returns the view where the subject can be seen or changed; null if there is none. */
 function placeOf({ check, subject }) {

@@ -1,0 +1,67 @@
+"""Computes what stops if some brokers go together, from voters, replicas and `min.insync.replicas`. Asks no broker."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Set
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from sprawl.operations.layout import Placed
+
+MIN_IN_SYNC: Final = "min.insync.replicas"
+DISKLESS: Final = "diskless.enable"
+
+
+@dataclass(frozen=True, slots=True)
+class Outage:
+    controller: bool
+    """True if no majority of voters is left. No partition can get a new leader then."""
+    offline: tuple[Placed, ...]
+    """Partitions without any replica left."""
+    read_only: tuple[Placed, ...]
+    """Partitions with fewer replicas left than `min.insync.replicas`."""
+
+    def __bool__(self) -> bool:
+        return self.controller or bool(self.offline or self.read_only)
+
+
+class _Demand(NamedTuple):
+    """The brokers that can serve a partition, and the number of them that writes need."""
+
+    holders: frozenset[int]
+    needed: int
+
+
+class Outages:
+    """Groups partitions with the same demand, because the question is asked for each machine and rack."""
+
+    def __init__(
+        self,
+        placed: Iterable[Placed],
+        settings: Mapping[str, Mapping[str, str]],
+        brokers: Collection[int],
+        voters: Collection[int],
+        *,
+        only_in_sync: bool,
+    ) -> None:
+        """Without `only_in_sync`, all replicas count."""
+        self._voters = frozenset(voters)
+        self._partitions: dict[_Demand, list[Placed]] = defaultdict(list)
+        anywhere = _Demand(frozenset(brokers), 1)
+        for partition in placed:
+            own = settings.get(partition.topic, {})
+            holders = frozenset(partition.in_sync if only_in_sync else partition.replicas)
+            needed = min(int(own.get(MIN_IN_SYNC) or 1), len(partition.replicas))
+            self._partitions[anywhere if own.get(DISKLESS) == "true" else _Demand(holders, needed)].append(partition)
+
+    def without(self, gone: Set[int], gone_voters: Set[int] = frozenset()) -> Outage:
+        """`gone_voters` are further brokers that do not count as voters."""
+        offline: list[Placed] = []
+        read_only: list[Placed] = []
+        for demand, partitions in self._partitions.items():
+            left = len(demand.holders - gone)
+            if left < demand.needed:
+                (read_only if left else offline).extend(partitions)
+        votes = len(self._voters - gone - gone_voters)
+        return Outage(2 * votes <= len(self._voters), tuple(offline), tuple(read_only))

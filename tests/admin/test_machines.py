@@ -1,0 +1,183 @@
+"""The doctor tells what stops with a machine or a rack, and commands take a machine in place of a broker."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from typer.testing import CliRunner
+
+from sprawl.admin import cli
+from sprawl.admin.session import Session
+from sprawl.config.broker import BrokerConfig
+from sprawl.operations.doctor import Facts, Finding, Level, VoterLag, diagnose, judge_stop
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, USAGE
+from sprawl.operations.incidents import incidents_of
+from sprawl.operations.machines import machine_names
+from sprawl.quorum.machines import BrokerMachine
+from sprawl.testing import Cluster
+from sprawl.testing.settings import members
+from tests.admin.test_doctor import WELL, placed
+
+MACHINES = {1: "a", 2: "a", 3: "b", 4: "b", 5: "c", 6: "c"}
+SPREAD = replace(
+    WELL,
+    active=tuple(MACHINES),
+    machines=MACHINES,
+    voters=tuple(VoterLag(node, 0) for node in (1, 3, 5)),
+    placed=(placed(replicas=(2, 4, 6)),),
+)
+
+
+def answers(facts: Facts) -> dict[str, Finding]:
+    return {finding.subject: finding for finding in diagnose(facts) if finding.check == "machines"}
+
+
+def warnings(facts: Facts) -> dict[str, str]:
+    return {subject: finding.message for subject, finding in answers(facts).items() if finding.level is Level.WARNING}
+
+
+def test_each_machine_and_rack_gets_an_answer() -> None:
+    findings = answers(replace(SPREAD, racks={node: machine.upper() for node, machine in MACHINES.items()}))
+    assert list(findings) == ["machine a", "machine b", "machine c", "rack A", "rack B", "rack C"]
+    assert {(finding.level, finding.message) for finding in findings.values()} == {
+        (Level.OK, "if it goes, nothing stops")
+    }
+
+
+def test_two_voters_on_one_machine_are_a_finding() -> None:
+    assert warnings(replace(SPREAD, voters=WELL.voters)) == {
+        "machine a": "if it goes, the voters lose their majority, so no leaders are elected and no topics are created"
+    }
+
+
+@pytest.mark.parametrize(
+    ("replicas", "settings", "effect"),
+    [
+        ((1, 2, 3), {"min.insync.replicas": "2"}, "acks=all is refused in 1 partition (t-0)"),
+        ((1, 2, 3), {"min.insync.replicas": "1"}, None),
+        ((1, 2), {"min.insync.replicas": "1"}, "no replica is left of 1 partition (t-0)"),
+        ((1,), {"min.insync.replicas": "2"}, "no replica is left of 1 partition (t-0)"),
+        ((1, 2), {"min.insync.replicas": "2", "diskless.enable": "true"}, None),
+    ],
+)
+def test_partitions_stop_by_their_replicas_and_min_insync_replicas(
+    replicas: tuple[int, ...], settings: dict[str, str], effect: str | None
+) -> None:
+    facts = replace(SPREAD, placed=(placed(replicas=replicas),), settings={"t": settings})
+    assert warnings(facts) == ({"machine a": f"if it goes, {effect}"} if effect else {})
+
+
+def test_one_of_two_racks_must_not_fail() -> None:
+    findings = answers(replace(SPREAD, racks={node: "x" if node < 5 else "y" for node in MACHINES}))
+    assert (findings["rack x"].level, findings["rack y"].level) == (Level.WARNING, Level.OK)
+    assert "add racks until there are three" in str(findings["rack x"].remedy)
+
+
+def test_a_cluster_on_one_machine_has_no_finding_but_says_so() -> None:
+    (finding,) = answers(replace(SPREAD, machines=dict.fromkeys(MACHINES, "a"))).values()
+    assert (finding.level, finding.message) == (Level.OK, "has all brokers: all stops if it goes")
+
+
+def test_unknown_machines_are_not_called_well() -> None:
+    (finding,) = answers(replace(SPREAD, unknown={"machines": "denied"})).values()
+    assert finding.level is Level.UNKNOWN
+
+
+def test_no_other_machine_may_stop_while_a_broker_is_down() -> None:
+    facts = replace(SPREAD, active=(1, 2, 3, 4, 5), fenced=(6,), placed=(placed(replicas=(2, 4, 6), away=1),))
+    assert list(warnings(facts)) == ["machine a, machine b"]
+    assert [incident.cause.check for incident in incidents_of(diagnose(facts), [])] == ["brokers"]
+    refusal = judge_stop(facts, "machine a", frozenset({1, 2}))
+    assert (refusal.level, refusal.remedy) == (Level.CRITICAL, "start broker 6")
+    assert judge_stop(facts, "machine c", frozenset({5, 6})).level is Level.OK
+
+
+def test_no_other_machine_may_stop_while_a_replica_or_a_voter_catches_up() -> None:
+    behind = replace(SPREAD, placed=(placed(replicas=(2, 4, 6), away=1),))
+    late = replace(SPREAD, voters=(*SPREAD.voters[:2], VoterLag(5, 60_000)))
+    levels = [judge_stop(facts, "machine a", frozenset({1, 2})).level for facts in (SPREAD, behind, late)]
+    assert levels == [Level.OK, Level.CRITICAL, Level.CRITICAL]
+
+
+def test_machines_of_one_name_in_two_racks_are_told_apart() -> None:
+    machines = {1: BrokerMachine("x", "m"), 2: BrokerMachine("y", "m"), 3: BrokerMachine("y", "n")}
+    assert machine_names(machines) == {1: "x/m", 2: "y/m", 3: "n"}
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    """Brokers 1 and 4 are on machine m1, 2 and 5 on m2, and 3 on m0."""
+
+    def on_machines(*arguments: Any) -> list[BrokerConfig]:
+        return [BrokerConfig.of({**node.given, "sprawl.host": f"m{node.id % 3}"}) for node in members(*arguments)]
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("sprawl.testing.cluster.members", on_machines)
+        with Cluster(5, {"sprawl.weight.ramp.step.ms": "1", "min.insync.replicas": "2"}, in_memory=True) as running:
+            running.create_topic("orders", partitions=5, replication_factor=3)
+            yield running
+
+
+def ask(cluster: Cluster, *words: str, code: int = 0) -> str:
+    done = CliRunner().invoke(cli.app, [*words, "--bootstrap", cluster.bootstrap_servers, "--timeout", "60"])
+    assert done.exit_code == code, done.output
+    return done.output
+
+
+def replicas_by_broker(cluster: Cluster) -> dict[int, int]:
+    return {row["id"]: row["replicas"] for row in json.loads(ask(cluster, "broker", "list"))}
+
+
+def test_brokers_are_listed_by_machine(cluster: Cluster) -> None:
+    rows = json.loads(ask(cluster, "broker", "list"))
+    assert [(row["id"], row["machine"]) for row in rows] == [(1, "m1"), (2, "m2"), (3, "m0"), (4, "m1"), (5, "m2")]
+    lines = [line.split()[:2] for line in ask(cluster, "broker", "list", "-o", "table").splitlines()]
+    assert [line for line in lines if line and line[0].isdecimal()] == [
+        ["3", "m0"],
+        ["1", "m1"],
+        ["4", "m1"],
+        ["2", "m2"],
+        ["5", "m2"],
+    ]
+
+
+def test_a_broker_or_a_machine_must_be_named(cluster: Cluster) -> None:
+    ask(cluster, "broker", "drain", code=USAGE)
+    ask(cluster, "broker", "drain", "1", "--machine", "m1", code=USAGE)
+    assert "existing: m0, m1, m2" in ask(cluster, "broker", "drain", "--machine", "m9", code=NOT_FOUND)
+    assert "existing: m0, m1, m2" in ask(cluster, "cluster", "doctor", "--machine", "m9", "--wait", code=NOT_FOUND)
+    assert "broker 1 is active" in ask(cluster, "broker", "unregister", "--machine", "m1", code=CONFLICT)
+
+
+def test_further_replicas_go_to_other_machines(cluster: Cluster) -> None:
+    cluster.create_topic("grows", partitions=5, replication_factor=1)
+    ask(cluster, "topic", "alter", "grows", "--replicas", "3")
+    rows = json.loads(ask(cluster, "partition", "list", "grows"))
+    assert [len({broker % 3 for broker in row["replicas"]}) for row in rows] == [3] * 5
+
+
+def test_a_machine_is_drained_and_gets_its_replicas_back(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def deleted_topics(*_: Any) -> list[dict[str, Any]]:
+        return [{"name": "safe", "copies": [[1, 2], [3]]}, {"name": "last", "copies": [[2, 3], [1, 4]]}]
+
+    may_stop = ("cluster", "doctor", "--machine", "m2", "-o", "table")
+    assert "machine m2: if it goes, nothing stops" in ask(cluster, *may_stop, "--wait")
+    output = ask(cluster, "broker", "drain", "--machine", "m1")
+    assert "not checked for the last copies of deleted topics" in output, "test clusters serve no HTTP API"
+    assert "machine m1 is empty" in output
+    assert [broker for broker, count in replicas_by_broker(cluster).items() if not count] == [1, 4]
+    assert "acks=all is refused" in ask(cluster, *may_stop, code=UNHEALTHY)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Session, "http", deleted_topics)
+        output = ask(cluster, "broker", "drain", "1", code=CONFLICT)  # broker 4 has a copy, but is drained too
+    assert "the last copy of deleted topics: last." in output
+    assert "is empty" not in output
+
+    ask(cluster, "broker", "resume", "--machine", "m1")
+    ask(cluster, *may_stop, "--wait")
+    assert all(replicas_by_broker(cluster).values())
