@@ -45,6 +45,17 @@ async def _append(stage: StorageStage, disk: SimulatedDisk) -> None:
     await asyncio.sleep(1.1)
 
 
+async def _append_under_quota(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Lets a quota cut a frame short, and writes other records to the offsets of the refused ones."""
+    disk.quota_block = stage.rng.choice((256, 512))
+    while not any(log.full for log in stage.logs.values()):
+        await stage.write(1, everywhere=True)
+    await asyncio.sleep(0.05)
+    disk.quota_block = None
+    while any(log.full for log in stage.logs.values()):
+        await asyncio.sleep(0.1)
+
+
 async def _roll(stage: StorageStage, disk: SimulatedDisk) -> None:
     stage.log.roll()
 
@@ -173,6 +184,7 @@ async def _fetch_anew(stage: StorageStage, disk: SimulatedDisk) -> None:
 
 OPERATIONS: Final = {
     "append": FileOperation(_append),
+    "quota": FileOperation(_append_under_quota),
     "roll": FileOperation(_roll),
     "compaction": FileOperation(_compact, _close_segment, {"cleanup.policy": "compact", "delete.retention.ms": "0"}),
     "retention": FileOperation(_expire, settings={"retention.bytes": "1000"}),

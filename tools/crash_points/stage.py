@@ -131,12 +131,14 @@ class StorageStage:
             if number in self.variant.checkpoints:
                 await self.checkpoint()
 
-    async def write(self, count: int, *, value_bytes: int = 40) -> None:
-        """Appends batches to the open logs, and waits after each until it is acknowledged or refused."""
+    async def write(self, count: int, *, value_bytes: int = 40, everywhere: bool = False) -> None:
+        """Appends batches to the open logs, and waits after each until it is acknowledged or refused.
+
+        `payments` gets half as many, unless `everywhere`."""
         for _ in range(count):
             logs = [log for log in self.logs.values() if not log.closed and not log.full]
             for log in logs:
-                if log.topic_id != PAYMENTS or self.rng.random() < 0.5:
+                if log.topic_id != PAYMENTS or everywhere or self.rng.random() < 0.5:
                     self._append(log, value_bytes)
             await self._until_settled(logs)
 

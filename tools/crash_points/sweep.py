@@ -182,6 +182,7 @@ class _CrashingMachine:
         finally:
             if not wire.tripped:
                 crash()
+            node.disk.heal()
             node.boot()
         return wire
 

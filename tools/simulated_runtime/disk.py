@@ -170,6 +170,8 @@ class SimulatedDisk:
     def __init__(self, rng: random.Random) -> None:
         self.capacity = 1 << 40
         self.used = 0
+        self.quota_block: int | None = None
+        """If set, a quota keeps each file within its last block of this size. The free space does not show that."""
         self.sync_seconds = (0.0003, 0.004)
         self.read_seconds = (0.00005, 0.001)
         self.slowness = 1.0
@@ -207,6 +209,7 @@ class SimulatedDisk:
 
     def heal(self) -> None:
         self.slowness = 1.0
+        self.quota_block = None
         self.failing_syncs = self.failing_reads = self.failing_appends = 0
 
     def lose_power(self) -> None:
@@ -231,6 +234,10 @@ class SimulatedDisk:
         if self.used + size > self.capacity:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), path)
         self.used += size
+
+    def within_quota(self, inode: Inode, end: int) -> int:
+        """Returns how far a write may go that would end at `end`."""
+        return end if self.quota_block is None else min(end, -(-len(inode.data) // self.quota_block) * self.quota_block)
 
     def give_space(self, size: int) -> None:
         self.used = max(0, self.used - size)

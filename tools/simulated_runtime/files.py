@@ -6,6 +6,8 @@ left. Never anything once the process is dead: every operation of a dead process
 
 from __future__ import annotations
 
+import errno
+import os
 import posixpath
 import zlib
 from collections.abc import Callable, Sequence
@@ -46,6 +48,8 @@ class SimulatedFile:
         disk = self._process.node.disk
         data = b"".join(buffers)
         disk.fail_append(self._path)
+        if disk.within_quota(self._inode, self.size + len(data)) < self.size + len(data):
+            raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT), self._path)
         disk.take_space(len(data), self._path)
         self._inode.data += data
         self._inode.modified_ms = self._process.clock.wall_ms()
@@ -58,6 +62,9 @@ class SimulatedFile:
         assert offset <= self.size, "files have no holes"
         disk = self._process.node.disk
         disk.fail_append(self._path)
+        if (allowed := disk.within_quota(self._inode, offset + len(data)) - offset) < len(data):
+            self.write_at(offset, data[:allowed])
+            raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT), self._path)
         if (growth := offset + len(data) - self.size) > 0:
             disk.take_space(growth, self._path)
         self._inode.write_at(offset, bytes(data))

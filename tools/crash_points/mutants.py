@@ -1,0 +1,56 @@
+"""Bugs that released versions had, to plant again. Each names the operation and the crash that reveal it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from tools.crash_points.sweep import CrashKind, CrashPoint, sweep
+from tools.simulate.planting import Mutant, planted
+
+
+@dataclass(frozen=True, slots=True)
+class CrashMutant:
+    bug: Mutant
+    operation: str
+    kind: CrashKind
+
+    def first_catch(self, seeds: range) -> tuple[int, CrashPoint] | None:
+        """Returns the first seed and crash point that fail with the bug."""
+        with planted(self.bug):
+            for seed in seeds:
+                for point in sweep(self.operation, seed, self.kind, again=False):
+                    if point.problem:
+                        return seed, point
+        return None
+
+
+CRASH_MUTANTS: Final = (
+    CrashMutant(
+        Mutant(
+            "the checkpoint stays in a segment that compaction replaces",
+            "sprawl.storage.segment_replacement:SegmentReplacement.swap",
+            "self._move_checkpoint_to(run[-1].next_offset)",
+            "pass",
+            also=Mutant("", "sprawl.storage.recovery:_fits", "if following is None:", "if True:"),
+        ),
+        "compaction",
+        CrashKind.POWER_FAILURE,
+    ),
+    CrashMutant(
+        Mutant(
+            "a replay believes a frame that was cut short",
+            "sprawl.storage.write_ahead_frames:read_laps",
+            "data[expected - SALT_BYTES : expected] == name.salt",
+            "True",
+            also=Mutant(
+                "",
+                "sprawl.storage.write_ahead:WriteAheadLog._cannot_write",
+                "lap.has_ended = True\n    self._lap_is_due.set()",
+                "pass",
+            ),
+        ),
+        "quota",
+        CrashKind.KILL,
+    ),
+)
