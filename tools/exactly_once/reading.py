@@ -6,13 +6,18 @@ import logging
 import time
 from typing import Final
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 
 _SECONDS: Final = 120.0
 _quiet: Final = logging.getLogger("librdkafka")
 
 
 def read_committed(bootstrap: str, topic: str, partition: int, start: int = 0) -> list[bytes]:
+    """Returns the values. Raises as `committed_messages` does."""
+    return [message.value() or b"" for message in committed_messages(bootstrap, topic, partition, start)]
+
+
+def committed_messages(bootstrap: str, topic: str, partition: int, start: int = 0) -> list[Message]:
     """Raises `KafkaException`, `TimeoutError`."""
     consumer = Consumer(
         {
@@ -26,7 +31,7 @@ def read_committed(bootstrap: str, topic: str, partition: int, start: int = 0) -
         logger=_quiet,
     )
     limit = time.monotonic() + _SECONDS
-    found: list[bytes] = []
+    found: list[Message] = []
     try:
         # A new leader may not know yet how far the partition is replicated, and then reports an end that is too early.
         # It does not answer this question before it knows.
@@ -36,7 +41,7 @@ def read_committed(bootstrap: str, topic: str, partition: int, start: int = 0) -
             for message in consumer.consume(5000, 1.0):
                 error = message.error()
                 if error is None:
-                    found.append(message.value() or b"")
+                    found.append(message)
                 elif error.code() == KafkaError._PARTITION_EOF:
                     if (message.offset() or 0) >= end:
                         return found

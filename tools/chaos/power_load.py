@@ -1,0 +1,177 @@
+"""The clients of a trial of power cuts: they remember what was acknowledged, and compare it with the logs at the end.
+
+An idempotent producer writes to a plain topic and to a compacted one with small segments and mostly distinct keys. A
+transactional producer writes to three partitions at a time, and aborts when answers are late.
+"""
+
+from __future__ import annotations
+
+import itertools
+import random
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final
+
+from confluent_kafka import KafkaError, KafkaException, Message, Producer
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from tools.exactly_once.reading import committed_messages
+from tools.history.ledger import HistoryError
+from tools.history.transactions import TransactionHistory
+
+_PARTITIONS: Final = {"plain": 12, "compacted": 3, "ledger": 6}
+_TOPIC_SETTINGS: Final = {
+    "plain": {"segment.ms": "30000", "segment.jitter.ms": "20000", "retention.ms": "-1"},
+    "compacted": {"cleanup.policy": "compact", "segment.ms": "3000", "min.cleanable.dirty.ratio": "0.001"},
+    "ledger": {"segment.ms": "20000", "retention.ms": "-1"},
+}
+_RECORDS_PER_SECOND: Final = 200
+_LARGE: Final = 0.002
+"""Share of the records that are too large for the write-ahead log."""
+_REPEATED_KEYS: Final = 0.3
+_ABORTED: Final = 0.2
+_FLUSH_SECONDS: Final = (0.5, 3.0, 20.0)
+"""Times after which a transaction is aborted whose records are not all acknowledged."""
+_PATIENCE_SECONDS: Final = 600
+_EXAMPLES: Final = 5
+
+
+class PowerLoad:
+    def __init__(self, bootstrap: str, replicas: int, seed: int) -> None:
+        self._bootstrap = bootstrap
+        self._settings = {
+            "bootstrap.servers": bootstrap,
+            "reconnect.backoff.max.ms": 500,
+            "retry.backoff.max.ms": 300,
+            "metadata.recovery.strategy": "none",
+            "log_level": 0,
+        }
+        self._seed = seed
+        self._sent: list[tuple[str, bytes, int]] = []
+        """Topic, key and size of each record, by its number."""
+        self._acknowledged: dict[int, tuple[int, int | None]] = {}
+        """Partition and offset by number of the record. The answer to a repeated batch may have no offset."""
+        self._failures: list[str] = []
+        self._transactions = TransactionHistory()
+        self._halt = threading.Event()
+        self._threads = [threading.Thread(target=work, daemon=True) for work in (self._produce, self._transact)]
+        topics = [NewTopic(name, count, replicas, config=_TOPIC_SETTINGS[name]) for name, count in _PARTITIONS.items()]
+        admin = AdminClient(self._settings)
+        for created in admin.create_topics(topics).values():
+            created.result()
+        for thread in self._threads:
+            thread.start()
+
+    @property
+    def records(self) -> int:
+        return len(self._acknowledged)
+
+    @property
+    def commits(self) -> int:
+        return self._transactions.commits
+
+    def _produce(self) -> None:
+        rng = random.Random(f"records {self._seed}")
+        patience = {"message.timeout.ms": _PATIENCE_SECONDS * 1000}
+        producer = Producer(self._settings | patience | {"enable.idempotence": True}, on_delivery=self._delivered)
+        while not self._halt.wait(0.05):
+            for _ in range(_RECORDS_PER_SECOND // 20 if len(producer) < _RECORDS_PER_SECOND else 0):
+                number = len(self._sent)
+                topic = rng.choice(("plain", "plain", "compacted"))
+                key = b"%d" % (rng.randint(max(number - 500, 0), number) if rng.random() < _REPEATED_KEYS else number)
+                size = rng.randrange(66_000, 90_000) if rng.random() < _LARGE else rng.randrange(20, 400)
+                self._sent.append((topic, key, size))
+                producer.produce(topic, _value(number, size), key)
+            producer.poll(0)
+        if left := producer.flush(_PATIENCE_SECONDS):
+            self._failures.append(f"{left} records got no answer")
+
+    def _delivered(self, error: KafkaError | None, message: Message) -> None:
+        if error is None:
+            self._acknowledged[_number(message)] = message.partition(), message.offset()
+        else:
+            self._failures.append(f"record {_number(message)} failed: {error}")
+
+    def _transact(self) -> None:
+        rng = random.Random(f"transactions {self._seed}")
+        while not self._halt.is_set():
+            try:
+                producer = self._transactional_producer()
+                while not self._halt.wait(0.05):
+                    self._transfer(producer, rng)
+            except KafkaException:
+                self._halt.wait(0.2)  # the next producer ends the transaction, and the history allows both outcomes
+
+    def _transactional_producer(self) -> Producer:
+        producer = Producer(self._settings | {"transactional.id": "bank"})
+        producer.init_transactions(60)
+        return producer
+
+    def _transfer(self, producer: Producer, rng: random.Random) -> None:
+        partitions = rng.sample(range(_PARTITIONS["ledger"]), 3)
+        number = self._transactions.begin(partitions)
+        producer.begin_transaction()
+        for partition in partitions:
+            producer.produce("ledger", b"%d" % number, partition=partition)
+        if producer.flush(rng.choice(_FLUSH_SECONDS)) or rng.random() < _ABORTED:
+            producer.abort_transaction(60)
+            return
+        self._transactions.request_commit(number)
+        producer.commit_transaction(60)
+        self._transactions.acknowledge_commit(number)
+
+    def judge(self) -> list[str]:
+        """Ends the producers, reads all records, and returns the broken promises."""
+        self._halt.set()
+        for thread in self._threads:
+            thread.join()
+        self._transactional_producer()  # ends an open transaction
+        problems = self._failures[:_EXAMPLES]
+        for topic in ("plain", "compacted"):
+            examples: dict[str, list[int]] = {}
+            for problem, number in self._differences(topic):
+                examples.setdefault(problem, []).append(number)
+            problems += [f"{topic}: {len(wrong)} {what}, as {wrong[:_EXAMPLES]}" for what, wrong in examples.items()]
+        ledger = {partition: [_number(message) for message in messages] for partition, messages in self._read("ledger")}
+        try:
+            self._transactions.judge(ledger)
+        except HistoryError as problem:
+            problems.append(f"ledger: {problem}")
+        return problems
+
+    def _read(self, topic: str) -> Iterator[tuple[int, list[Message]]]:
+        for partition in range(_PARTITIONS[topic]):
+            yield partition, committed_messages(self._bootstrap, topic, partition)
+
+    def _differences(self, topic: str) -> Iterator[tuple[str, int]]:
+        """Yields a problem and the number of its record."""
+        copies: Counter[int] = Counter()
+        newest: dict[bytes, int] = {}
+        for partition, messages in self._read(topic):
+            numbers = [_number(message) for message in messages]
+            copies.update(numbers)
+            yield from (
+                ("records are out of order", late) for early, late in itertools.pairwise(numbers) if late < early
+            )
+            for number, message in zip(numbers, messages, strict=True):
+                _, key, size = self._sent[number]
+                newest[key] = number
+                if (message.key(), message.value()) != (key, _value(number, size)):
+                    yield "records are changed", number
+                if self._acknowledged.get(number) not in (None, (partition, None), (partition, message.offset())):
+                    yield "records are not at their acknowledged offsets", number
+        yield from (("records are doubled", number) for number, count in copies.items() if count > 1)
+        for number in self._acknowledged:
+            sent_to, key, _ = self._sent[number]
+            is_compacted = topic == "compacted" and newest.get(key, -1) > number
+            if sent_to == topic and number not in copies and not is_compacted:
+                yield "acknowledged records are lost", number
+
+
+def _value(number: int, size: int) -> bytes:
+    return b"%d " % number + random.Random(number).randbytes(size)
+
+
+def _number(message: Message) -> int:
+    return int(message.value().partition(b" ")[0])

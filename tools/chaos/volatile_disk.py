@@ -1,0 +1,215 @@
+"""A real file system on a disk that loses unflushed writes when its power fails. Needs root, FUSE and a loop device.
+
+The disk is one file in the memory of a process, served by FUSE's protocol (`linux/fuse.h`). A loop device makes it a
+block device, and turns the file system's flushes into syncs of the file.
+"""
+
+from __future__ import annotations
+
+import errno
+import mmap
+import multiprocessing
+import os
+import random
+import select
+import struct
+import subprocess
+import time
+from enum import IntEnum
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Final
+
+_FORMAT: Final = {"ext4": ("-q", "-F", "-m0", "-E", "nodiscard,lazy_journal_init=1"), "xfs": ("-q", "-f", "-K")}
+FILE_SYSTEMS: Final = tuple(_FORMAT)
+_SIZE: Final = 2 << 30
+"""Bytes of a disk. Only those that are written take memory."""
+_LARGEST_WRITE: Final = 128 * 1024
+_DETACH_SECONDS: Final = 120.0
+
+
+class VolatileImage:
+    """The content of a disk with a write cache."""
+
+    def __init__(self, size: int, rng: random.Random) -> None:
+        self.data = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
+        self.flushes_left: int | None = None
+        """Flushes that succeed before the power fails; None if no failure is planned."""
+        self.has_power = True
+        self._rng = rng
+        self._overwritten: list[tuple[int, bytes]] = []
+        """Position and former bytes of each write since the last flush."""
+
+    def write(self, position: int, data: bytes) -> None:
+        self._overwritten.append((position, self.data[position : position + len(data)]))
+        self.data[position : position + len(data)] = data
+
+    def flush(self) -> None:
+        if self.flushes_left == 0:
+            self.has_power = False
+        elif self.has_power:
+            self._overwritten.clear()
+            self.flushes_left = None if self.flushes_left is None else self.flushes_left - 1
+
+    def power_on(self) -> int:
+        """Lets each unflushed sector keep its writes up to a point of its own. Returns the number of lost writes."""
+        sector_bytes, kept_share = self._rng.choice((512, 4096)), self._rng.choice((0.0, 0.3, 0.5, 0.8, 0.95))
+        kept: set[int] = set()
+        lost = 0
+        for position, former in reversed(self._overwritten):
+            end = position + len(former)
+            for sector in range(position // sector_bytes, (end - 1) // sector_bytes + 1):
+                if sector in kept or self._rng.random() < kept_share:
+                    kept.add(sector)
+                    continue
+                low, high = max(position, sector * sector_bytes), min(end, (sector + 1) * sector_bytes)
+                self.data[low:high] = former[low - position : high - position]
+                lost += 1
+        self._overwritten.clear()
+        self.has_power = True
+        self.flushes_left = None
+        return lost
+
+
+class _Opcode(IntEnum):
+    FORGET = 2
+    GETATTR = 3
+    SETATTR = 4
+    OPEN = 14
+    READ = 15
+    WRITE = 16
+    STATFS = 17
+    RELEASE = 18
+    FSYNC = 20
+    FLUSH = 25
+    INIT = 26
+    INTERRUPT = 36
+    DESTROY = 38
+    BATCH_FORGET = 42
+
+
+_REQUEST: Final = struct.Struct("<IIQ24x")
+_RESPONSE: Final = struct.Struct("<IiQ")
+_TRANSFER: Final = struct.Struct("<8xQI20x")
+_BIG_WRITES: Final = 1 << 5
+_DIRECT_IO: Final = 1
+_FIXED_ANSWERS: Final = {
+    _Opcode.INIT: struct.pack("<IIIIHHI40x", 7, 31, 0, _BIG_WRITES, 0, 0, _LARGEST_WRITE),
+    _Opcode.OPEN: struct.pack("<QI4x", 0, _DIRECT_IO),
+    _Opcode.STATFS: struct.pack("<40xIII28x", 4096, 255, 4096),
+    **dict.fromkeys(
+        (_Opcode.GETATTR, _Opcode.SETATTR),
+        struct.pack("<Q8xQQQ36xII12xI4x", 3600, 1, _SIZE, _SIZE // 512, 0o100600, 1, 4096),
+    ),
+    **dict.fromkeys((_Opcode.RELEASE, _Opcode.FLUSH, _Opcode.DESTROY), b""),
+}
+_UNANSWERED: Final = (_Opcode.FORGET, _Opcode.BATCH_FORGET, _Opcode.INTERRUPT)
+
+
+def _answer(image: VolatileImage, opcode: int, body: bytes) -> bytes:
+    """Raises `OSError` with the error for the kernel."""
+    if opcode in _FIXED_ANSWERS:
+        return _FIXED_ANSWERS[opcode]
+    if opcode == _Opcode.READ:
+        position, size = _TRANSFER.unpack_from(body)
+        return image.data[position : position + size]
+    if opcode == _Opcode.WRITE and image.has_power:
+        position, size = _TRANSFER.unpack_from(body)
+        image.write(position, body[_TRANSFER.size :])
+        return struct.pack("<I4x", size)
+    if opcode == _Opcode.FSYNC:
+        image.flush()
+        if image.has_power:
+            return b""
+    raise OSError(errno.EIO if opcode in (_Opcode.WRITE, _Opcode.FSYNC) else errno.ENOSYS, "")
+
+
+def _serve(device: int, orders: Connection, seed: int) -> None:
+    """Answers the kernel, and takes orders: functions of the image."""
+    image = VolatileImage(_SIZE, random.Random(seed))
+    while True:
+        readable, _, _ = select.select([device, orders], [], [])
+        if orders in readable:
+            order, arguments = orders.recv()
+            orders.send(order(image, *arguments))
+        if device in readable:
+            request = os.read(device, _LARGEST_WRITE + 4096)
+            _, opcode, number = _REQUEST.unpack_from(request)
+            if opcode in _UNANSWERED:
+                continue
+            try:
+                error, body = 0, _answer(image, opcode, request[_REQUEST.size :])
+            except OSError as refusal:
+                error, body = -refusal.errno, b""
+            os.write(device, _RESPONSE.pack(_RESPONSE.size + len(body), error, number) + body)
+
+
+class VolatileDisk:
+    def __init__(self, mount_point: Path, file_system: str, seed: int) -> None:
+        """Formats a new disk, and mounts it."""
+        self._mount_point = mount_point
+        self._image = mount_point.with_suffix(".image")
+        self._image.touch()
+        device = os.open("/dev/fuse", os.O_RDWR)
+        options = f"fd={device},rootmode=100600,user_id=0,group_id=0,allow_other"
+        self._orders, theirs = multiprocessing.Pipe()
+        mount = ["mount", "--internal-only", "--no-canonicalize", "-t", "fuse", "-o", options, "disk", self._image]
+        subprocess.run(mount, pass_fds=[device], check=True)
+        self._server = multiprocessing.get_context("fork").Process(
+            target=_serve, args=(device, theirs, seed), daemon=True
+        )
+        self._server.start()
+        os.close(device)
+        subprocess.run([f"mkfs.{file_system}", *_FORMAT[file_system], self._image], check=True)
+        self._mount()
+
+    def _order(self, function: object, *arguments: object) -> int:
+        self._orders.send((function, arguments))
+        return self._orders.recv()
+
+    @property
+    def has_power(self) -> bool:
+        return bool(self._order(getattr, "has_power"))
+
+    def fail_after(self, flushes: int) -> None:
+        """Lets the power fail during a flush, once so many have succeeded."""
+        self._order(setattr, "flushes_left", flushes)
+
+    def fail_now(self) -> None:
+        self._order(setattr, "has_power", False)
+
+    def power_on(self) -> int:
+        """Mounts the file system again. Returns the number of sectors that lost a write. No file may be open."""
+        self._unmount()
+        lost = self._order(VolatileImage.power_on)
+        self._mount()
+        return lost
+
+    def close(self) -> None:
+        self._unmount()
+        self._server.kill()
+        subprocess.run(["umount", "--lazy", self._image], check=True)
+
+    def _mount(self) -> None:
+        subprocess.run(["mount", "-o", "loop", self._image, self._mount_point], check=True)
+
+    def _unmount(self) -> None:
+        """Waits until the loop device has gone, with all that the kernel has cached. Raises `TimeoutError`."""
+        deadline = time.monotonic() + _DETACH_SECONDS
+        while subprocess.run(["umount", self._mount_point], capture_output=True, check=False).returncode:
+            _pause_until(deadline, f"{self._mount_point} stays busy")
+        while any(self._image == _backing_file(device) for device in Path("/sys/block").glob("loop*")):
+            _pause_until(deadline, f"{self._image} stays attached to a loop device")
+
+
+def _backing_file(device: Path) -> Path | None:
+    try:
+        return Path((device / "loop/backing_file").read_text().strip())
+    except OSError:
+        return None  # the device is free
+
+
+def _pause_until(deadline: float, problem: str) -> None:
+    if time.monotonic() > deadline:
+        raise TimeoutError(problem)
+    time.sleep(0.05)
