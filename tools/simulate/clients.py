@@ -176,6 +176,9 @@ class SimulatedProducer:
             if self._wait:
                 await asyncio.sleep(self._wait * (0.5 + self._runtime.rng.random()))
 
+    def key_of(self, value: int) -> bytes | None:
+        return key_of(value, self._keys)
+
     async def _step(self) -> None:
         if self._producer_id < 0:
             client = await self._links.any()
@@ -199,7 +202,7 @@ class SimulatedProducer:
                 Record(
                     0,
                     self._runtime.clock.wall_ms(),
-                    key_of(value, self._keys),
+                    self.key_of(value),
                     b"%d" % value,
                     self._headers_of(value),
                 )

@@ -23,6 +23,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from sprawl.config.identity import KeptTwice
+from sprawl.config.topics import Durability
 from sprawl.coordinators.led_partitions import partition_of
 from sprawl.diskless.objects import key_of, seal_of
 from sprawl.diskless.writer import JournalWriter
@@ -179,7 +180,7 @@ class Invariants:
 
     def _look_at_disk(self, member: SimulatedMember, partition: Partition) -> None:
         log = partition.log
-        if log.config.diskless_enable:
+        if log.config.durability is not Durability.FSYNC:
             return
         if log.failed or log.damaged or log.durable_offset < log.servable_offset or log.truncation.running:
             return

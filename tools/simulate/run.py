@@ -61,6 +61,7 @@ from tools.simulate.paces import PACES, WorldPace, draw
 from tools.simulate.restoration import check_restored, has_backup, lose_all_disks_and_restore
 from tools.simulate.schemas import SchemaClients
 from tools.simulate.sharers import SimulatedShareGroup
+from tools.simulate.storage import CompactedTopic, WorldStorage
 from tools.simulate.streams_group import SimulatedStreams, streams_settings
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
 from tools.simulate.transfers import LateMarkers, Transfers
@@ -187,6 +188,7 @@ class WorldPlan:
     """Number of delay topics."""
     undone: int
     """Number of topics that are deleted and undeleted."""
+    storage: WorldStorage
     layout: MachineLayout | None
     """None if each node has a machine of its own, and the racks go by turns."""
 
@@ -267,6 +269,7 @@ def plan(
         "log.roll.ms": str(rng.choice([1_000, 10_000, 604_800_000])),
         "sprawl.routing": rng.choice(["direct", "direct", "any"]),
         "log.retention.check.interval.ms": "5000",
+        "log.cleaner.backoff.ms": "1000",
         "log.message.timestamp.after.max.ms": str(10**12),  # clocks jump far
         "min.insync.replicas": "2",  # with 1, the loss of a single disk may be the loss of what was acknowledged
         "replica.selector.class": rng.choice([ReplicaSelector.LEADER.value, ReplicaSelector.RACK_AWARE.value]),
@@ -293,6 +296,10 @@ def plan(
     last = random.Random(f"restore {seed}")
     if last.random() < _RESTORED if kinds is None else FaultKind.RESTORE in kinds:
         faults.append(SimulatedFault(seconds, 0.0, FaultKind.RESTORE, last.getrandbits(32)))
+    storage = WorldStorage()
+    if kinds is None:
+        storage = WorldStorage.drawn(random.Random(f"storage {seed}"), always_syncs=diskless)
+        faults = [fault for fault in faults if fault.kind not in storage.broken_by]
     loses_records = any(fault.kind in LOSES_RECORDS for fault in faults)
     if only is not None:
         faults = [fault for number, fault in enumerate(faults) if number in only]
@@ -327,6 +334,7 @@ def plan(
         deleting=diskless and own.random() < _DELETING,
         delayed=int(random.Random(f"delays {seed}").random() < _DELAYED or queues),
         undone=int(undelete),
+        storage=storage,
         layout=layout,
     )
 
@@ -423,7 +431,7 @@ class _Course:
             )
             for index in range(2)
         ]
-        self._topic_settings = TOPIC_SETTINGS if plan.tiered else {}
+        self._topic_settings = plan.storage.topic_settings | (TOPIC_SETTINGS if plan.tiered else {})
         if plan.diskless:
             self._topic_settings = DISKLESS_TOPIC_SETTINGS
         self._fleeting = [
@@ -448,6 +456,10 @@ class _Course:
         ]
         self._share_groups = [
             SimulatedShareGroup(self._runtime, self._names, plan.pace.polls, plan.queue) for _ in range(plan.shared)
+        ]
+        has_compacted = plan.storage.repeated_keys is not None
+        self._compacted = [
+            CompactedTopic(self._runtime, self._names, plan.pause, plan.storage) for _ in range(has_compacted)
         ]
         self._schemas = [SchemaClients(self._runtime, self._cluster, plan.pause) for _ in range(plan.schemas)]
         self._deletions = [
@@ -482,7 +494,7 @@ class _Course:
         clients = (*self._producers, *self._readers, *self._committers, *self._groups)
         tasks += [asyncio.create_task(client.run()) for client in clients]
         while_disturbed = (*self._fleeting, *self._leader_acks, *self._transfers, *self._share_groups, *self._schemas)
-        while_disturbed += (*self._deletions, *self._delays, *self._undone)
+        while_disturbed += (*self._deletions, *self._delays, *self._undone, *self._compacted)
         passing = [asyncio.create_task(work) for work in (self._disturb(), *(each.run() for each in while_disturbed))]
         try:
             await _unless_one_ends([*tasks, *passing], asyncio.sleep(plan.seconds))
@@ -624,6 +636,7 @@ class _Course:
             *self._deletions,
             *self._delays,
             *self._undone,
+            *self._compacted,
         ):
             await topic.settle()
         self._outcome.delayed = sum(each.delivered for each in self._delays)

@@ -74,9 +74,11 @@ class LateMarkers:
 
     async def run(self) -> None:
         """Reaches nodes that have restarted, too."""
+        reached: dict[int, int] = {}
         while True:
             for member in self._cluster.members.values():
-                if member.node is not None:
+                if member.node is not None and member.node.ready and reached.get(member.node_id) != member.lives:
+                    reached[member.node_id] = member.lives
                     member.node.intercept(self._intercept)
             await asyncio.sleep(1)
 
