@@ -24,6 +24,7 @@ nav:
       - how-to/three-nodes.md
       - how-to/cloud-tier.md
       - how-to/work-queue.md
+      - how-to/consumer-behind.md
       - how-to/diskless.md
       - how-to/sql.md
       - how-to/tables.md

@@ -23,7 +23,7 @@ from sprawl.operations.doctor import Facts, diagnose
 from sprawl.operations.incidents import incidents_of
 from sprawl.operations.layout import Placed
 from sprawl.operations.loads import load_row
-from sprawl.reporting.alerts import Alerts, Readings
+from sprawl.reporting.alerts import ActiveCondition, Alerts, Readings
 from sprawl.reporting.conditions import built_in
 from sprawl.testing import Cluster
 from tools.bench.sprawl_server import SprawlServer
@@ -332,13 +332,14 @@ def test_each_trouble_is_named_with_its_remedy(page: Browser) -> None:
     """A lost broker, a full disk, a lagging group, a partition without a leader, and a wrong setting. The texts are
     those of the doctor and of the alerts."""
     cluster = PretendedCluster()
+    growing = "group billing is 90 s behind in orders.placed; add consumers"
     readings = Readings(
         0.0,
         leaderless=1,
         homes_of_leaderless=(4,),
         lost_brokers=(4,),
         disk_full=True,
-        lag_seconds={("billing", "orders.placed"): 90.0},
+        applications={"SprawlLagGrowing": [ActiveCondition("billing/orders.placed", 90.0, growing)]},
         too_few_replicas={"orders.placed": (3, 2)},
     )
     alerts = Alerts(built_in())

@@ -202,16 +202,53 @@ groups:
         annotations:
           summary: "records of {{ $labels.topic }} have been waiting for {{ $value }} s to be in its table: see the log of {{ $labels.instance }}"
       - alert: SprawlLagGrowing
-        expr: >-
-          max by (consumergroup, topic) (sprawl_consumergroup_lag_seconds) > 60
-          and max by (consumergroup, topic) (delta(sprawl_consumergroup_lag_seconds[5m])) > 0
-          and sum by (consumergroup, topic) (delta(kafka_consumergroup_lag[5m])) >= 0
-          unless on (consumergroup) (sum by (consumergroup) (kafka_consumergroup_members) == 0
-          and sum by (consumergroup) (changes(kafka_consumergroup_current_offset[5m])) == 0)
-        for: 5m
+        expr: sprawl_consumergroup_warning{verdict=~"hot-key|hot-partition|slow-member|too-few-consumers|too-slow"} > 0
+        for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "group {{ $labels.consumergroup }} is {{ $value }} s behind in {{ $labels.topic }}, and its lag grows: add consumers, or find the slow one"
+          summary: "group {{ $labels.consumergroup }} falls behind in {{ $labels.topic }} ({{ $labels.verdict }}): sprawl-admin group describe shows the next step"
+      - alert: SprawlConsumerStuck
+        expr: sprawl_consumergroup_warning{verdict=~"open-transaction|slow-poll|crash-loop|stalled-partition"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "group {{ $labels.consumergroup }} is stuck in {{ $labels.topic }} ({{ $labels.verdict }}): sprawl-admin group describe shows the next step"
+      - alert: SprawlUnreadRecordsExpiring
+        expr: sprawl_consumergroup_warning{verdict=~"about-to-lose"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "group {{ $labels.consumergroup }} will soon lose records of {{ $labels.topic }} ({{ $labels.verdict }}): sprawl-admin group describe shows the next step"
+      - alert: SprawlUnreadRecordsLost
+        expr: sprawl_consumergroup_warning{verdict=~"lost|skipped"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "group {{ $labels.consumergroup }} has lost records of {{ $labels.topic }} ({{ $labels.verdict }}): sprawl-admin group describe shows the next step"
+      - alert: SprawlProducerRefused
+        expr: sprawl_harmful_clients{harm="refused"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing the records of a producer: sprawl-admin alert list names the client"
+      - alert: SprawlProducerChurn
+        expr: sprawl_harmful_clients{harm="producers"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "a client of {{ $labels.instance }} makes new producers all the time: sprawl-admin alert list names the client"
+      - alert: SprawlConnectionChurn
+        expr: sprawl_harmful_clients{harm="connections"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "a client of {{ $labels.instance }} connects anew all the time: sprawl-admin alert list names the client"
+      - alert: SprawlClientCertificateExpiring
+        expr: sprawl_harmful_clients{harm="certificate"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "the certificate of a client of {{ $labels.instance }} expires soon: sprawl-admin alert list names the client"
       - alert: SprawlTransactionLate
         expr: kafka_server_replicamanager_partitionswithlatetransactionscount > 0
         for: 1m

@@ -153,7 +153,7 @@ def listed(
     wide: Sequence[str] = (),
 ) -> None:
     """Ask and show rows; with `every`, again after so many seconds, until interrupted."""
-    _shown(where, work, lambda rows: show_rows(rows, output, wide=wide), every)
+    shown_again(where, work, lambda rows: show_rows(rows, output, wide=wide), every)
 
 
 def described(
@@ -166,7 +166,7 @@ def described(
     wide: Sequence[str] = (),
 ) -> None:
     """Ask and show one thing that has rows; with `every` as `listed` does."""
-    _shown(where, work, lambda found: show(found, output, rows, wide=wide), every)
+    shown_again(where, work, lambda found: show(found, output, rows, wide=wide), every)
 
 
 def report(message: str, rows: list[dict[str, Any]], output: Output | None) -> None:
@@ -177,7 +177,7 @@ def report(message: str, rows: list[dict[str, Any]], output: Output | None) -> N
     typer.echo(message, err=not plain)
 
 
-def _shown(
+def shown_again(
     where: Target, work: Callable[[Session], Awaitable[T]], print_it: Callable[[T], None], every: float | None
 ) -> None:
     """Repeats the work every few seconds, on a terminal in the same place."""

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar
+from urllib.parse import urlencode
 
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.http_api import OlderNodeError, address_at, request
@@ -50,6 +51,8 @@ from sprawl_protocol.primitives import INT32_MAX
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")
 
+_VERDICT_SECONDS: Final = 5.0
+"""A group is described without its verdict if a firewall keeps the HTTP port silent."""
 _LEAST_HTTP_SECONDS: Final = 30.0
 """Time for an answer, because a plan of the balancer takes a while."""
 _SEVERAL_COORDINATORS: Final = 4
@@ -194,6 +197,18 @@ class Session:
             return None
         loads: list[dict[str, Any]] = await self.http("GET", "/v1/load")
         return loads
+
+    async def verdicts(self, group: str | None = None) -> list[dict[str, Any]] | None:
+        """Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`."""
+        if await self._http_address(None) is None:
+            return None
+        seconds = None if group is None else min(self._timeout, _VERDICT_SECONDS)
+        query = "" if group is None else f"?{urlencode({'group': group})}"
+        try:
+            verdicts: list[dict[str, Any]] = await self.http("GET", f"/v1/verdicts{query}", timeout=seconds)
+        except OlderNodeError:
+            return None
+        return verdicts
 
     async def is_port_closed(self, host: str, port: int) -> bool:
         return await is_port_closed(self._runtime.network, host, port)

@@ -11,8 +11,12 @@ import itertools
 import math
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
+from operator import itemgetter
 from typing import Any, Final, Generic, TypeVar
 from uuid import UUID
+
+import msgspec
 
 from sprawl.api.declarations import Caller
 from sprawl.api.decoded_records import RecordDecoder, RecordMasks
@@ -20,10 +24,11 @@ from sprawl.api.problems import Problem
 from sprawl.api.visible_topics import VisibleTopics
 from sprawl.config.http_settings import AlertSilence
 from sprawl.coordinators.topic import CoordinatorKind
+from sprawl.groups.health.verdict import Verdict
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.handlers.encoded_metadata import plain
 from sprawl.handlers.forwarder import NOBODY, ask_controller, envelope_of, result_of
-from sprawl.handlers.local_queries import ALERTS, DELIVERIES, LOAD, SEGMENTS, TRAFFIC, WAITING
+from sprawl.handlers.local_queries import ALERTS, DELIVERIES, LOAD, SEGMENTS, TRAFFIC, VERDICTS, WAITING
 from sprawl.node.services import APIS, Services
 from sprawl.operations.alerts import merged, unwatched_alert
 from sprawl.operations.errors import ClusterRefusedError
@@ -33,6 +38,7 @@ from sprawl.operations.port_probe import is_port_closed
 from sprawl.operations.retries import patiently, refusal_of
 from sprawl.registry.service import OwnRegistry
 from sprawl.runtime import Runtime
+from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation
 from sprawl.security.peers import PeerIdentity
 from sprawl.wire.client import ClientError
@@ -57,6 +63,7 @@ _LANES: Final = 16
 _TIMEOUT: Final = 10.0
 _EVERY_TIMEOUT: Final = 2.0
 """Shorter, because one slow node should not hold up a view of all."""
+_VERDICTS_PER_TURN: Final = 100
 _SILENCE_KEPT: Final = 2.0
 """Seconds for which the list of silent nodes is reused."""
 _REFUSALS: Final = (
@@ -161,10 +168,10 @@ class ClusterClient:
             self.services.metadata.controller_client, caller.principal, caller.client_host, method, **given
         )
 
-    async def coordinator(self, caller: Caller, group: str, method: str) -> Any:
+    async def coordinator(self, caller: Caller, group: str, method: str, **arguments: Any) -> Any:
         """Calls an internal method of the group's coordinator. Raises `ApiError`, `ClientError`."""
         node = self._forwarder.coordinator_of(CoordinatorKind.GROUP, group)
-        return await self._ask_node(node, caller, method, group=group)
+        return await self._ask_node(node, caller, method, group=group, **arguments)
 
     async def this_node(self, caller: Caller, method: str) -> Any:
         """Calls an internal method of this node. Raises `ApiError`."""
@@ -352,6 +359,19 @@ class CallerQueries:
             load_row(node, answers.get(node), is_silent=node in silent) if node in nodes else inactive_row(node)
             for node in sorted({*nodes, *self._cluster.registered_nodes()})
         ]
+
+    async def verdicts(self, group: str | None = None) -> list[dict[str, Any]]:
+        """Leaves out groups whose coordinator does not answer, or is of an earlier release."""
+        cluster, rows = self._cluster, []
+        nodes = cluster.active_nodes() if group is None else [await self.coordinator(group)]
+        answers, missing = await cluster.by_node(nodes, self._caller, VERDICTS, group=group)
+        self.missed.update(await self.silent(missing) if missing else ())
+        async for answer in in_turns(itertools.chain(*answers.values()), _VERDICTS_PER_TURN):
+            verdict = msgspec.convert(answer, Verdict)
+            if verdict.key is not None and cluster.masks.hides_key(self._caller, verdict.topic):
+                verdict = replace(verdict, key=None)
+            rows.append(msgspec.to_builtins(verdict) | {"message": verdict.full_message})
+        return sorted(rows, key=itemgetter("group", "topic"))
 
     async def is_port_closed(self, host: str, port: int) -> bool:
         return await is_port_closed(self._cluster.runtime.network, host, port)

@@ -17,7 +17,7 @@ from sprawl.api.shapes import array, integer, nullable, number, obj, text
 from sprawl.config.definitions import text_of
 from sprawl.handlers.local_queries import ALERTS
 from sprawl.operations.alerts import alert_history, list_alerts, merged, silence_alert
-from sprawl.operations.doctor import CHECKS, MOST_LAG, NOT_QUICK, Facts, Finding, Level, diagnose
+from sprawl.operations.doctor import CHECKS, NOT_QUICK, Facts, Finding, Level, diagnose
 from sprawl.operations.doctor_facts import BEARING, facts_of
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.incidents import Incident, incidents_of
@@ -71,7 +71,12 @@ class DiagnosisRoutes(HttpRoutes):
         "/v1/doctor",
         array(FINDING),
         query=(
-            Parameter("max_lag", integer(minimum=0), "Records. A group further behind is worth a warning.", MOST_LAG),
+            Parameter(
+                "max_lag",
+                integer(minimum=0),
+                "Records. Warn about each group with more lag, whatever its verdict.",
+                None,
+            ),
             CHECKS_QUERY,
         ),
     )
@@ -125,7 +130,7 @@ class DiagnosisRoutes(HttpRoutes):
     @route("GET", "/v1/incidents", array(INCIDENT), query=(CHECKS_QUERY,))
     async def list_incidents(self, call: ApiCall) -> list[dict[str, Any]]:
         """Problems of the cluster, the worst first. Problems with one cause are one incident."""
-        findings = await self.findings(replace(call, query={**call.query, "max_lag": MOST_LAG}))
+        findings = await self.findings(replace(call, query={**call.query, "max_lag": None}))
         try:
             events = await RecordRoutes(self._cluster).list_events(replace(call, query={"limit": _EVENTS}))
         except ClusterRefusedError:

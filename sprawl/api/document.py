@@ -74,7 +74,9 @@ def _operation(operation: HttpOperation) -> dict[str, Any]:
         for name in re.findall(r"{(\w+)}", operation.path)
     ]
     for parameter in operation.query:
-        with_default = {**parameter.schema, "default": parameter.default}
+        with_default = (
+            parameter.schema if parameter.default is None else {**parameter.schema, "default": parameter.default}
+        )
         parameters.append(
             {"name": parameter.name, "in": "query", "description": parameter.text, "schema": with_default}
         )

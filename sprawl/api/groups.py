@@ -7,9 +7,10 @@ from uuid import UUID
 
 from sprawl.api.declarations import ONLY_PLAN, ApiCall, HttpRoutes, Parameter, route
 from sprawl.api.problems import Problem
-from sprawl.api.shapes import INT64, array, integer, nullable, obj, text
+from sprawl.api.shapes import INT64, array, integer, nullable, number, obj, text
+from sprawl.groups.health.verdict import VerdictKind, VerdictLevel
 from sprawl.groups.rebalance_history import KEPT, NAMED, RebalanceOutcome
-from sprawl.handlers.local_queries import BEFORE_SEEK, LAG_SECONDS, REBALANCES
+from sprawl.handlers.local_queries import BEFORE_SEEK, LAG_SECONDS, REBALANCE_NOW, REBALANCES
 from sprawl.operations.groups import SHARE, GroupMembers, delete_groups, existing_group, group_progress
 from sprawl.operations.listings import all_groups
 from sprawl.operations.offsets import EARLIEST, LATEST
@@ -104,6 +105,28 @@ REBALANCE = obj(
         "who_left": array(WHO, maxItems=NAMED),
     }
 )
+REBALANCE_ORDER = obj({}, {"member": text("Remove this member first. It must join again.", minLength=1), **ONLY_PLAN})
+VERDICT = obj(
+    {
+        "group": text(),
+        "topic": text(),
+        "kind": text("Later releases may add kinds.", enum=[str(kind) for kind in VerdictKind]),
+        "level": text("A `warning` raises an alert.", enum=[str(level) for level in VerdictLevel]),
+        "message": text("The evidence."),
+        "remedy": nullable("string", "The next step; null if there is nothing to do."),
+        "command": nullable("string", "Command of the next step, ready to run; null if the step has none."),
+        "key": nullable("string", "The hot key; null: none, or hidden. Bytes that are no UTF-8 are `\\xff`."),
+        "transactional_id": nullable("string", "The transaction that the group waits for; null: none, or hidden."),
+        "behind_seconds": number("Age of the oldest unread record; 0 if the group is not behind."),
+        "loses_in_seconds": nullable("number", "Time until retention deletes an unread record; null: not foreseen."),
+        "done_in_seconds": nullable("number", "Time until the group has caught up; null: it does not catch up."),
+        "markers": array(
+            obj({"partition": integer(), "committed": integer(), "until": integer("The offset behind them.")}),
+            "Transaction markers that follow a committed offset. They are no lag.",
+        ),
+    }
+)
+_ONLY_GROUP: Final = Parameter("group", text(), "Only verdicts on this group. Default: on all groups.", "")
 
 
 _TIME: Final = "time"
@@ -153,6 +176,14 @@ class GroupRoutes(HttpRoutes):
             async for group in in_turns(await all_groups(self._cluster.of(call.caller), silent))
         ]
 
+    @route("GET", "/v1/verdicts", array(VERDICT), query=(_ONLY_GROUP,), problems=(404,))
+    async def list_verdicts(self, call: ApiCall) -> list[dict[str, Any]]:
+        """Health of each group in each of its topics: well, or the cause and the next step."""
+        cluster = self._cluster.of(call.caller)
+        verdicts = await cluster.verdicts(call.query["group"] or None)
+        call.silent.update(cluster.missed)
+        return verdicts
+
     @route("GET", "/v1/groups/{group}", DESCRIBED, problems=(404,))
     async def describe_group(self, call: ApiCall) -> dict[str, Any]:
         """One group."""
@@ -186,7 +217,7 @@ class GroupRoutes(HttpRoutes):
     @route("GET", "/v1/groups/{group}/lag", array(LAG), problems=(404,))
     async def describe_lag(self, call: ApiCall) -> list[dict[str, Any]]:
         """Lag of a group, by partition."""
-        progress = await group_progress(self._cluster.of(call.caller), call.path["group"])
+        progress = await group_progress(self._cluster.of(call.caller), call.path["group"], judged=True)
         seconds = await self._lag_seconds(call)
         return [
             {
@@ -240,6 +271,20 @@ class GroupRoutes(HttpRoutes):
         """The last rebalances of a group, newest last."""
         await self._cluster.of(call.caller).coordinator(call.path["group"])  # refuses before the first group
         return await self._cluster.coordinator(call.caller, call.path["group"], REBALANCES)
+
+    @route("POST", "/v1/groups/{group}/rebalances", array(WHO), body=REBALANCE_ORDER, problems=(404, 409))
+    async def rebalance_group(self, call: ApiCall) -> list[dict[str, Any]]:
+        """Let the members of a group get their partitions anew. Returns the members that are concerned."""
+        name, member_id = call.path["group"], call.body.get("member")
+        members = (await self._members(call)).members
+        if not members:
+            raise Problem(409, f"group {name} has no members, so it has nothing to rebalance")
+        concerned = [member for member in members if member_id in (None, member.id)]
+        if not concerned:
+            raise Problem(404, f"group {name} has no member {member_id}: `group describe --members` lists them")
+        if not call.body.get("plan", False):
+            await self._cluster.coordinator(call.caller, name, REBALANCE_NOW, member=member_id)
+        return [{"id": member.id, "client_id": member.client, "host": member.host} for member in concerned]
 
     @route("GET", "/v1/groups/{group}/seek", array(FORMER_OFFSET), problems=(404,))
     async def describe_last_seek(self, call: ApiCall) -> list[dict[str, Any]]:

@@ -6,43 +6,25 @@ record that is not finished. Share groups have further metrics of deliveries, fr
 
 from __future__ import annotations
 
-import asyncio
-from bisect import bisect_right
+from array import array
+from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import dataclass, replace
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from dataclasses import replace
+from typing import Final
 
+from sprawl.collectors.unread_records import UnreadPart, UnreadRecords
 from sprawl.groups.consumer_lag import ConsumerLag, LagMeasurement, NextRead, PartitionKey
+from sprawl.groups.health.facts import BEHIND_SECONDS, PartitionLag, UnreadFacts
 from sprawl.partitions.partition import Partition
 from sprawl.reporting.metrics import Registry, Rows
-from sprawl.routing.common_topic import NodeLane, TopicDependencies
-from sprawl.routing.topic_client import Leader, TopicClient, check
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.share.dead_letter_queue import DeadLetterQueue
 from sprawl.share.share_partitions import SharePartitions
 from sprawl.transactions.coordinator import TransactionCoordinator
-from sprawl.wire.client import ClientError
-from sprawl_protocol.batches import headers
-from sprawl_protocol.errors import ApiError, ProtocolError
 
-_DOUBTED_SECONDS: Final = 30.0
-"""Age of a record that a group with a short lag should have read."""
-_STILL_SECONDS: Final = 300.0
-_NEVER: Final = float("-inf")
-
-
-@dataclass(frozen=True, slots=True)
-class PartitionLag:
-    group: str
-    topic: str
-    partition: int
-    committed: int | None
-    """None: the group has committed nothing for this partition, and would begin with its oldest record."""
-    records: int
-    seconds: float | None
-    """Age of the next record; None: unknown, because the group may also begin with records that arrive from now on."""
+_RATE_SECONDS: Final = 3600.0
 
 
 class GroupLagMetrics:
@@ -52,11 +34,11 @@ class GroupLagMetrics:
         self._consumer_lag = consumer_lag
         self._unread = unread
         self._wall_ms = wall_ms
-        self._places: dict[str, tuple[int, float]] = {}
-        """Sum of the committed offsets of each group, and the time of its last change."""
-        self._measured_at = 0.0
+        self._were_behind: set[tuple[str, str, int]] = set()
+        """Group, topic and partition. The leader is asked once more, because the group may have jumped to the end."""
         self._timelines: dict[PartitionKey, Timeline] = {}
-        self._members: Sequence[tuple[str, int]] = []
+        self.members: Sequence[tuple[str, int]] = []
+        """All groups, each with the number of its members."""
         self._ends_before: dict[tuple[str, PartitionKey], int] = {}
         """Log ends when a group was first seen without a commit there."""
         self._committing: set[str] = set()
@@ -86,7 +68,7 @@ class GroupLagMetrics:
             "kafka_consumergroup_members",
             "Members of a group.",
             ("consumergroup",),
-            lambda: [((group,), members) for group, members in self._members],
+            lambda: [((group,), members) for group, members in self.members],
         )
 
     async def measure(self) -> list[PartitionLag]:
@@ -97,71 +79,68 @@ class GroupLagMetrics:
             del self._timelines[key]
         async for key, end in in_turns(found.ends.items()):
             self._timelines.setdefault(key, Timeline()).note(found.at, end)
-        self._members, self.unknown = found.members, found.unknown
+        self.members, self.unknown = found.members, found.unknown
         self._ends_before = {
             (each.group, each.key): self._ends_before.get((each.group, each.key), found.ends[each.key])
             async for each in in_turns(found.reads)
             if not each.begun
         }
         self._committing = {each.group async for each in in_turns(found.reads) if each.begun}
-        self.lags = [self._lag(each, found.ends[each.key], found.at) async for each in in_turns(found.reads)]
-        await self._read_times(found.ends)
-        await self._note_places(found)
+        lags = [self._lag(read, found) async for read in in_turns(found.reads)]
+        self.lags = await self._with_unread(lags, found.at)
         return self.lags
 
-    async def _read_times(self, ends: Mapping[PartitionKey, int]) -> None:
-        """Takes the age from the next record itself if it arrived before the first measurement. Sets the age to 0 where
-        only transaction markers are left to read."""
-        doubted = {
-            at: UnreadPart(lag.topic, lag.partition, lag.committed, ends[lag.topic, lag.partition])
-            async for at, lag in in_turns(enumerate(self.lags))
-            if lag.records > 0
-            and lag.committed is not None
-            and lag.seconds is not None
-            and (
-                not self._timelines[lag.topic, lag.partition].knows(lag.committed)
-                or (lag.records <= MOST and lag.seconds >= _DOUBTED_SECONDS)
-            )
+    async def _with_unread(self, lags: list[PartitionLag], now: float) -> list[PartitionLag]:
+        """Adds the facts of leaders where a group is behind, or where the age of its next record is unknown."""
+        behind = {place: lag async for place, lag in in_turns(enumerate(lags)) if self._is_doubted(lag)}
+        parts = {
+            place: UnreadPart(lag.topic, lag.partition, max(lag.committed or 0, lag.start))
+            async for place, lag in in_turns(enumerate(lags))
+            if place in behind or (lag.group, lag.topic, lag.partition) in self._were_behind
         }
-        times = await self._unread.times(doubted.values())
-        now_ms = self._wall_ms()
-        for at, part in doubted.items():
-            if part in times:
-                time_ms, lag = times[part], self.lags[at]
-                seconds = 0.0 if time_ms is None else lag.seconds
-                if time_ms is not None and seconds is not None and not self._timelines[part[:2]].knows(part.offset):
-                    seconds = max(seconds, (now_ms - time_ms) / 1000)
-                self.lags[at] = replace(lag, seconds=seconds)
+        self._were_behind = {(lag.group, lag.topic, lag.partition) for lag in behind.values()}
+        facts = await self._unread.facts({part: lags[place].end for place, part in parts.items()}, now)
+        async for place, part in in_turns(parts.items()):
+            if part in facts:
+                lags[place] = self._corrected(lags[place], facts[part], now)
+        return lags
 
-    async def _note_places(self, found: LagMeasurement) -> None:
-        sums: dict[str, int] = defaultdict(int)
-        async for each in in_turns(found.reads):
-            sums[each.group] += each.offset if each.begun else 0
-        before, self._measured_at = self._places, found.at
-        self._places = {}
-        for group, place in sums.items():
-            known = before.get(group, (place, _NEVER))
-            self._places[group] = known if known[0] == place else (place, found.at)
+    def _is_doubted(self, lag: PartitionLag) -> bool:
+        if lag.committed is None:
+            return lag.records > 0 and (lag.seconds is None or lag.seconds >= BEHIND_SECONDS)
+        if lag.committed < lag.start:
+            return True
+        is_older = not self._timelines[lag.topic, lag.partition].knows(lag.committed)
+        return lag.records > 0 and (is_older or (lag.seconds or 0.0) >= BEHIND_SECONDS)
 
-    def deserted(self) -> set[str]:
-        """Returns the groups without members whose committed offsets have not changed for some minutes."""
-        return {
-            group
-            for group, members in self._members
-            if not members and self._measured_at - self._places.get(group, (0, _NEVER))[1] >= _STILL_SECONDS
-        }
+    def _corrected(self, lag: PartitionLag, unread: UnreadFacts, now: float) -> PartitionLag:
+        """Takes the age from the next record, and leaves out the markers before it.
 
-    def _lag(self, read: NextRead, end: int, now: float) -> PartitionLag:
+        A consumer that commits the offset after its last record stays before the marker that ended the transaction."""
+        timeline, record = self._timelines[lag.topic, lag.partition], unread.next_record
+        records, seconds = lag.records, lag.seconds
+        if record is not None and lag.committed is not None and records:
+            records = max(min(records, lag.end - record.markers_until), 0)
+            arrived = timeline.passed(record.offset)
+            seconds = 0.0 if arrived is None else now - arrived
+            if record.time_ms is not None and record.time_ms > 0 and not timeline.knows(record.offset):
+                seconds = max(seconds, (self._wall_ms() - record.time_ms) / 1000)
+        rate = timeline.rate(_RATE_SECONDS)
+        return replace(lag, records=records, seconds=seconds, unread=unread, arrival_rate=rate)
+
+    def _lag(self, read: NextRead, measurement: LagMeasurement) -> PartitionLag:
         """Groups with `auto.offset.reset=latest` pass over the records that were there before them, and some groups
         keep their offsets elsewhere. So these records count, but have no age, which would raise an alert."""
-        records = read.lag(end)
-        surely_unread = read.offset if read.begun else self._ends_before[read.group, read.key]
-        arrived = self._timelines[read.key].passed(surely_unread)
-        seconds = 0.0 if arrived is None else now - arrived
+        key = read.key
+        start, end = measurement.starts.get(key, 0), measurement.ends[key]
+        records = read.lag(end, start)
+        surely_unread = read.offset if read.begun else self._ends_before[read.group, key]
+        arrived = self._timelines[key].passed(max(surely_unread, start))
+        seconds: float | None = 0.0 if arrived is None else measurement.at - arrived
         if records and not read.begun and (arrived is None or read.group not in self._committing):
-            return PartitionLag(read.group, read.topic, read.partition, None, records, None)
+            seconds = None
         committed = read.offset if read.begun else None
-        return PartitionLag(read.group, read.topic, read.partition, committed, records, seconds)
+        return PartitionLag(read.group, *key, committed, records, seconds, start, end, read.finished, read.committed_ms)
 
     def _rows(self, of: Callable[[PartitionLag], float | None]) -> Callable[[], Rows]:
         """Leaves out what is unknown."""
@@ -303,15 +282,15 @@ class Timeline:
     __slots__ = ("_ends", "_times")
 
     def __init__(self) -> None:
-        self._times: list[float] = []
-        self._ends: list[int] = []
+        self._times = array("d")
+        self._ends = array("q")
 
     def note(self, now: float, end: int) -> None:
         """Adds a sample. `now` never goes back. An end that goes back means lost records, so earlier samples are
         dropped."""
         if self._ends and end < self._ends[-1]:
-            self._times.clear()
-            self._ends.clear()
+            del self._times[:]
+            del self._ends[:]
         if len(self._ends) >= 2 and self._ends[-1] == self._ends[-2] == end:
             self._times[-1] = now  # no new records: extend the last sample
             return
@@ -321,6 +300,13 @@ class Timeline:
             self._ends[:half] = self._ends[:half:2]
         self._times.append(now)
         self._ends.append(end)
+
+    def rate(self, seconds: float) -> float | None:
+        """Returns the records per second of about the last `seconds`; None before the second sample."""
+        first = min(bisect_left(self._times, self._times[-1] - seconds), len(self._times) - 2)
+        if first < 0 or self._times[first] == self._times[-1]:
+            return None
+        return (self._ends[-1] - self._ends[first]) / (self._times[-1] - self._times[first])
 
     def knows(self, offset: int) -> bool:
         """Returns False for a record that arrived before the first sample."""
@@ -335,80 +321,3 @@ class Timeline:
             return self._times[0]
         began, ended = self._times[after - 1], self._times[after]
         return began + (ended - began) * (offset - self._ends[after - 1]) / (self._ends[after] - self._ends[after - 1])
-
-
-MOST: Final = 8
-"""Longest lag in records that is looked at. Several transactions may end one after another."""
-_PER_CALL: Final = 20
-_BYTES: Final = 1024
-_REQUEST_TIMEOUT: Final = 4.0
-
-
-class UnreadPart(NamedTuple):
-    """The part of a partition that a group has not read."""
-
-    topic: str
-    partition: int
-    offset: int
-    end: int
-
-
-class _Look(NamedTuple):
-    time_ms: int | None
-    """Time of the next record; None: only markers follow."""
-    until: int
-    """Offset after the batches that were read."""
-
-
-class UnreadRecords:
-    """Reads the time of the next record of consumer groups.
-
-    Recognizes groups that have read everything but transaction markers. A consumer that commits the offset after its
-    last record stays before the marker that ended the transaction, as in Kafka. Its lag is 1 as long as nothing else is
-    written, although there is nothing to read.
-    """
-
-    def __init__(self, find: Callable[[str, int], Partition | None], dependencies: TopicDependencies) -> None:
-        self._find = find
-        self._cluster = NodeLane(dependencies, "readers", _REQUEST_TIMEOUT)
-        self._known: dict[tuple[str, int, int], _Look] = {}
-        """By topic, partition and offset."""
-
-    async def times(self, parts: Collection[UnreadPart]) -> dict[UnreadPart, int | None]:
-        """Returns the time of the next record, in milliseconds since 1970; None if only transaction markers are left.
-
-        Looks at a few new parts with each call. Leaves out those that are not known yet.
-        """
-        self._known = {part[:3]: self._known[part[:3]] for part in parts if part[:3] in self._known}
-        new = [part for part in dict.fromkeys(parts) if not self._is_known(part)][:_PER_CALL]
-        await asyncio.gather(*map(self._look_at, new))
-        return {part: self._known[part[:3]].time_ms for part in parts if self._is_known(part)}
-
-    def _is_known(self, part: UnreadPart) -> bool:
-        look = self._known.get(part[:3])
-        return look is not None and (look.time_ms is not None or look.until >= part.end)
-
-    async def _look_at(self, part: UnreadPart) -> None:
-        try:
-            found = [header for _, header in headers(await self._read(*part))]
-        except (ApiError, ClientError, ProtocolError):
-            return  # the next call tries again
-        first = next((each for each in found if not each.is_control), None)
-        time_ms = None
-        if first is not None:
-            time_ms = first.max_timestamp if first.log_append_time else first.base_timestamp
-        if found:
-            self._known[part[:3]] = _Look(time_ms, found[-1].next_offset)
-
-    async def _read(self, topic: str, partition: int, offset: int, end: int) -> bytes:
-        """Returns the batches from `offset` on. Raises `ApiError`, `ClientError`."""
-        here, known = self._find(topic, partition), self._cluster.image.topics.get(topic)
-        if here is not None and here.leading:
-            return b"".join((await here.read(offset, _BYTES, end, minimum_one=True)).buffers)
-        if known is None or partition >= len(known.partitions):
-            return b""
-        leader = Leader(known.partitions[partition].leader)
-        client = TopicClient(self._cluster, topic, known.id, {partition: leader})
-        (found,) = await client.fetch({partition: offset}, committed=False, partition_bytes=_BYTES)
-        check(found.error_code, f"{topic}-{partition}")
-        return bytes(found.records or b"")

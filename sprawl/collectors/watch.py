@@ -19,13 +19,16 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.collectors.cluster import ClusterMetrics
 from sprawl.collectors.forecast import ExpectedLoadMetrics, measure_balance, measure_forecast
-from sprawl.collectors.groups import GroupLagMetrics, TransactionMetrics, UnreadRecords, measure_shares
+from sprawl.collectors.group_health import GroupHealth
+from sprawl.collectors.groups import GroupLagMetrics, TransactionMetrics, measure_shares
 from sprawl.collectors.load import NodeLoadMetrics
 from sprawl.collectors.partitions import PartitionMetrics, measure_delays, measure_links, measure_tables, measure_upkeep
 from sprawl.collectors.traffic import QuotaMetrics, Traffic
+from sprawl.collectors.unread_records import UnreadRecords
 from sprawl.config.http_settings import AlertSilence, silenced_until
 from sprawl.gossip.members import GossipMember, State
 from sprawl.reporting.alerts import NODE, Alert, AlertChange, Alerts, AudibleAlerts, ClusterSize, Readings
+from sprawl.reporting.client_harm import HarmKind
 from sprawl.reporting.conditions import built_in
 from sprawl.reporting.metrics import Registry
 from sprawl.reporting.node_load import LoopUse
@@ -97,11 +100,10 @@ class Watch:
             services.image,
         )
         self.cluster = ClusterMetrics(registry, services.quorum, clock.wall_ms)
-        self.lag = GroupLagMetrics(
-            registry,
-            services.groups.consumer_lag,
-            UnreadRecords(services.records.partitions.find, services.metadata.topic_dependencies),
-            clock.wall_ms,
+        self._unread = UnreadRecords(services.image, services.monitoring.ask_node)
+        self.lag = GroupLagMetrics(registry, services.groups.consumer_lag, self._unread, clock.wall_ms)
+        self.health = GroupHealth(
+            registry, services.groups.service.coordinator, services.image, clock, services.metadata.events
         )
         self.transactions = TransactionMetrics(
             registry,
@@ -179,6 +181,9 @@ class Watch:
         await finish_in_turns(self.traffic.updating())
         self.traffic.forget_deleted(self._services.image())
         lags = await self.lag.measure()
+        await self.health.judge([group for group, _ in self.lag.members], lags, self.lag.unknown)
+        self._unread.wanted_keys = self.health.wanted_keys
+        self._services.monitoring.verdicts.latest = self.health.verdicts
         self._services.monitoring.history.note_traffic(
             self._runtime.clock.wall_ms(),
             {name: (each.bytes_in, each.bytes_out, each.records_in) for name, each in self.traffic.topics.items()},
@@ -230,11 +235,7 @@ class Watch:
         mirrors, tiering = self._services.mirrors.service, self._services.tiers.service
         region, diskless = (None, None) if tiering is None else (tiering.second_region, tiering.diskless)
         leaderless, lost = self.cluster.leaderless(), set(self.cluster.lost())
-        behind: dict[tuple[str, str], float] = {}
-        records: Counts[tuple[str, str]] = Counts()
-        for lag in self.lag.lags:
-            behind[(lag.group, lag.topic)] = max(behind.get((lag.group, lag.topic), 0.0), lag.seconds or 0.0)
-            records[(lag.group, lag.topic)] += lag.records
+        clock = self._runtime.clock
         return Readings(
             now=self._runtime.clock.monotonic(),
             under_replicated=ailments.under_replicated,
@@ -258,9 +259,10 @@ class Watch:
             loop_lag=self._loop_use().longest_lag,
             load=self.load.latest,
             small_batches=self.load.small_batches,
-            lag_seconds=behind,
-            lag_records=records,
-            deserted_groups=self.lag.deserted(),
+            applications={
+                **self.health.conditions(),
+                **self._services.listeners.harm.look(clock.monotonic(), clock.wall_ms() / 1000),
+            },
             late_transactions=self.transactions.late(),
             stuck_share_groups={
                 f"group {group}, {topic}-{index}": str(stuck)
@@ -320,6 +322,13 @@ class Watch:
             "Alerts of this node that are firing.",
             ("alertname", "severity"),
             lambda: Counts((each.name, str(each.severity)) for each in self.alerts.firing).items(),
+        )
+        registry.gauges_by(
+            "harm",
+            "sprawl_harmful_clients",
+            "Clients whose records are refused, that make new producers or connections all the time, or whose "
+            "certificates expire.",
+            lambda: {kind.name.lower(): sum(alert.name == kind for alert in self.alerts.firing) for kind in HarmKind},
         )
         registry.gauges_by("state", "sprawl_gossip_members", "Members known by gossip.", self._members)
         registry.gauge(

@@ -17,7 +17,7 @@ from __future__ import annotations
 import logging
 from typing import ClassVar, Final
 
-from sprawl.groups.deadlines import DeadlineKind, session_of
+from sprawl.groups.deadlines import DeadlineKind, Deadlines, session_of
 from sprawl.groups.rebalance import CAN_REBALANCE, Assigned, BecameEmpty, GroupRebalance, GroupState, Replaced, named
 from sprawl.groups.rebalance_history import RebalanceHistory
 from sprawl.groups.requests import (
@@ -139,6 +139,10 @@ class ClassicGroup:
     def wake_at_ms(self) -> float:
         """Monotonic time before which `tick` has nothing to do; infinity if no deadline is set."""
         return self._deadlines.wake_at
+
+    @property
+    def deadlines(self) -> Deadlines:
+        return self._deadlines
 
     @property
     def members(self) -> tuple[GroupMember, ...]:
@@ -436,6 +440,12 @@ class ClassicGroup:
                 self._rebalance.begin(reason, now)
             elif self.stored is not None and self.stored.leader is None:
                 self._rebalance.begin("the last member with group.protocol=consumer left", now)
+        return self._outbox.take()
+
+    def rebalance(self, reason: str, now: Instant) -> Decisions:
+        """Asks all members to join again, unless they are doing so."""
+        if self.state in CAN_REBALANCE and len(self._roster):
+            self._rebalance.begin(reason, now)
         return self._outbox.take()
 
     # Checks shared by the requests

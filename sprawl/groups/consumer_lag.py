@@ -16,7 +16,7 @@ import asyncio
 import contextlib
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 from uuid import UUID
 
@@ -53,13 +53,15 @@ class NextRead:
     """Records after `offset` that a share group has finished already."""
     begun: bool = True
     """False if the group has committed nothing: it would begin at `offset`."""
+    committed_ms: int | None = None
 
     @property
     def key(self) -> PartitionKey:
         return self.topic, self.partition
 
-    def lag(self, end: int) -> int:
-        return max(end - self.offset - self.finished, 0)
+    def lag(self, end: int, start: int = 0) -> int:
+        """Leaves out the records before `start`, which are deleted."""
+        return max(end - max(self.offset + self.finished, start), 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +76,8 @@ class LagMeasurement:
     """High watermarks of these partitions."""
     unknown: Mapping[str, Set[PartitionKey]]
     """Partitions whose leader did not answer, by group."""
+    starts: Mapping[PartitionKey, int] = field(default_factory=dict)
+    """Log starts of the partitions in which a group has lag."""
 
 
 class FinishedRecords:
@@ -139,7 +143,9 @@ class ConsumerLag:
                     for partition in offsets.partitions(topic):
                         commit = offsets.get(topic, partition)
                         assert commit is not None, "no other task has run since the partitions were listed"
-                        reads.append(NextRead(group.group_id, topic, partition, commit.offset))
+                        reads.append(
+                            NextRead(group.group_id, topic, partition, commit.offset, 0, True, commit.committed_ms)
+                        )
                 new += [(group.group_id, key, EARLIEST) async for key in in_turns(self._without_commit(group, offsets))]
         progress = await asyncio.gather(*map(self._share_progress, share_groups))
         for group_id, states in zip(share_groups, progress, strict=True):
@@ -150,10 +156,10 @@ class ConsumerLag:
                     reads.append(NextRead(group_id, *key, state.start_offset, max(state.finished_records, 0)))
                 else:  # no member has read from the partition yet
                     new.append((group_id, key, self._begins_at(group_id)))
-        ends, starts = await asyncio.gather(
-            self.ends(dict.fromkeys([*(read.key for read in reads), *(key for _, key, _ in new)])),
-            self._offsets(dict.fromkeys(key for _, key, begins in new if begins == EARLIEST), EARLIEST),
-        )
+        ends = await self.ends(dict.fromkeys([*(read.key for read in reads), *(key for _, key, _ in new)]))
+        lagging = [read.key async for read in in_turns(reads) if read.offset < ends.get(read.key, 0)]
+        from_start = (key for _, key, begins in new if begins == EARLIEST and key in ends)
+        starts = await self._offsets(dict.fromkeys([*lagging, *from_start]), EARLIEST)
         places: Mapping[int | None, Mapping[PartitionKey, int]] = {EARLIEST: starts, LATEST: ends}
         unknown: defaultdict[str, set[PartitionKey]] = defaultdict(set)
         async for group_id, (topic, partition), begins in in_turns(new):
@@ -168,7 +174,8 @@ class ConsumerLag:
                 known.append(read)
             elif read.topic in topics:  # offsets of a deleted topic are about to be deleted, too
                 unknown[read.group].add(read.key)
-        self._latest = LagMeasurement(self._now(), members, await self._finished.skipped(known, ends), ends, unknown)
+        known = await self._finished.skipped(known, ends)
+        self._latest = LagMeasurement(self._now(), members, known, ends, unknown, starts)
         return self._latest
 
     async def _share_progress(self, group_id: str) -> list[tuple[PartitionKey, StoredProgress | ApiError]]:
@@ -214,7 +221,7 @@ class ConsumerLag:
             topic = topics.get(read.topic)
             if topic is not None and read.begun:
                 key = topic.id, read.partition
-                lags[key] = max(lags.get(key, 0), read.lag(latest.ends[read.key]))
+                lags[key] = max(lags.get(key, 0), read.lag(latest.ends[read.key], latest.starts.get(read.key, 0)))
         return lags
 
     async def ends(self, keys: Iterable[PartitionKey]) -> dict[PartitionKey, int]:

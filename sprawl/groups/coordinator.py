@@ -1,6 +1,6 @@
 """The group coordinator that request handlers call: checks a request, finds the shard of its group, passes it on.
 
-Input: requests free of wire versions. Output: answers, or `ApiError` with the error for the client. Holds no state.
+Input: requests free of wire versions. Output: answers, or `ApiError` with the error for the client.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from sprawl.groups.coordinator_shard import (
     OffsetTransaction,
     leader_error,
 )
+from sprawl.groups.health.activity import GroupActivity
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
 from sprawl.groups.requests import JoinAnswer, JoinRequest, LeaveAnswer, Leaving, Left, SyncAnswer, SyncRequest
 from sprawl.groups.saved_offsets import SavedPlace
@@ -60,6 +61,8 @@ class GroupCoordinator:
     def __init__(self, led: LedPartitions[GroupCoordinatorShard], settings: GroupSettings) -> None:
         self._led = led
         self._settings = settings
+        self.activity: Final = GroupActivity()
+        """Handlers note joins and leaves here, because only they know the connections."""
         self.before_first_member: Callable[[str], Awaitable[None]] | None = None
         """Is awaited before a group without members gets one. None in clusters without links."""
 
@@ -285,6 +288,13 @@ class GroupCoordinator:
         """Returns a group that the caller must not change. Raises `ApiError`."""
         return self._led.shard_of(group_id).find(ClassicGroup, group_id)
 
+    def any_group(self, group_id: str) -> AnyGroup:
+        """Returns a group that the caller must not change. Raises `ApiError`."""
+        group = self._led.shard_of(group_id).groups.get(group_id)
+        if group is None:
+            raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.")
+        return group
+
     def subscribed_topics(self, group_id: str) -> frozenset[str]:
         """Returns the topics that the members of a group subscribe to; none if they do not tell. Raises `ApiError`."""
         group = self._led.shard_of(group_id).groups.get(group_id)
@@ -311,6 +321,10 @@ class GroupCoordinator:
         shards = [led.shard for led in self._led.all_led()]
         error = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if None in shards else ErrorCode.NONE
         return chain.from_iterable(_listed(shard) for shard in shards if shard is not None), error
+
+    async def rebalance(self, group_id: str, member_id: str | None) -> None:
+        """Raises `ApiError`."""
+        await self._led.shard_of(group_id).rebalance(group_id, member_id)
 
     async def delete_group(self, group_id: str) -> None:
         """Raises `ApiError`."""

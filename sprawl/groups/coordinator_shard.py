@@ -421,6 +421,26 @@ class GroupCoordinatorShard:
         await self._write_found(lambda: self._shard.deletion_of(group_id))
         log.info("group %s: deleted", group_id)
 
+    async def rebalance(self, group_id: str, member_id: str | None) -> None:
+        """Lets the members get their partitions anew. A named member is removed, and must join again. Raises
+        `ApiError`."""
+        group = self._shard.groups.get(group_id)
+        if group is None:
+            raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.")
+        if not isinstance(group, ClassicGroup):
+            shell = next(
+                shell for shell in (self.consumers, self.streams, self.shares) if isinstance(group, shell.kind)
+            )
+            await shell.rebalance(group_id, member_id)
+        elif member_id is None:
+            self._carry_out(group, group.rebalance("an operator asked for it", self._now()))
+        else:
+            answer = await self.leave(group_id, (Leaving(member_id, None, "removed by an operator"),))
+            if answer.error is not ErrorCode.NONE:
+                raise ApiError(answer.error, answer.message)
+            if answer.members[0].error is not ErrorCode.NONE:
+                raise ApiError(answer.members[0].error, answer.members[0].message)
+
     async def expire(self) -> None:
         """Deletes offsets older than `offsets.retention.minutes`. Raises `ApiError`."""
 

@@ -77,6 +77,9 @@ class Deadlines:
         self._due.clear()
         self.wake_at = inf
 
+    def time_of(self, alarm: Alarm) -> float | None:
+        return self._at.get(alarm)
+
     def is_set(self, alarm: Alarm) -> bool:
         return alarm in self._at
 

@@ -178,6 +178,17 @@ class HeartbeatGroups(Generic[H]):
 
     # Target assignments
 
+    async def rebalance(self, group_id: str, member_id: str | None) -> None:
+        """Raises the group's epoch, after it has fenced a member if one is named. Raises `ApiError`."""
+
+        def decide(draft: H) -> None:
+            if member_id is not None:
+                draft.membership.must_have(member_id)
+            if draft.state.members:
+                draft.membership.fence(() if member_id is None else [member_id], self._image())
+
+        await self._submit(group_id, decide)
+
     def _assign(self, group_id: str) -> asyncio.Task[None] | None:
         """Begins to make a new target assignment if the group needs one. Returns the task that is under way."""
         group, running = self._find(group_id), self._assigning.running(group_id)

@@ -64,13 +64,15 @@ class ConsumerGroupHandlers(ApiHandlers):
             check_access(self._authorizer, context, Operation.READ, group(request.group_id))
             check_topics_visible(self._authorizer, context, request.subscribed_topic_names or ())
             self._check(context, request)
+            beat = _heartbeat_of(context, request)
             answer = await self._coordinator.consumer_heartbeat(
                 request.group_id,
-                _heartbeat_of(context, request),
+                beat,
                 lambda name: self._authorizer.authorize(context, Operation.DESCRIBE, topic(name), quiet=True),
             )
         except ApiError as refusal:
             return ConsumerGroupHeartbeatResponse(error_code=int(refusal.code), error_message=refusal.message)
+        self._coordinator.activity.heartbeat(request.group_id, context.connection_id, answer.member_id, beat)
         return ConsumerGroupHeartbeatResponse(
             member_id=answer.member_id,
             member_epoch=answer.epoch,

@@ -345,6 +345,9 @@ class FetchHandlers(ApiHandlers):
             code is ErrorCode.KAFKA_STORAGE_ERROR and version < _STORAGE_ERROR_SINCE
         ):
             code = ErrorCode.NOT_LEADER_OR_FOLLOWER
+        if code is ErrorCode.OFFSET_OUT_OF_RANGE and fetch.replica is None and wanted.partition is not None:
+            client, host = fetch.context.client_id, fetch.context.client_host
+            wanted.partition.readers.refused(client, host, wanted.offset)
         verdict = self._give_verdict(fetch, wanted)
         verdict.error_code = int(code)
         verdict.high_watermark = -1
@@ -425,6 +428,7 @@ class FetchHandlers(ApiHandlers):
             raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not read {name}")
         partition = self._partition(context, wanted, None)
         wanted.authorized_on = fetch.session.terms
+        partition.readers.began(context.connection_id, wanted.offset)
         return partition
 
     def _diverged(self, fetch: _Fetch, wanted: Wanted, partition: Partition) -> bool:

@@ -92,6 +92,7 @@ class GroupHandlers(ApiHandlers):
             )
         strategies = {offered.name: bytes(offered.metadata) for offered in reversed(request.protocols)}
         names = dict.fromkeys(offered.name for offered in request.protocols)
+        timeout_ms = request.rebalance_timeout_ms if version >= 1 else request.session_timeout_ms
         answer = await self._coordinator.join(
             request.group_id,
             JoinRequest(
@@ -100,7 +101,7 @@ class GroupHandlers(ApiHandlers):
                 client_id=context.client_id,
                 client_host=f"/{context.client_host}",
                 session_timeout_ms=request.session_timeout_ms,
-                rebalance_timeout_ms=request.rebalance_timeout_ms if version >= 1 else request.session_timeout_ms,
+                rebalance_timeout_ms=timeout_ms,
                 protocol_type=request.protocol_type,
                 strategies=tuple(Strategy(name, strategies[name]) for name in names),
                 fresh_id=request.group_instance_id or context.client_id,
@@ -109,6 +110,15 @@ class GroupHandlers(ApiHandlers):
                 may_skip_assignment=version >= _SKIPS_ASSIGNMENT_SINCE,
             ),
         )
+        if answer.error is ErrorCode.NONE:
+            self._coordinator.activity.joined(
+                request.group_id,
+                context.connection_id,
+                answer.member_id,
+                context.client_id,
+                context.client_host,
+                timeout_ms,
+            )
         protocol_name = answer.protocol_name
         if protocol_name is None and version < _NULL_PROTOCOL_SINCE:
             protocol_name = ""
@@ -180,6 +190,11 @@ class GroupHandlers(ApiHandlers):
         else:
             leaving = (Leaving(request.member_id or NO_MEMBER),)
         answer = await self._coordinator.leave(request.group_id, leaving)
+        for member, left in zip(leaving, answer.members, strict=False):
+            if left.error is ErrorCode.NONE:
+                self._coordinator.activity.left(
+                    request.group_id, context.connection_id, member.member_id, member.reason
+                )
         if not batch:
             errors = (answer.error, *(left.error for left in answer.members))
             return LeaveGroupResponse(error_code=int(next((error for error in errors if error), ErrorCode.NONE)))

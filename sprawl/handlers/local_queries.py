@@ -7,12 +7,15 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from heapq import nlargest
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
+import msgspec
+
 from sprawl.groups.coordinator import GroupCoordinator
+from sprawl.groups.health.verdict import Verdict
 from sprawl.groups.rebalance_history import Rebalance, RebalanceMember
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
@@ -27,10 +30,12 @@ from sprawl.security.access import (
     Authorizer,
     Operation,
     Requester,
+    Resource,
     ResourceType,
     check_access,
     group,
     topic,
+    transaction,
 )
 from sprawl.share.share_partition import DeliverySummary
 from sprawl.share.share_partitions import SharePartitions
@@ -41,6 +46,7 @@ if TYPE_CHECKING:
     from sprawl.tiers.segment_locations import SegmentLocations
 
 REBALANCES: Final = "rebalances"
+REBALANCE_NOW: Final = "rebalance"
 BEFORE_SEEK: Final = "before-seek"
 SEGMENTS: Final = "segments"
 DELIVERIES: Final = "deliveries"
@@ -50,6 +56,7 @@ LAGS: Final = "lags"
 LAG_HISTORY: Final = "lag-history"
 LAG_SECONDS: Final = "lag-seconds"
 ALERTS: Final = "alerts"
+VERDICTS: Final = "verdicts"
 LOAD: Final = "load"
 TOPIC_ACTIVITY: Final = "topic-activity"
 TOPIC_WRITERS: Final = "topic-writers"
@@ -71,8 +78,10 @@ class LocalQueries:
         tiered: Callable[[UUID, int], Sequence[Entry]],
         shares: SharePartitions,
         authorizer: Authorizer,
+        audit: Callable[[str, str, str], None],
     ) -> None:
-        """`tiered`: what the cloud has of a partition, in order."""
+        """`tiered`: what the cloud has of a partition, in order. `audit` gets kind, subject and reason of an act."""
+        self._audit = audit
         self._coordinator = coordinator
         self._router = router
         self._tiered = tiered
@@ -84,6 +93,14 @@ class LocalQueries:
         name = str(given["group"])
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(name))
         return [_rebalance(rebalance) for rebalance in self._coordinator.classic_group(name).rebalance_history.past]
+
+    async def rebalance(self, requester: Requester, arguments: Mapping[str, Any]) -> None:
+        """Needs the right that LeaveGroup needs. Raises `ApiError`."""
+        name, member = str(arguments["group"]), arguments["member"]
+        check_access(self._authorizer, requester, Operation.READ, group(name))
+        await self._coordinator.rebalance(name, member)
+        removed = "" if member is None else f", and removed member {member}"
+        self._audit("group-rebalanced", f"group {name}", f"{requester.principal} asked for a rebalance{removed}")
 
     async def before_seek(self, requester: Requester, fields: Mapping[str, Any]) -> list[tuple[str, int, int]]:
         """Returns topic id, partition and offset before the group's last seek; -1: none. Raises `ApiError`."""
@@ -248,6 +265,32 @@ class HistoryQueries:
         name = str(arguments["group"])
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(name))
         return name
+
+
+class VerdictQueries:
+    """The verdicts on the groups that this node coordinates."""
+
+    def __init__(self, authorizer: Authorizer) -> None:
+        self._authorizer = authorizer
+        self.latest: Sequence[Verdict] = ()
+
+    async def verdicts(self, requester: Requester, arguments: Mapping[str, Any]) -> list[Any]:
+        """Returns the verdicts on the groups and topics that the requester may describe: all, or those of a `group`."""
+
+        def may(operation: Operation, resource: Resource) -> bool:
+            return self._authorizer.authorize(requester, operation, resource, quiet=True)
+
+        name, rows = arguments.get("group"), []
+        async for verdict in in_turns(verdict for verdict in self.latest if name in (None, verdict.group)):
+            if not may(Operation.DESCRIBE, group(verdict.group)) or not may(Operation.DESCRIBE, topic(verdict.topic)):
+                continue
+            shown = verdict
+            if verdict.key is not None and not may(Operation.READ, topic(verdict.topic)):
+                shown = replace(shown, key=None)
+            if verdict.transactional_id and not may(Operation.DESCRIBE, transaction(verdict.transactional_id)):
+                shown = replace(shown, transactional_id=None, command=None)
+            rows.append(msgspec.to_builtins(shown))
+        return rows
 
 
 class TopicActivityQueries:

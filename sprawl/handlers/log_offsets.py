@@ -74,6 +74,7 @@ class LogOffsetHandlers(ApiHandlers):
                     )
                     partition.check_epoch(wanted.current_leader_epoch)
                     await _find_offset(partition, wanted, request.isolation_level, answer)
+                    partition.readers.listed(context.client_id, context.client_host, answer.offset)
                 except ApiError as error:
                     answer.error_code = int(error.code)
                 if (

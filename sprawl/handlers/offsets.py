@@ -324,6 +324,8 @@ class OffsetHandlers(ApiHandlers):
             if not self._certain():
                 raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "this node cannot reach the controller: retry")
             answer.topics = topics
+            if requested is not None and len(committed):
+                self._coordinator.activity.fetched_offsets(group_id, context.connection_id)
         except ApiError as refusal:
             answer.error_code = int(refusal.code)
         return answer

@@ -34,6 +34,7 @@ from sprawl.partitions.transaction_verification import TransactionGuard
 from sprawl.partitions.waiting import Appended
 from sprawl.quorum.image import INTERNAL_TOPICS
 from sprawl.quorum.settings import check_client_may_write
+from sprawl.reporting.client_harm import ClientHarm
 from sprawl.reporting.producer_traffic import ProducerTraffic
 from sprawl.routing.router import NotYetServed, Router
 from sprawl.runtime.turns import TURN, InThread, without_thread
@@ -126,6 +127,7 @@ class ProduceHandlers(ApiHandlers):
         traffic: ProducerTraffic | None = None,
         settings_of: TopicSettings = lambda _: None,
         check_schemas: CheckSchemas = lambda *_: None,
+        harm: ClientHarm | None = None,
     ) -> None:
         """`hints` adds new leaders to responses. `certain` returns True if no other node can lead this node's
         partitions by now. `read_scheduler` learns of waiting producers. `in_thread` runs long functions. `guard`
@@ -145,6 +147,7 @@ class ProduceHandlers(ApiHandlers):
         self._transactional = TransactionalProduce(router, authorizer, guard)
         self._pass_on = pass_on
         self._check_schemas = check_schemas
+        self._harm = harm or ClientHarm()
 
     # librdkafka wants Produce announced from 0 on, and never sends what is refused (KAFKA-18659).
     @api(
@@ -227,6 +230,8 @@ class ProduceHandlers(ApiHandlers):
                         appended = self._append(context, request, partition, batch, header, is_single)
                 except ApiError as error:
                     answers.append(answer.refusal(data.index, error))
+                    name = topic_data.name or self._router.topic_name("", topic_data.topic_id)
+                    self._harm.refused(context, name, error)
                 else:
                     answers.append(answer.promise(data.index, appended))
         self._traffic.produced(context, batches, records, size)

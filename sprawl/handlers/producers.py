@@ -9,6 +9,7 @@ from typing import Final
 
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.served_by import CoordinatorOfTransaction, PartitionLeaders
+from sprawl.reporting.client_harm import ClientHarm
 from sprawl.routing.router import Router
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, ResourceType, check_access, topic
@@ -43,11 +44,13 @@ class ProducerHandlers(ApiHandlers):
         router: Router,
         authorizer: Authorizer,
         expired_before_ms: Callable[[], int],
+        harm: ClientHarm | None = None,
     ) -> None:
         """`expired_before_ms` returns the present time less `producer.id.expiration.ms`."""
         self._producer_ids = producer_ids
         self._transactions = transactions
         self._router = router
+        self._harm = harm or ClientHarm()
         self._authorizer = authorizer
         self._expired_before_ms = expired_before_ms
 
@@ -61,7 +64,9 @@ class ProducerHandlers(ApiHandlers):
             check_access(may, context, Operation.IDEMPOTENT_WRITE, CLUSTER)
         # A producer without a transactional id always gets an id of its own at epoch 0, as from Kafka: whether it
         # names a former one (KIP-360) matters only to transactional producers.
-        return InitProducerIdResponse(producer_id=await self._producer_ids.take(), producer_epoch=0)
+        producer_id = await self._producer_ids.take()
+        self._harm.new_producer(context)
+        return InitProducerIdResponse(producer_id=producer_id, producer_epoch=0)
 
     async def _init_transactional(
         self, context: RequestContext, request: InitProducerIdRequest, transactional_id: str
@@ -83,6 +88,9 @@ class ProducerHandlers(ApiHandlers):
             if refusal.code is ErrorCode.PRODUCER_FENCED and context.api_version < _FENCED_SINCE:
                 raise ApiError(ErrorCode.INVALID_PRODUCER_EPOCH, refusal.message) from None
             raise
+        if identity.epoch == 0:
+            self._harm.new_producer(context)
+        self._transactions.note_client(transactional_id, f"{context.client_id[:200]} on {context.client_host}")
         return InitProducerIdResponse(producer_id=identity.producer_id, producer_epoch=identity.epoch)
 
     @api(ApiKey.DESCRIBE_PRODUCERS, served_by=PartitionLeaders(), access=Access.PER_ITEM)

@@ -106,9 +106,9 @@ class StreamsGroupHandlers(ApiHandlers):
             if topology is not None:
                 self._check_topics(context, topology)
             check_heartbeat(request)
-            answer = await self._coordinator.streams_heartbeat(
-                request.group_id, heartbeat_of(context, request, topology)
-            )
+            beat = heartbeat_of(context, request, topology)
+            answer = await self._coordinator.streams_heartbeat(request.group_id, beat)
+            self._coordinator.activity.heartbeat(request.group_id, context.connection_id, beat.member_id, beat)
             failures = await self._create_missing(context, request.group_id, answer.missing_topics)
         except ApiError as refusal:
             return StreamsGroupHeartbeatResponse(error_code=int(refusal.code), error_message=refusal.message)

@@ -19,6 +19,7 @@ from sprawl.quorum.addresses import HOST_LABEL, START_LABEL, WEIGHT_LABEL
 from sprawl.quorum.image import ListenerImage
 from sprawl.quorum.voters import LISTENER as PEER_LISTENER
 from sprawl.quorum.voters import Address
+from sprawl.reporting.client_harm import ClientHarm
 from sprawl.runtime import Runtime
 from sprawl.wire.admission import Admission, AdmissionRules, ConnectionLimits, Unlimited
 from sprawl.wire.dispatch import Dispatcher, Throttle
@@ -57,6 +58,7 @@ class Listeners:
         self.answers = AnswerMemory(config.answer_memory_bytes)
         self._admission_rules: AdmissionRules = Unlimited()
         self.admission = Admission(lambda: self._admission_rules)
+        self.harm = ClientHarm()
         self._draining = False
 
     def limit_connections(self, rules: AdmissionRules) -> None:
@@ -84,6 +86,7 @@ class Listeners:
                 admission=self.admission,
                 tls=self._tls_of(endpoint),
                 turns=turns,
+                harm=self.harm,
             )
             await listener.open()
             listener.serve()

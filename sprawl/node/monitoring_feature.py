@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
+from typing import Any, Final
 
 from sprawl.client_metrics.service import ClientTelemetry
 from sprawl.handlers.api import ApiHandlers
@@ -14,25 +17,34 @@ from sprawl.handlers.local_queries import (
     LAG_SECONDS,
     LAGS,
     LOAD,
+    REBALANCE_NOW,
     REBALANCES,
     SEGMENTS,
     TOPIC_ACTIVITY,
     TOPIC_WRITERS,
     TRAFFIC,
+    VERDICTS,
     WAITING,
     HistoryQueries,
     LocalQueries,
     TopicActivityQueries,
+    VerdictQueries,
 )
 from sprawl.handlers.telemetry import TelemetryHandlers
+from sprawl.handlers.unread_queries import OPEN_TRANSACTIONS, UNREAD, UnreadQueries
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.tiers_feature import TiersFeature
+from sprawl.node.transactions_feature import TransactionsFeature
 from sprawl.quorum.image import ConfigKind
 from sprawl.reporting.history import NodeHistory
+from sprawl.security.access import CLUSTER, Operation, Requester, check_access
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_NODE_SECONDS: Final = 4.0
 
 
 class MonitoringFeature(NodeFeature):
@@ -44,6 +56,7 @@ class MonitoringFeature(NodeFeature):
         records: RecordsFeature,
         shares: SharesFeature,
         groups: GroupsFeature,
+        transactions: TransactionsFeature,
     ) -> None:
         access, rpc = metadata.authorizer, metadata.internal_rpc
         self.client_telemetry = ClientTelemetry(
@@ -53,10 +66,22 @@ class MonitoringFeature(NodeFeature):
         )
         self.history = NodeHistory()
         history = HistoryQueries(self.history, access, node.identity.node_id, node.runtime.clock.monotonic)
-        local = LocalQueries(groups.service.coordinator, records.router, tiers.segments, shares.partitions, access)
+        local = LocalQueries(
+            groups.service.coordinator, records.router, tiers.segments, shares.partitions, access, metadata.events.audit
+        )
         clock = node.runtime.clock
         activity = TopicActivityQueries(lambda: records.partitions, node.image, self.history, access, clock)
+        self._node, self._authorizer = node, access
+        self.verdicts = VerdictQueries(access)
+        unread = UnreadQueries(records.partitions.find, tiers.segments, transactions.service.coordinator, node.runtime)
+        self._for_nodes: Mapping[str, Callable[[Mapping[str, Any]], Awaitable[Any]]] = {
+            UNREAD: unread.unread,
+            OPEN_TRANSACTIONS: unread.open_transactions,
+        }
+        for name in self._for_nodes:
+            rpc.add(name, partial(self._answer_node, name), any_node=True)
         for name, method in {
+            VERDICTS: self.verdicts.verdicts,
             TRAFFIC: history.traffic,
             LAGS: history.lags,
             LAG_HISTORY: history.lag_history,
@@ -64,6 +89,7 @@ class MonitoringFeature(NodeFeature):
             ALERTS: history.alerts,
             LOAD: history.load,
             REBALANCES: local.rebalances,
+            REBALANCE_NOW: local.rebalance,
             BEFORE_SEEK: local.before_seek,
             SEGMENTS: local.segments,
             DELIVERIES: local.deliveries,
@@ -72,6 +98,20 @@ class MonitoringFeature(NodeFeature):
             TOPIC_WRITERS: activity.writers,
         }.items():
             rpc.add(name, method, any_node=True)
+
+    async def _answer_node(self, name: str, requester: Requester, arguments: Mapping[str, Any]) -> Any:
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        return await self._for_nodes[name](arguments)
+
+    async def ask_node(self, node: int, name: str, arguments: Mapping[str, Any]) -> Any:
+        """Asks any node, including this one, about unread records. Raises `ApiError`, `ClientError`."""
+        if node != self._node.identity.node_id:
+            return await self._node.ask_node(node, name, arguments, _NODE_SECONDS, "unread records")
+        try:
+            async with asyncio.timeout(_NODE_SECONDS):
+                return await self._for_nodes[name](arguments)
+        except TimeoutError:
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"this node did not answer in {_NODE_SECONDS:g} s") from None
 
     def handlers(self) -> Iterable[ApiHandlers]:
         return (TelemetryHandlers(self.client_telemetry),)

@@ -215,6 +215,7 @@ class RecordsFeature(NodeFeature):
                 node.producer_traffic,
                 lambda name: node.settings.log_config(node.image(), name) if name in node.image().topics else None,
                 check_schemas,
+                node.listeners.harm,
             ),
         )
 

@@ -46,6 +46,7 @@ class TransactionsFeature(NodeFeature):
                 router,
                 access,
                 lambda: node.runtime.clock.agreed_ms() - node.present().producer_id_expiration_ms,
+                node.listeners.harm,
             ),
             TransactionHandlers(coordinator, groups.topic, node.image, access),
             TransactionMarkerHandlers(router, groups.coordinator, access),

@@ -83,6 +83,13 @@ class ClusterQueries(Protocol):
         """
         ...
 
+    async def verdicts(self, group: str | None = None) -> list[dict[str, Any]] | None:
+        """Returns the verdicts on a group or on all, as `GET /v1/verdicts` does; None if the cluster has none to tell.
+
+        Raises `ClusterRefusedError`.
+        """
+        ...
+
     async def is_port_closed(self, host: str, port: int) -> bool:
         """Returns True if no process listens there. A process that hangs still does."""
         ...

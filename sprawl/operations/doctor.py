@@ -13,6 +13,7 @@ from collections.abc import Collection, Container, Iterable, Iterator, Mapping, 
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from sprawl.groups.health.verdict import ALERTS
 from sprawl.operations.acl_reasons import Settings, bypassed_denials, delay_targets
 from sprawl.operations.alerts import cause_and_step
 from sprawl.operations.disks import Disk
@@ -22,7 +23,7 @@ from sprawl.operations.outages import Outage, Outages
 from sprawl.security.acl import AclEntry
 
 MOST_LAG: Final = 100_000
-"""Records. A group with a larger lag is worth a warning."""
+"""Records. A larger lag is worth a warning if the group has no verdict, as in a cluster without HTTP."""
 _CURRENT_MS: Final = 10_000
 """A voter that caught up longer ago than this is of no help if another one fails."""
 _SKEW_MS: Final = 5_000
@@ -65,6 +66,8 @@ class Facts:
     access: Settings = field(default_factory=Settings)
     deserted: Collection[str] = ()
     """Groups without members."""
+    verdicts: Sequence[Mapping[str, Any]] = ()
+    """Verdicts on groups, as `GET /v1/verdicts` returns them."""
     features: Sequence[Mapping[str, Any]] = ()
     """Features with their level, and the highest that all brokers support."""
     alerts: Sequence[Mapping[str, Any]] = ()
@@ -150,6 +153,7 @@ _SAME: Final = {
     "SprawlDiskNearlyFull": "disk",
     "SprawlTooFewReplicas": "settings",
     _OVERLOADED: "load",
+    **dict.fromkeys(ALERTS.values(), "lag"),
 }
 """Alerts about problems that a check finds, too."""
 _ABOUT_BROKERS: Final = ("brokers", "controller", "clocks", "disk", "load")
@@ -173,7 +177,7 @@ PAGES: Final = {
     "clocks": "docs/operations.md#a-clock-is-wrong",
     "disk": "docs/operations.md#a-disk-is-full",
     "failed-disk": "docs/operations.md#a-disk-is-lost",
-    "lag": "docs/operations.md#sprawllaggrowing",
+    "lag": "docs/operations.md#a-consumer-is-behind",
     "settings": "docs/operations.md#a-setting-is-at-risk",
     "load": "docs/operations.md#sprawlnodeoverloaded",
     "alerts": "docs/operations.md#alerts",
@@ -187,10 +191,17 @@ def is_well(findings: Iterable[Finding], bad: Collection[Level], checks: Collect
     return not any(each.level in bad and each.check in checks for each in findings)
 
 
-def diagnose(facts: Facts, *, most_lag: int = MOST_LAG) -> list[Finding]:
-    """Returns at least one finding for each check that was not skipped."""
+def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
+    """Returns at least one finding for each check that was not skipped. `most_lag` limits the lag of all groups."""
     found = [*_brokers(facts), *_partitions(facts), *_damage(facts), *_controller(facts), *_clocks(facts)]
-    found += [*_disks(facts), *_lags(facts, most_lag), *_settings(facts), *_features(facts), *_loads(facts)]
+    found += [
+        *_disks(facts),
+        *_verdicts(facts),
+        *_lags(facts, most_lag),
+        *_settings(facts),
+        *_features(facts),
+        *_loads(facts),
+    ]
     found += _bypassed_acls(facts)
     found += _machines(facts)
     found += _alerts(facts, {each.check for each in found if each.level in (Level.CRITICAL, Level.WARNING)})
@@ -472,8 +483,23 @@ def _room(disk: Disk, internal: Container[str]) -> tuple[str, str]:
     return f"make room: {largest} takes {size}; shorten its retention, or trim it", f"sprawl-admin topic trim {largest}"
 
 
-def _lags(facts: Facts, most: int) -> Iterator[Finding]:
-    behind = {group: lag for group, lag in sorted(facts.lags.items()) if lag > most}
+def _verdicts(facts: Facts) -> Iterator[Finding]:
+    """A verdict whose alert is silenced is only advice."""
+    silenced = {(alert["name"], alert["subject"]) for alert in facts.alerts if alert.get("silenced_until") is not None}
+    for verdict in facts.verdicts:
+        level = Level(verdict["level"])
+        if (ALERTS.get(verdict["kind"]), f"{verdict['group']}/{verdict['topic']}") in silenced:
+            level = Level.ADVICE
+        if level is not Level.OK:
+            finding = Finding("lag", level, verdict["group"], verdict["message"], verdict["remedy"], PAGES["lag"])
+            yield finding.then_run(verdict["command"] or "")
+
+
+def _lags(facts: Facts, limit: int | None) -> Iterator[Finding]:
+    """Without a `limit`, leaves out the groups that have a verdict."""
+    most = MOST_LAG if limit is None else limit
+    judged = {verdict["group"] for verdict in facts.verdicts} if limit is None else set()
+    behind = {group: lag for group, lag in sorted(facts.lags.items()) if lag > most and group not in judged}
     deserted = [group for group in behind if group in facts.deserted]
     if deserted:
         told = f"more than {most} records behind, and without members"

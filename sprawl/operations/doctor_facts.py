@@ -40,7 +40,11 @@ _AT_ONCE: Final = 100
 
 
 async def examine(
-    cluster: ClusterQueries, most_lag: int, bad: Collection[Level], seconds: float, checks: Collection[str] = CHECKS
+    cluster: ClusterQueries,
+    most_lag: int | None,
+    bad: Collection[Level],
+    seconds: float,
+    checks: Collection[str] = CHECKS,
 ) -> list[Finding]:
     """Returns the findings. For at most `seconds`, repeats the examination until none of these checks has a bad one.
 
@@ -120,6 +124,7 @@ async def facts_of(
         unknown["clocks"] = "the controller does not tell its time"
     alerts = await told("alerts", cluster.alerts(), ())
     loads = None if quick or alerts is None else await told("load", cluster.loads(), ())
+    verdicts = None if alerts is None else await told("lag", cluster.verdicts(), None)
     if settings is None:
         settings = await told("settings", topic_settings(cluster, {each.topic for each in placed}, BEARING), {})
     machines = await told("machines", machines_of(cluster, brokers), {})
@@ -150,6 +155,7 @@ async def facts_of(
         denied=denied,
         features=[] if silent else await told("settings", list_features(cluster), []),
         alerts=alerts or (),
+        verdicts=verdicts or (),
         skipped=(*(NOT_QUICK if quick else ()), *(("load", "alerts") if alerts is None else ())),
     )
     if silent:

@@ -1,7 +1,8 @@
 """Lists all groups with their lag, by few questions: some to each broker for its groups, some to each leader for its
 log offsets.
 
-Partitions without a commit count from where the group would begin (`sprawl.groups.consumer_lag`).
+Deleted records do not count. Partitions without a commit count from where the group would begin
+(`sprawl.groups.consumer_lag`).
 """
 
 from __future__ import annotations
@@ -74,10 +75,8 @@ async def group_lags(cluster: ClusterQueries) -> list[GroupLagSummary]:
     topics = {topic for group in groups for topic, _ in (*group.commits, *group.assigned)}
     placed = leaders([partition for partition in await layout(cluster) if partition.topic in topics]) if topics else {}
     partitions = by_topic(placed)
-    new = set[Partition]().union(*(group.new(partitions) for group in groups))
     begins, ends = await asyncio.gather(
-        known_offsets(cluster, {part: placed.get(part, -1) for part in new}, EARLIEST),
-        known_offsets(cluster, placed, LATEST),
+        known_offsets(cluster, placed, EARLIEST), known_offsets(cluster, placed, LATEST)
     )
     return lags_of(groups, partitions, begins, ends)
 
@@ -108,7 +107,7 @@ def _lags(
 ) -> Iterator[int | None]:
     for part, offset in read.commits.items():
         if part[0] in partitions:  # not of a deleted topic
-            yield max(0, ends[part] - offset) if part in ends else None
+            yield max(0, ends[part] - max(offset, begins.get(part, 0))) if part in ends else None
     for part in read.new(partitions):
         yield max(0, ends[part] - begins[part]) if part in ends and part in begins else None
     yield from read.left.values()

@@ -114,6 +114,10 @@ class GroupProgress:
     coordinator: int
     positions: Mapping[Partition, GroupPosition]
     """All partitions that the group has read or that a member reads."""
+    verdicts: Sequence[Mapping[str, Any]] = ()
+    """One for each topic, as `GET /v1/verdicts` returns them."""
+    unjudged: str = ""
+    """The reason why there is no verdict, if one was wanted."""
 
 
 async def membership(cluster: ClusterQueries, group: str, coordinator: int) -> GroupMembers:
@@ -202,8 +206,12 @@ async def existing_group(cluster: ClusterQueries, name: str, *, share: bool = Fa
     return group
 
 
-async def group_progress(cluster: ClusterQueries, name: str, *, share: bool = False) -> GroupProgress:
-    """Raises `ClusterRefusedError`, also for a group of another kind if it must be a share group."""
+async def group_progress(
+    cluster: ClusterQueries, name: str, *, share: bool = False, judged: bool = False
+) -> GroupProgress:
+    """`judged` adds the verdicts, which also tell the transaction markers that are no lag.
+
+    Raises `ClusterRefusedError`, also for a group of another kind if it must be a share group."""
     if share:
         cluster.must_offer(ShareGroupDescribeRequest)
     coordinator = await cluster.coordinator(name)
@@ -217,18 +225,37 @@ async def group_progress(cluster: ClusterQueries, name: str, *, share: bool = Fa
         commits = {part for part, place in places.items() if place.offset is not None}
         new = new_partitions(group.protocol, len(group.members), _assigned(group), commits, by_topic(leaders))
         places |= dict.fromkeys(new, GroupPosition(None, None, None))
+    place_leaders = {part: leaders.get(part, -1) for part in places}
     begins, ends = await asyncio.gather(
-        known_offsets(cluster, {part: leaders.get(part, -1) for part in new}, EARLIEST),
-        known_offsets(cluster, {part: leaders.get(part, -1) for part in places}, LATEST),
+        known_offsets(cluster, place_leaders, EARLIEST), known_offsets(cluster, place_leaders, LATEST)
     )
+    verdicts, unjudged = await _verdicts_on(cluster, name) if judged else ([], "")
+    behind_markers = {
+        (verdict["topic"], markers["partition"], markers["committed"]): markers["until"]
+        for verdict in verdicts
+        for markers in verdict["markers"]
+    }
     positions = {}
     async for part in in_turns(sorted(places)):
-        place, end = places[part], ends.get(part)
+        place, begin, end = places[part], begins.get(part, 0), ends.get(part)
         lag, offset = place.lag, begins.get(part) if part in new else place.offset
         if group.type != SHARE and offset is not None and end is not None:
-            lag = max(0, end - offset)
+            lag = end - offset
+        if lag is not None and end is not None:
+            lag = max(0, min(lag, end - max(begin, behind_markers.get((*part, offset), 0))))
         positions[part] = replace(place, end=end, lag=lag)
-    return GroupProgress(group, coordinator, positions)
+    return GroupProgress(group, coordinator, positions, verdicts, unjudged)
+
+
+async def _verdicts_on(cluster: ClusterQueries, name: str) -> tuple[list[dict[str, Any]], str]:
+    """Returns the verdicts, or the reason why there are none."""
+    try:
+        verdicts = await cluster.verdicts(name)
+    except ClusterRefusedError as problem:
+        return [], str(problem)
+    if verdicts is None:
+        return [], "no broker of release 0.3.0 or later serves HTTP to this machine"
+    return verdicts, "" if verdicts else "the coordinator has not seen the group read a topic yet"
 
 
 async def _places(
@@ -250,9 +277,11 @@ async def _places(
     return positions
 
 
-async def describe_group(cluster: ClusterQueries, name: str, *, share: bool = False) -> dict[str, Any]:
+async def describe_group(
+    cluster: ClusterQueries, name: str, *, share: bool = False, judged: bool = False
+) -> dict[str, Any]:
     """Describes the group and each of its partitions, in rows."""
-    progress = await group_progress(cluster, name, share=share)
+    progress = await group_progress(cluster, name, share=share, judged=judged)
     readers = _assigned(progress.group)
     rows = []
     for (topic, index), position in progress.positions.items():
@@ -277,6 +306,7 @@ async def describe_group(cluster: ClusterQueries, name: str, *, share: bool = Fa
         "coordinator": progress.coordinator,
         "members": len(progress.group.members),
         "partitions": rows,
+        **({"verdicts": list(progress.verdicts), "unjudged": progress.unjudged or None} if judged else {}),
     }
 
 
@@ -307,7 +337,7 @@ async def refuse_if_busy(cluster: ClusterQueries, name: str) -> int:
     coordinator = await cluster.coordinator(name)
     group = await membership(cluster, name, coordinator)
     if not group.nobody:
-        message = f"group {name} is {group.state}: stop its members first"
+        message = f"group {name} is {group.state}: stop its members first, because they keep their positions in memory"
         raise ClusterRefusedError(message, CONFLICT, code=ErrorCode.NON_EMPTY_GROUP)
     return coordinator
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import NoReturn
 
 from sprawl.config.topics import TopicConfig
+from sprawl.partitions.reader_notes import ReaderNotes
 from sprawl.partitions.rejected_batches import RejectedBatches
 from sprawl.partitions.replica import Replica
 from sprawl.partitions.transaction_verification import Verifications
@@ -53,6 +54,7 @@ class Partition:
         """Id of the connection that the latest request with a single batch came by. 0: none yet."""
         self._clock = clock
         self.rejected = RejectedBatches()
+        self.readers = ReaderNotes(clock.monotonic)
 
     def __str__(self) -> str:
         return str(self.log)

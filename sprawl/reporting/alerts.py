@@ -6,7 +6,7 @@ stop firing. The classes read no clock and send nothing.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
@@ -67,12 +67,8 @@ class Readings:
     """Seconds; the longest delay since the last readings."""
     load: NodeLoad | None = None
     small_batches: SmallBatches | None = None
-    lag_seconds: Mapping[tuple[str, str], float] = field(default_factory=dict)
-    """Largest lag of any partition, by group and topic."""
-    lag_records: Mapping[tuple[str, str], int] = field(default_factory=dict)
-    """Lag of all partitions, by group and topic."""
-    deserted_groups: Collection[str] = ()
-    """Groups without members whose committed offsets stand still."""
+    applications: Mapping[str, Sequence[ActiveCondition]] = field(default_factory=dict)
+    """Verdicts on groups that are warnings, and clients that do harm, by the name of their alert."""
     late_transactions: Mapping[tuple[str, int], float] = field(default_factory=dict)
     """Seconds for which a transaction is open that should have been aborted, by topic and partition."""
     partition_cores: Mapping[tuple[str, int], float] = field(default_factory=dict)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final
 
 from sprawl.reporting.alerts import CLUSTER, NODE, ActiveCondition, AlertCondition, AlertRule, Readings, Severity
+from sprawl.reporting.client_harm import HarmKind
 from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, overload_text
 
 WARNING, CRITICAL = Severity
@@ -31,8 +32,6 @@ _SAMPLES: Final = 360
 """Six hours of free disk space."""
 _HISTORY_SECONDS: Final = 3 * 3600.0
 _RECENT_SECONDS: Final = 3600.0
-_LAG_SECONDS: Final = 300.0
-"""Time over which the lag of a group is compared, because it jumps with each commit."""
 
 
 def counted(count: Callable[[Readings], int], text: str) -> AlertCondition:
@@ -204,34 +203,9 @@ class Overloaded:
             yield ActiveCondition(NODE, load.busy, overload_text(load.busy, load.cores, readings.small_batches))
 
 
-class LagGrowing:
-    """Holds if a group with members is far behind, and its lag has not shrunk for five minutes.
-
-    A group without members does not count, because many programs leave unused groups. The lag must grow both in seconds
-    and in records. While a group catches up, its lag in seconds may grow, because the age of old records is unknown.
-    """
-
-    def __init__(self, seconds: float) -> None:
-        self._seconds = seconds
-        self._seen: dict[tuple[str, str], deque[tuple[float, float, int]]] = {}
-        """Time, seconds and records of groups that are far behind, by group and topic."""
-
-    def __call__(self, readings: Readings) -> Iterator[ActiveCondition]:
-        far = {key: behind for key, behind in readings.lag_seconds.items() if behind >= self._seconds}
-        self._seen = {key: self._seen.get(key, deque()) for key in far}
-        for key, behind in far.items():
-            seen, records = self._seen[key], readings.lag_records.get(key, 0)
-            while len(seen) > 1 and readings.now - seen[1][0] >= _LAG_SECONDS:
-                seen.popleft()
-            grows = bool(seen) and behind >= seen[0][1] and records >= seen[0][2]
-            seen.append((readings.now, behind, records))
-            if grows and key[0] not in readings.deserted_groups:
-                group, topic = key
-                text = (
-                    f"group {group} is {behind:.0f} s behind in {topic}, and its lag grows: add consumers, or find the "
-                    "slow one (`sprawl-admin group describe`)"
-                )
-                yield ActiveCondition(f"{group}/{topic}", behind, text)
+def of_applications(name: str) -> AlertRule:
+    """Returns a rule that fires at once, because `sprawl.groups.health` or `client_harm.py` has waited for evidence."""
+    return AlertRule(name, WARNING, 0.0, lambda readings: iter(readings.applications.get(name, ())))
 
 
 def transaction_late(readings: Readings) -> Iterator[ActiveCondition]:
@@ -439,7 +413,11 @@ def built_in() -> list[AlertRule]:
         AlertRule("SprawlLinkLeftBehind", WARNING, 0.0, link_left_behind),
         AlertRule("SprawlLinkDiffers", WARNING, 0.0, link_differs),
         AlertRule("SprawlTableLate", WARNING, 60.0, table_late),
-        AlertRule("SprawlLagGrowing", WARNING, 300.0, LagGrowing(60.0)),
+        of_applications("SprawlLagGrowing"),
+        of_applications("SprawlConsumerStuck"),
+        of_applications("SprawlUnreadRecordsExpiring"),
+        of_applications("SprawlUnreadRecordsLost"),
+        *(of_applications(kind.value) for kind in HarmKind),
         AlertRule("SprawlShareGroupStuck", WARNING, 60.0, share_group_stuck),
         AlertRule("SprawlDeliveryLate", WARNING, 60.0, delivery_late),
         AlertRule("SprawlTransactionLate", WARNING, 60.0, transaction_late),

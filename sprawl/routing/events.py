@@ -67,6 +67,8 @@ class _Event:
 
 
 RECORDS_DELETED: Final = "records-deleted"
+RECORDS_SKIPPED: Final = "records-skipped"
+UNREAD_DELETED: Final = "unread-records-deleted"
 OFFSETS_MOVED: Final = "offsets-moved"
 OFFSETS_DELETED: Final = "offsets-deleted"
 GROUPS_DELETED: Final = "groups-deleted"

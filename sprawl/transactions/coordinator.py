@@ -29,6 +29,8 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 _LONGEST_ID: Final = 32_767
 
+_MOST_CLIENTS: Final = 10_000
+
 
 @dataclass(frozen=True, slots=True)
 class TransactionFilter:
@@ -53,6 +55,8 @@ class TransactionCoordinator:
     ) -> None:
         """`surely_leading` returns True if no other node can lead yet what this one leads."""
         self._led = led
+        self.clients: dict[str, str] = {}
+        """The client that has lately begun with each transactional id here, for people."""
         self._settings = settings
         self._now_ms = now_ms
         self._surely_leading = surely_leading
@@ -145,6 +149,16 @@ class TransactionCoordinator:
             )
             if _passes(wanted, transactional_id, metadata, now_ms)
         ]
+
+    def unfinished(self) -> list[tuple[str, TransactionMetadata]]:
+        """Returns the transactions that are open or wait for their markers."""
+        return [entry for _, shard in self._led.loaded() for entry in shard.unfinished().items()]
+
+    def note_client(self, transactional_id: str, client: str) -> None:
+        self.clients.pop(transactional_id, None)
+        self.clients[transactional_id] = client
+        if len(self.clients) > _MOST_CLIENTS:
+            del self.clients[next(iter(self.clients))]
 
     def count_unfinished(self) -> int:
         """Returns the number of transactions that are open or wait for their markers."""

@@ -20,6 +20,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
+from sprawl.reporting.client_harm import Validity
 from sprawl.reporting.logs import LogLimiter
 from sprawl.security.access import Principal
 from sprawl.security.logins import ConnectionLogin, LoginPhase
@@ -112,6 +113,7 @@ class Connection(asyncio.BufferedProtocol):
         "_unread",
         "_with_files",
         "_writing_paused",
+        "certificate",
         "client_host",
         "client_port",
         "id",
@@ -171,6 +173,8 @@ class Connection(asyncio.BufferedProtocol):
         self._draining = False
         self.refused = ""
         """Reason why only another node may use the connection; empty if a client may."""
+        self.certificate: Validity | None = None
+        """Validity of the client's certificate, if it has shown one."""
         self.queued = False
         """True while a client gets no answers (`admission.py`)."""
         self._ended = False
@@ -190,6 +194,15 @@ class Connection(asyncio.BufferedProtocol):
     def awaits_login(self) -> bool:
         """True if the listener requires a login, and the client has not completed its first one."""
         return self._gate is not None and self._gate.client is None
+
+    @property
+    def client_id(self) -> str:
+        """The client id of the latest request."""
+        return "" if self._context.latest is None else self._context.latest.client_id
+
+    @property
+    def has_asked(self) -> bool:
+        return self._context.latest is not None
 
     @property
     def principal(self) -> Principal:
@@ -312,7 +325,6 @@ class Connection(asyncio.BufferedProtocol):
         self._transport = None
         self._arriving.granted = None
         self._context.start_tls = self._context.takes_files = None
-        self._context.latest = None  # no cycle must be left for the garbage collector
         if self._context.login is not None:
             self._context.login.forget_connection()
         self._arriving.release()
@@ -328,6 +340,7 @@ class Connection(asyncio.BufferedProtocol):
         for callback in callbacks or ():
             callback()
         self._on_lost(self)
+        self._context.latest = None  # no cycle must be left for the garbage collector
 
     def pause_writing(self) -> None:
         self._writing_paused = True

@@ -11,6 +11,7 @@ import logging
 from asyncio.tasks import sleep
 from typing import TYPE_CHECKING
 
+from sprawl.reporting.client_harm import ClientHarm
 from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Clock, ListeningSocket, Network
 from sprawl.runtime.pauses import set_within
@@ -52,6 +53,7 @@ class KafkaListener:
         admission: Admission | None = None,
         tls: ListenerTls | None = None,
         turns: ProduceTurns | None = None,
+        harm: ClientHarm | None = None,
     ) -> None:
         """Listeners of one node share `admission` and `turns`. Without `admission`, connections have no limit. `tls` is
         None if clients speak plain text."""
@@ -67,6 +69,7 @@ class KafkaListener:
         self._ids = ids
         self._admission = admission or Admission()
         self.tls = tls
+        self._harm = harm or ClientHarm()
         self._turns = turns or ProduceTurns()
         self._scratch = bytearray(SCRATCH_BYTES)
         self._log_limiter = LogLimiter()
@@ -167,6 +170,9 @@ class KafkaListener:
             return
         del self._connections[connection]
         self._admission.leave(connection)
+        self._note_certificate(connection)
+        if connection.has_asked and not connection.is_node:
+            self._harm.disconnected(connection)
         if not self._connections:
             self._empty.set()
 
@@ -182,3 +188,8 @@ class KafkaListener:
                 for connection in connections[start : start + _SWEPT_TOGETHER]:
                     if connection in self._connections:
                         connection.check_deadlines(now)
+                        self._note_certificate(connection)
+
+    def _note_certificate(self, connection: Connection) -> None:
+        if connection.certificate is not None and connection.has_asked and not connection.is_node:
+            self._harm.has_certificate(connection, connection.certificate, self._clock.wall_ms() / 1000)

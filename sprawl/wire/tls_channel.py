@@ -18,6 +18,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, Final, cast
 
+from sprawl.reporting.client_harm import Validity
 from sprawl.runtime import FilePart
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.security.certificate_principals import PrincipalRefused
@@ -76,6 +77,9 @@ class TlsChannel(asyncio.BufferedProtocol):
             principal = self._principal_of(tls.getpeercert(binary_form=True))
         except PrincipalRefused as refused:
             self._connection.refused = f"is refused: {refused}"
+        if shown := tls.getpeercert():
+            times = (ssl.cert_time_to_seconds(str(shown[name])) for name in ("notBefore", "notAfter"))
+            self._connection.certificate = Validity(*times)
         self._connection.log_in(principal, tls.context.certificate_hash)
 
     async def start_tls(self, context: ServerContext) -> None:

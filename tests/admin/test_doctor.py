@@ -324,3 +324,18 @@ def test_a_bad_finding_is_exit_code_7(cluster: Cluster, monkeypatch: pytest.Monk
     words = ["cluster", "doctor", "-b", cluster.bootstrap_servers, "--timeout", "60"]
     assert CliRunner().invoke(cli.app, words).exit_code == 0
     assert CliRunner().invoke(cli.app, [*words, "--strict"]).exit_code == 7
+
+
+@pytest.mark.parametrize(("limit", "subjects"), [(None, ["unjudged"]), (100, ["catching-up", "unjudged"])])
+def test_a_large_lag_is_a_warning_only_without_a_verdict_or_with_a_limit(limit: int | None, subjects: list) -> None:
+    well = {"group": "catching-up", "topic": "t", "kind": "catching-up", "level": "ok"}
+    facts = replace(WELL, lags={"catching-up": 200_000, "unjudged": 200_000}, verdicts=[well])
+    assert [finding.subject for finding in found(facts, limit)] == subjects
+
+
+def test_a_verdict_whose_alert_is_silenced_is_only_advice() -> None:
+    verdict = {"group": "g", "topic": "t", "kind": "lost", "level": "warning", "message": "m", "remedy": "r"}
+    facts = replace(WELL, verdicts=[{**verdict, "command": None}])
+    alert = {**ALERT, "name": "SprawlUnreadRecordsLost", "subject": "g/t", "silenced_until": 1}
+    assert [finding.level for finding in found(facts)] == [Level.WARNING]
+    assert [finding.level for finding in found(replace(facts, alerts=[alert]))] == [Level.ADVICE]

@@ -110,3 +110,34 @@ def test_a_seek_also_moves_the_partitions_without_a_commit(cluster: Cluster) -> 
     assert [row["id"] for row in ask(cluster, "seek", "half", "--by", "1")[1]] == ["orders-0"]
     assert ask(cluster, "seek", "half", "--to-latest", "--yes")[0] == 0
     assert [row["committed"] for row in ask(cluster, "describe", "half")[1]["partitions"]] == [10, 10]
+
+
+def committed_by(cluster: Cluster, group: str) -> int:
+    return ask(cluster, "describe", group)[1]["partitions"][0]["committed"]
+
+
+def test_skipped_records_become_dead_letters_that_tell_their_origin(cluster: Cluster) -> None:
+    cluster.create_topic("orders.failed")
+    commit(cluster, "poisoned", 3)
+    words = "skip", "poisoned", "orders:0", "--count", "2", "--dead-letter-topic", "orders.failed"
+    code, rows, said = ask(cluster, *words)
+    assert (code, [row["offset"] for row in rows], committed_by(cluster, "poisoned")) == (0, [3, 4], 3)
+    assert "keeps its position in memory" in said
+    assert (ask(cluster, *words, "--yes")[0], committed_by(cluster, "poisoned")) == (0, 5)
+    plan = CliRunner().invoke(cli.app, ["topic", "redrive", "orders.failed", "-b", cluster.bootstrap_servers])
+    assert [row["from"] for row in json.loads(plan.stdout)] == ["orders-0@3", "orders-0@4"]
+
+
+@pytest.mark.parametrize(
+    ("offset", "words", "code"),
+    [
+        (3, ["orders"], USAGE),
+        (3, ["orders:7"], NOT_FOUND),
+        (3, ["orders:0", "--dead-letter-topic", "orders"], USAGE),
+        (3, ["orders:0", "--dead-letter-topic", "missing"], NOT_FOUND),
+        (10, ["orders:0"], NOT_FOUND),
+    ],
+)
+def test_a_skip_that_is_refused_moves_nothing(cluster: Cluster, offset: int, words: list[str], code: int) -> None:
+    commit(cluster, "unmoved", offset)
+    assert (ask(cluster, "skip", "unmoved", *words, "--yes")[0], committed_by(cluster, "unmoved")) == (code, offset)

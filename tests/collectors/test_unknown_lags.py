@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import cast
 
-from sprawl.collectors.groups import GroupLagMetrics, UnreadRecords
+from sprawl.collectors.groups import GroupLagMetrics
+from sprawl.collectors.unread_records import UnreadRecords
 from sprawl.groups.consumer_lag import ConsumerLag, LagMeasurement, NextRead
 from sprawl.reporting.history import NodeHistory
 from sprawl.reporting.metrics import Registry
@@ -19,7 +20,7 @@ class HalfAnswered:
 
 
 class NothingRead:
-    async def times(self, _: object) -> dict[object, int | None]:
+    async def facts(self, *_: object) -> dict[object, object]:
         return {}
 
 

@@ -1,65 +1,73 @@
-"""A group that has read all records has no lag in seconds, although transaction markers follow."""
+"""The coordinator asks leaders little, and only about groups that are behind."""
 
 from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
 
-import pytest
+import msgspec
 
-from sprawl.collectors.groups import UnreadPart, UnreadRecords
+from sprawl.collectors.unread_records import UnreadPart, UnreadRecords
+from sprawl.groups.health.facts import NextRecord, UnreadFacts
 from sprawl.wire.client import ClientError
-from sprawl_protocol.messages import FetchableTopicResponse, FetchResponse, PartitionData
-from sprawl_protocol.records import Record, build_batch
-from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 
-MARKER = bytes(build_marker(TransactionMarker(commit=True, coordinator_epoch=0), 7, 0, 1000))
-RECORD = bytes(build_batch([Record(0, 1000, None, b"x", [])]))
-PART = UnreadPart("orders", 0, 0, 1)
+PART = UnreadPart("orders", 0, 0)
+RECORD = NextRecord(0, 1000, 0)
 
 
 class Leader:
     """Another node, which leads the partition."""
 
-    def __init__(self, data: bytes) -> None:
-        self.data = data
-        self.asked = 0
+    def __init__(self, record: NextRecord) -> None:
+        self.record = record
+        self.reads: list[int] = []
+        self.questions = 0
         self.silent = False
+        image: Any = SimpleNamespace(topics={"orders": SimpleNamespace(partitions=[SimpleNamespace(leader=2)])})
+        self.unread = UnreadRecords(lambda: image, self.ask)
 
-    async def ask(self, *_: object, **__: object) -> FetchResponse:
-        self.asked += 1
+    async def ask(self, _: int, __: str, arguments: Any) -> Any:
         if self.silent:
             raise ClientError("no answer")
-        partition = PartitionData(partition_index=0, records=self.data)
-        return FetchResponse(responses=[FetchableTopicResponse(topic="orders", partitions=[partition])])
+        reads = [question["read_from"] for question in arguments["questions"]]
+        self.questions += len(reads)
+        self.reads += [offset for offset in reads if offset is not None]
+        return msgspec.to_builtins(
+            [UnreadFacts(10**6, next_record=None if at is None else self.record) for at in reads]
+        )
+
+    async def next_record(self, end: int) -> NextRecord | None:
+        facts = await self.unread.facts({PART: end}, 0.0)
+        return facts[PART].next_record if facts else None
 
 
-def records_at(leader: Leader) -> UnreadRecords:
-    topic = SimpleNamespace(id=None, partitions=[SimpleNamespace(leader=2)])
-    image: Any = SimpleNamespace(topics={"orders": topic})
-    dependencies: Any = SimpleNamespace(quorum=SimpleNamespace(image=image), ask=leader.ask)
-    return UnreadRecords(lambda *_: None, dependencies)
+async def test_an_idle_partition_is_read_once() -> None:
+    leader = Leader(RECORD)
+    assert [await leader.next_record(5) for _ in range(3)] == [RECORD] * 3
+    assert leader.reads == [0]
 
 
-@pytest.mark.parametrize(("data", "times"), [(MARKER, {PART: None}), (RECORD, {PART: 1000}), (b"", {})])
-async def test_the_next_record_tells_its_time_and_markers_have_none(data: bytes, times: dict[UnreadPart, Any]) -> None:
-    leader = Leader(data)
-    unread = records_at(leader)
-    for _ in range(2):
-        assert await unread.times([PART]) == times
-    assert leader.asked == (1 if times else 2), "an idle partition is read once"
-
-
-async def test_records_behind_a_marker_are_something_to_read() -> None:
-    part = PART._replace(end=2)
-    assert await records_at(Leader(MARKER)).times([part]) == {}
-    assert await records_at(Leader(MARKER + RECORD)).times([part]) == {part: 1000}
+async def test_records_behind_a_marker_are_read_when_they_come() -> None:
+    leader = Leader(NextRecord(1, None, 1))
+    assert [await leader.next_record(1) for _ in range(2)] == [leader.record] * 2
+    leader.record = NextRecord(1, 1000, 1)
+    assert await leader.next_record(2) == leader.record
+    assert leader.reads == [0, 1]
 
 
 async def test_a_leader_that_does_not_answer_is_asked_again() -> None:
-    leader = Leader(MARKER)
+    leader = Leader(RECORD)
     leader.silent = True
-    unread = records_at(leader)
-    assert await unread.times([PART]) == {}
+    assert await leader.next_record(1) is None
     leader.silent = False
-    assert await unread.times([PART]) == {PART: None}
+    assert await leader.next_record(1) == RECORD
+
+
+async def test_many_groups_are_asked_about_in_turn() -> None:
+    leader = Leader(RECORD)
+    ends = {UnreadPart("orders", 0, offset): 1000 for offset in range(1000)}
+    await leader.unread.facts(ends, 0.0)
+    assert (leader.questions, len(leader.reads)) == (300, 50)
+    for look in range(1, 20):
+        await leader.unread.facts(ends, look * 10.0)
+    assert sorted(leader.reads) == list(range(1000))

@@ -57,6 +57,11 @@ BEFORE = {
         "echo bootstrap.servers=127.0.0.1:9092 > client.properties",
     ],
     ("docs/admin.md", "sprawl-admin group describe"): [_BILLING],
+    ("docs/how-to/consumer-behind.md", ""): [
+        "sprawl start --http 127.0.0.1:9644",
+        *_ORDERS,
+        "sprawl-admin group seek billing --topic orders --to-earliest --yes",
+    ],
     ("docs/balancer.md", ""): ["sprawl start --http 127.0.0.1:9644"],
     ("docs/schema-registry.md", ""): [
         "sprawl start --http 127.0.0.1:9644",

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from sprawl.reporting.alerts import (
+    ActiveCondition,
     Alert,
     AlertChange,
     AlertRule,
@@ -20,7 +21,6 @@ from sprawl.reporting.conditions import (
     DAY,
     CopyLagging,
     DiskFilling,
-    LagGrowing,
     built_in,
     certificate_expiring,
     partition_hot,
@@ -30,6 +30,8 @@ from sprawl.reporting.conditions import (
 )
 
 GIB = 1024**3
+
+GROWING = ActiveCondition("billing/orders", 90.0, "group billing is 90 s behind; add consumers")
 
 
 def names(changes: list[AlertChange]) -> list[tuple[str, bool]]:
@@ -178,7 +180,7 @@ def test_a_full_disk_is_told_at_once_and_as_long_as_it_is_full() -> None:
         ),
         (Readings(0.0, disk_full=True), "SprawlDiskFull", "node", "the disk is full", "trim topics"),
         (
-            Readings(0.0, lag_seconds={("billing", "orders"): 90.0}),
+            Readings(0.0, applications={"SprawlLagGrowing": [GROWING]}),
             "SprawlLagGrowing",
             "billing/orders",
             "90 s behind",
@@ -214,42 +216,6 @@ def test_a_disk_that_empties_is_no_alert() -> None:
     emptying = DiskFilling(3.0)
     for minute in range(60):
         assert not list(emptying(Readings(minute * 60.0, free_bytes=GIB * (1 + minute))))
-
-
-def test_lag_that_grows_is_told_of_by_group_and_topic() -> None:
-    rule = AlertRule("Lag", Severity.WARNING, 30.0, LagGrowing(60.0))
-    alerts = Alerts([rule])
-
-    def look(now: float, behind: float) -> list[tuple[str, bool]]:
-        return names(alerts.evaluate(Readings(now, lag_seconds={("billing", "orders"): behind})))
-
-    assert [look(at * 10.0, 100.0 + at * 10) for at in range(5)] == [[], [], [], [], [("Lag", True)]]
-    assert alerts.firing[0].subject == "billing/orders"
-    assert look(50.0, 135.0) == [], "lag jumps with each commit"
-    assert look(60.0, 90.0) == [("Lag", False)], "it catches up"
-
-
-def test_lag_is_compared_with_that_of_five_minutes_ago() -> None:
-    condition = LagGrowing(60.0)
-    held = [
-        bool(list(condition(Readings(at * 10.0, lag_seconds={("billing", "orders"): behind}))))
-        for at, behind in enumerate([100.0, *(200.0 - at / 10 for at in range(40))])
-    ]
-    assert held == [False] + [True] * 30 + [False] * 10
-
-
-def test_a_group_that_reads_old_records_faster_than_new_ones_come_catches_up() -> None:
-    condition, key = LagGrowing(60.0), ("replay", "orders")
-    for at in range(20):
-        readings = Readings(at * 10.0, lag_seconds={key: 70.0 + at * 10}, lag_records={key: 10**6 - at * 1000})
-        assert not list(condition(readings)), "its records are older than the first measurement"
-
-
-def test_growing_lag_of_group_without_members_raises_no_alert() -> None:
-    condition, key = LagGrowing(60.0), ("billing", "orders")
-    for behind, deserted, count in ((70.0, {"billing"}, 0), (80.0, {"billing"}, 0), (90.0, set[str](), 1)):
-        held = list(condition(Readings(behind, lag_seconds={key: behind}, deserted_groups=deserted)))
-        assert len(held) == count
 
 
 def test_a_receiver_hears_of_a_silenced_alert_when_the_silence_ends() -> None:

@@ -17,6 +17,7 @@ from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
 from sprawl.console.pages import console_pages
+from sprawl.groups.health.verdict import Verdict, VerdictKind, VerdictLevel
 from sprawl.links.verify.findings import FindingKind, LinkFinding
 from sprawl.operations.links import summary, with_progress
 from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
@@ -106,6 +107,7 @@ class PretendedCluster:
             "/v1/schema-registry/config/{name}": lambda name, **_: {"compatibilityLevel": "BACKWARD"},
             "/v1/groups": self._groups,
             "/v1/lags": self._lags,
+            "/v1/verdicts": self._verdicts,
             "/v1/groups/{id}": self._group,
             "/v1/groups/{id}/lag": self._lag,
             "/v1/groups/{id}/lag/history": self._lag_history,
@@ -308,6 +310,16 @@ class PretendedCluster:
             }
             for at in range(9)
         ]
+
+    def _verdicts(self, group: str = "") -> Any:
+        names = [group] if group else [lag["group"] for lag in self._lags()]
+        well = [
+            Verdict(
+                name, "orders.placed", VerdictKind.WELL, VerdictLevel.OK, f"group {name} keeps up with orders.placed"
+            )
+            for name in names
+        ]
+        return [{**asdict(verdict), "markers": []} for verdict in well]
 
     def _lags(self) -> Any:
         return [

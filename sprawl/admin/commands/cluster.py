@@ -35,9 +35,9 @@ def cluster_describe(where: Target, output: OutputOption = None) -> None:
 def cluster_doctor(
     where: Target,
     most_lag: Annotated[
-        int,
-        typer.Option("--max-lag", help="Warn about groups with a larger lag, in records.", metavar="RECORDS", min=0),
-    ] = 100_000,
+        int | None,
+        typer.Option("--max-lag", help="Also warn about healthy groups with a larger lag.", metavar="RECORDS", min=0),
+    ] = None,
     strict: Annotated[bool, typer.Option("--strict", help="Use exit code 7 for warnings too.")] = False,
     wait: Annotated[
         bool,

@@ -15,7 +15,8 @@ import typer
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
-from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, described, for_people, listed, show_rows
+from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, for_people, listed, show_rows, shown_again
+from sprawl.admin.output import Output, say, show, visible
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import age_text, change, counts_text, lasted, typed_ms, utc, waiting_row
@@ -24,6 +25,7 @@ from sprawl.operations.groups import delete_groups, describe_group, list_members
 from sprawl.operations.listings import list_groups
 from sprawl.operations.offsets import EARLIEST, LATEST
 from sprawl.operations.seeking import Aim, forget_topics, plan_seek, seek, undo_seek
+from sprawl.operations.skipping import MOST_SKIPPED, STOP_FIRST, skip_records
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -66,7 +68,9 @@ class Commands:
         output: OutputOption = None,
         watch: Watch = None,
     ) -> None:
-        """Show where a group is in each partition, and how many records are left to it. `-o wide` shows more.
+        """Show a group's lag in each partition, and its verdict: well, or the cause and the next step.
+
+        `-o wide` shows more columns.
 
         Example: `sprawl-admin {noun} describe {example}`
         """
@@ -74,8 +78,22 @@ class Commands:
         if members:
             listed(where, lambda session: list_members(session, group, share=share), output, watch)
         else:
-            work = partial(describe_group, name=group, share=share)
-            described(where, work, output, "partitions", watch, wide=self._wide)
+            work = partial(describe_group, name=group, share=share, judged=True)
+            shown_again(where, work, partial(self._show, output), watch)
+
+    def _show(self, output: Output | None, description: dict[str, Any]) -> None:
+        """Prints verdicts as paragraphs, because their commands must stay whole on any terminal."""
+        if not for_people(output):
+            show(description, output, "partitions", wide=self._wide)
+            return
+        verdicts, unjudged = description.pop("verdicts"), description.pop("unjudged")
+        show(description, output, "partitions", wide=self._wide)
+        for verdict in verdicts:
+            say(f"\n{verdict['kind']}: {visible(verdict['message'])}")
+            if verdict["remedy"]:
+                say(f"  next: {visible(': '.join(filter(None, (verdict['remedy'], verdict['command']))))}")
+        if unjudged:
+            typer.echo(f"no verdict: {visible(unjudged)}", err=True)
 
     def delete(
         self,
@@ -195,6 +213,56 @@ def group_rebalances(
             for row in rows
         ]
     show_rows(rows, output)
+
+
+@GROUPS.app.command("rebalance")
+def group_rebalance(
+    where: NodeTarget,
+    group: Group,
+    member: Annotated[
+        str | None, typer.Option("--member", help="Remove this member, so that it must join again.", metavar="ID")
+    ] = None,
+    yes: Yes = False,
+    output: OutputOption = None,
+) -> None:
+    """Let the running members of a group get their partitions anew. Without `--yes` it only shows the members.
+
+    Most assignors leave partitions where they are. A removed member loses its partitions, and the records that it has
+    not committed are read again.
+
+    Example: `sprawl-admin group rebalance billing --yes`
+    """
+    body = {"plan": not yes, **({} if member is None else {"member": member})}
+    show_rows(ask(where, "POST", f"/v1/groups/{quote(group, safe='')}/rebalances", body), output)
+    typer.echo(f"{group} is rebalancing" if yes else "nothing was changed; --yes does it", err=True)
+
+
+@GROUPS.app.command("skip")
+def group_skip(
+    where: Target,
+    group: Group,
+    place: Annotated[str, typer.Argument(help="Topic and partition, such as `orders:0`.", metavar="TOPIC:PARTITION")],
+    count: Annotated[int, typer.Option("--count", help="Number of records.", min=1, max=MOST_SKIPPED)] = 1,
+    letters: Annotated[
+        str | None,
+        typer.Option(
+            "--dead-letter-topic", help="Copy the records to this topic first.", autocompletion=completion.topics
+        ),
+    ] = None,
+    yes: Yes = False,
+    output: OutputOption = None,
+) -> None:
+    """Move a group past its next record in a partition. Without `--yes` it only shows the plan.
+
+    Stop the consumers first, because a running consumer keeps its position in memory. `group seek --undo` moves the
+    group back.
+
+    Example: `sprawl-admin group skip billing orders:0 --dead-letter-topic orders.failed --yes`
+    """
+    work = partial(skip_records, group=group, place=place, count=count, letters=letters, execute=yes)
+    show_rows(run(where, work, once=yes), output)  # a second run would skip further records
+    done = f"{group} goes on behind these records; `group seek --undo` moves it back"
+    typer.echo(done if yes else f"nothing was changed; {STOP_FIRST}. Then --yes does it", err=True)
 
 
 @SHARE_GROUPS.app.command("deliveries")

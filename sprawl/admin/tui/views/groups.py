@@ -33,6 +33,7 @@ from sprawl.operations.groups import (
 )
 from sprawl.operations.seeking import Aim, plan_seek, seek
 
+_VERDICTS_SHOWN: Final = 2
 _TYPE: Final = 2
 """Place of a group's type in its row."""
 
@@ -89,7 +90,7 @@ class GroupOffsetsView(View):
         self.command = f"{_noun(share)} describe {shlex.quote(group)}"
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        found = await group_progress(access.session, self._group, share=bool(self._share))
+        found = await group_progress(access.session, self._group, share=bool(self._share), judged=True)
         self._share = found.group.type == SHARE
         self.command = f"{_noun(self._share)} describe {shlex.quote(self._group)}"
         lags, deliveries, more = await asyncio.gather(
@@ -108,6 +109,7 @@ class GroupOffsetsView(View):
         notes = [
             Note("state", f"{found.group.state}, {len(found.group.members)} members, coordinator {found.coordinator}"),
             Note("lag", lag),
+            *_verdict_notes(found.verdicts),
             *([_delivery_note(list(delivered.values()))] if delivered else []),
         ]
         return ViewContent(tuple(_rows(found, seconds, delivered)), (*notes, *more))
@@ -156,6 +158,18 @@ class GroupOffsetsView(View):
     async def _seek_one(self, access: ClusterAccess, row: Row, answer: str) -> Plan:
         only = f"{row.cells[0]}:{row.cells[1]}"
         return await seek_plan(access, self._group, answer, share=bool(self._share), only=only)
+
+
+def _verdict_notes(verdicts: Sequence[Mapping[str, Any]]) -> Iterator[Note]:
+    """Shows the gravest verdicts, because the partitions need the room."""
+    tones = {"warning": Tone.BAD, "unknown": Tone.WARNING, "advice": Tone.WARNING, "ok": Tone.PLAIN}
+    gravest = sorted(verdicts, key=lambda verdict: list(tones).index(verdict["level"]))
+    for verdict in gravest[:_VERDICTS_SHOWN]:
+        yield Note(verdict["kind"], verdict["message"], tones[verdict["level"]])
+        if verdict["remedy"]:
+            yield Note("next", ": ".join(filter(None, (verdict["remedy"], verdict["command"]))))
+    if len(gravest) > _VERDICTS_SHOWN:
+        yield Note("verdicts", f"{len(gravest) - _VERDICTS_SHOWN} more, none of them graver")
 
 
 def _noun(share: bool | None) -> str:

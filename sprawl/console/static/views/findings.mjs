@@ -7,8 +7,8 @@ import { Badge, Copy, Empty, Loaded, Panel } from "../parts.mjs";
 import { ago, time, visible } from "../text.mjs";
 import { manualAt } from "./manual.mjs";
 
-const TONES = { critical: "bad", warning: "warn", unknown: "warn", advice: "quiet" };
-const SLOW = ["damage", "disk", "lag"]; // checks that the quick ones leave out
+export const TONES = { critical: "bad", warning: "warn", unknown: "warn", advice: "quiet", ok: "good" };
+const SLOW = ["damage", "disk"]; // checks that the quick ones leave out; they have the verdicts on groups
 const URGENT = ["critical", "warning"];
 
 const VIEWS = { brokers: "#/brokers", machines: "#/brokers", offline: "#/unhealthy", "under-replicated": "#/unhealthy" };

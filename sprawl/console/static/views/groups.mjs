@@ -9,6 +9,7 @@ import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel, Search, Silent
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { count, duration, plural, time, visible } from "../text.mjs";
+import { NextStep, TONES } from "./findings.mjs";
 import { Settings } from "./settings.mjs";
 
 const LETTERS = "errors.deadletterqueue.topic.name";
@@ -22,6 +23,30 @@ const GroupLag = ({ lag }) =>
     ? html`<span title=${`${plural(lag.unknown_partitions, "partition")} did not answer`}>≥ ${count(lag.records)}</span>`
     : count(lag?.records);
 
+const LEVELS = ["warning", "unknown", "advice", "ok"];
+const byGravity = (one, other) => LEVELS.indexOf(one.level) - LEVELS.indexOf(other.level);
+const Kind = ({ verdict }) =>
+  html`<${Badge} tone=${["idle", "unknown"].includes(verdict.kind) && verdict.level === "ok" ? "quiet" : TONES[verdict.level]}>${verdict.kind.replaceAll("-", " ")}<//>`;
+
+/** Shows the verdict on each topic of a group, the gravest first. */
+function Verdicts({ id }) {
+  const live = useLive(path`/v1/verdicts?group=${id}`, 10);
+  if (!live.data?.length) return live.data || live.error ? html`<p class="muted">No verdict: ${visible(live.error?.message ?? "the coordinator has not seen the group read a topic yet.")}</p>` : null;
+  return html`<${Panel} title="Verdict">
+    <ul class="findings">
+      ${[...live.data].sort(byGravity).map(
+        (verdict) => html`<li class="finding ${TONES[verdict.level]}">
+          <${Kind} verdict=${verdict} />
+          <div>
+            <p>${visible(verdict.message)}</p>
+            ${verdict.remedy && html`<${NextStep} remedy=${`${verdict.remedy}.`} command=${verdict.command} />`}
+          </div>
+        </li>`,
+      )}
+    </ul>
+  <//>`;
+}
+
 const COLUMNS = [
   {
     title: "Group", by: (row) => row.id,
@@ -29,6 +54,7 @@ const COLUMNS = [
     of: (row) => html`<a href=${path`#/groups/${row.id}`}><${Name}>${row.id}<//></a><${Under}>${row.type}, ${row.state.toLowerCase()}<//>`,
   },
   { title: "State", by: (row) => row.state, kind: "wide", of: (row) => html`<${State} state=${row.state} />` },
+  { title: "Verdict", by: (row) => row.verdict && LEVELS.indexOf(row.verdict.level), kind: "wide", of: (row) => (row.verdict ? html`<${Kind} verdict=${row.verdict} />` : "–") },
   { title: "Kind", by: (row) => row.type, kind: "wide", of: (row) => row.type },
   { title: "Lag", by: (row) => row.lag?.records, kind: "number", of: (row) => html`<${GroupLag} lag=${row.lag} />` },
   { title: "Behind by", by: (row) => row.lag?.seconds, kind: "number", of: (row) => duration(row.lag?.seconds) },
@@ -37,6 +63,8 @@ const COLUMNS = [
 export function Groups() {
   const live = useLive("/v1/groups", 10);
   const lags = useLive("/v1/lags", 10);
+  const verdicts = useLive("/v1/verdicts", 10);
+  const gravest = new Map([...(verdicts.data ?? [])].sort(byGravity).reverse().map((verdict) => [verdict.group, verdict]));
   const [search, setSearch] = useState("");
   const [kind, setKind] = useState("");
   const may = useRights();
@@ -55,7 +83,7 @@ export function Groups() {
       ${(groups) => {
         const rows = groups
           .filter((each) => each.id.toLowerCase().includes(wanted) && (!kind || each.type === kind))
-          .map((each) => ({ ...each, lag: byGroup.get(each.id) }));
+          .map((each) => ({ ...each, lag: byGroup.get(each.id), verdict: gravest.get(each.id) }));
         if (rows.length) return html`<${Panel}><${Table} columns=${COLUMNS} rows=${rows} label="Groups" keyOf=${(row) => row.id} /><//>`;
         if (!groups.length && !may.seeAllGroups) return html`<${Empty} title="No groups that you may see">It takes the permission describe or read on a group.<//>`;
         return html`<${Empty} title=${groups.length ? "No such group" : "No groups yet"}>
@@ -274,6 +302,7 @@ export function Group({ at: [, id, tab = "lag"] }) {
       ${(group) => html`<p class="muted">
           <${State} state=${group.state} /> ${group.type} group, ${plural(group.members.length, "member")}${group.assignor && `, assigned by ${visible(group.assignor)}`}
         </p>
+        <${Verdicts} id=${id} />
         ${group.type === "share" && html`<${DeadLetters} id=${id} />`}
         <${Tabs} tabs=${tabs} active=${tab} label="Parts of the group" />
         ${tab === "lag" && html`<${Lag} key=${moves} id=${id} />`}

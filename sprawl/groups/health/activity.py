@@ -1,0 +1,112 @@
+"""Collects the joins and leaves of members between two looks, and describes the present members of a group."""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Final
+
+from sprawl.groups.classic import ClassicGroup
+from sprawl.groups.consumer.group import ConsumerGroup
+from sprawl.groups.consumer.members import JOINING, ConsumerHeartbeat
+from sprawl.groups.deadlines import session_of
+from sprawl.groups.health.facts import GroupEvent, MemberFacts, MemberJoined, MemberLeft, OffsetsFetched
+from sprawl.groups.shard import AnyGroup
+from sprawl.groups.share.group import ShareGroup
+from sprawl.groups.streams.group import StreamsGroup
+from sprawl.groups.streams.members import StreamsHeartbeat
+from sprawl.groups.subscription import assigned_partitions
+from sprawl.quorum.image import MetadataImage, TopicIdPartition
+
+_MOST_EVENTS: Final = 10_000
+_LONGEST_TEXT: Final = 200
+_SILENT_MS: Final = 60_000
+
+
+class GroupActivity:
+    """Keeps the latest events of all groups of a node. It keeps none until `watch` is called."""
+
+    def __init__(self) -> None:
+        self._events: deque[tuple[str, GroupEvent]] = deque(maxlen=0)
+        self._now: Callable[[], float] = float
+
+    def watch(self, now: Callable[[], float]) -> None:
+        self._events = deque(maxlen=_MOST_EVENTS)
+        self._now = now
+
+    def joined(self, group_id: str, connection: int, member_id: str, client: str, host: str, timeout_ms: int) -> None:
+        member = MemberFacts(member_id, client[:_LONGEST_TEXT], host, timeout_ms / 1000)
+        self._events.append((group_id, MemberJoined(self._now(), connection, member)))
+
+    def left(self, group_id: str, connection: int, member_id: str, reason: str = "") -> None:
+        self._events.append((group_id, MemberLeft(self._now(), connection, member_id, reason[:_LONGEST_TEXT])))
+
+    def heartbeat(
+        self, group_id: str, connection: int, member_id: str, beat: ConsumerHeartbeat | StreamsHeartbeat
+    ) -> None:
+        """Notes an accepted heartbeat by which a member joins or leaves."""
+        if beat.epoch == JOINING:
+            timeout_ms = beat.rebalance_timeout_ms or 0
+            self.joined(group_id, connection, member_id, beat.client_id, beat.client_host, timeout_ms)
+        elif beat.epoch < JOINING:
+            self.left(group_id, connection, member_id)
+
+    def fetched_offsets(self, group_id: str, connection: int) -> None:
+        self._events.append((group_id, OffsetsFetched(self._now(), connection)))
+
+    def take(self) -> Mapping[str, Sequence[GroupEvent]]:
+        """Returns the events since the last call, by group."""
+        by_group: defaultdict[str, list[GroupEvent]] = defaultdict(list)
+        for group_id, event in self._events:
+            by_group[group_id].append(event)
+        self._events.clear()
+        return by_group
+
+
+def member_facts(group: AnyGroup, image: MetadataImage, now_ms: float, *, with_partitions: bool) -> list[MemberFacts]:
+    """`now_ms` is monotonic."""
+
+    def is_silent(member_id: str, session_timeout_ms: int) -> bool:
+        expires_ms = group.deadlines.time_of(session_of(member_id))
+        return expires_ms is not None and now_ms - (expires_ms - session_timeout_ms) > _SILENT_MS
+
+    if isinstance(group, ClassicGroup):
+        return [
+            MemberFacts(
+                member.member_id,
+                member.client_id,
+                member.client_host,
+                member.rebalance_timeout_ms / 1000,
+                is_silent(member.member_id, member.session_timeout_ms),
+                assigned_partitions(member.assignment) if with_partitions else {},
+            )
+            for member in group.members
+        ]
+    return [
+        MemberFacts(
+            member_id,
+            details.client_id,
+            details.client_host,
+            0.0 if isinstance(group, ShareGroup) else details.rebalance_timeout_ms / 1000,
+            is_silent(member_id, group.membership.session_timeout_ms(member_id)),
+            _assigned(group, member_id, image) if with_partitions else {},
+        )
+        for member_id, details in group.members.items()
+    ]
+
+
+def _assigned(group: AnyGroup, member_id: str, image: MetadataImage) -> dict[str, list[int]]:
+    assigned: defaultdict[str, list[int]] = defaultdict(list)
+    partitions: Iterable[TopicIdPartition] = ()
+    if isinstance(group, ConsumerGroup):
+        partitions = group.state.current_of(member_id).assigned
+    elif isinstance(group, ShareGroup):
+        partitions = group.state.current_of(member_id).partitions
+    elif isinstance(group, StreamsGroup):
+        tasks = group.state.current_of(member_id).active
+        for topic, subtopology in group.state.topology.subtopology_by_input.items():
+            assigned[topic] = [index for name, index in tasks if name == subtopology]
+    for topic_id, index in partitions:
+        if topic_id in image.topics_by_id:
+            assigned[image.topics_by_id[topic_id].name].append(index)
+    return dict(assigned)

@@ -1,0 +1,88 @@
+"""Foresees when retention deletes a record, by time and by size.
+
+Retention deletes whole segments (`sprawl.storage.log_retention`). So a record stays until the newest record of its
+segment is too old, or until the later segments are large enough.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from math import inf
+
+from sprawl.config.topics import TopicConfig
+from sprawl.storage.log_retention import Extent
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionFacts:
+    """The segment of one record, as the leader sees it."""
+
+    segment_end: int
+    newest_ms: int
+    later_bytes: int
+    """Size of all later segments."""
+    segment_bytes: int
+    record_bytes: float
+    """Average size of the newest records."""
+    retention_ms: int
+    retention_bytes: int
+    closes_ms: int | None = None
+    """Time at which `segment.ms` closes the segment; None if it is closed."""
+    room_bytes: int = 0
+    """Bytes after which `segment.bytes` closes it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Countdown:
+    seconds: float
+    span: float
+    """Seconds for which the topic keeps a closed segment."""
+    setting: str
+
+
+def retention_facts(
+    segments: Sequence[Extent], start: int, offset: int, config: TopicConfig, closes_ms: int
+) -> RetentionFacts | None:
+    """Returns None if retention never deletes the record at `offset`.
+
+    `segments` are those of the cloud tier and the disk, from the offset `start` on. The last one is the active one,
+    which closes at `closes_ms`."""
+    place = next((place for place, segment in enumerate(segments) if segment.next_offset > offset), None)
+    if place is None or not config.deletes or (config.retention_ms < 0 and config.retention_bytes < 0):
+        return None
+    segment, is_active = segments[place], place == len(segments) - 1
+    newest_from = segments[-3].next_offset if len(segments) > 2 else start
+    return RetentionFacts(
+        segment_end=segment.next_offset,
+        newest_ms=segment.newest_ms,
+        later_bytes=sum(later.size for later in segments[place + 1 :]),
+        segment_bytes=segment.size,
+        record_bytes=sum(newest.size for newest in segments[-2:]) / max(segments[-1].next_offset - newest_from, 1),
+        retention_ms=config.retention_ms,
+        retention_bytes=config.retention_bytes,
+        closes_ms=closes_ms if is_active else None,
+        room_bytes=max(config.max_segment_bytes - segment.size, 0) if is_active else 0,
+    )
+
+
+def countdown(facts: RetentionFacts, now_ms: int, arrival_rate: float) -> Countdown | None:
+    """Returns the earlier of both ends, if records go on to arrive at this rate per second; None if there is none."""
+    byte_rate = arrival_rate * facts.record_bytes
+
+    def until_arrived(size: float) -> float:
+        return 0.0 if size <= 0 else size / byte_rate if byte_rate else inf
+
+    closing, newest = 0.0, (facts.newest_ms - now_ms) / 1000
+    if facts.closes_ms is not None and byte_rate:
+        closing = max(min((facts.closes_ms - now_ms) / 1000, until_arrived(facts.room_bytes)), 0.0)
+        if now_ms - facts.newest_ms < facts.retention_ms / 2:  # new records keep the active segment young
+            newest = closing
+    ends = []
+    if facts.retention_ms >= 0:
+        span = facts.retention_ms / 1000
+        ends.append(Countdown(max(newest + span, 0.0), span, "retention.ms"))
+    if facts.retention_bytes >= 0:
+        seconds = closing + until_arrived(facts.retention_bytes - facts.later_bytes)
+        ends.append(Countdown(seconds, until_arrived(facts.retention_bytes), "retention.bytes"))
+    return min((end for end in ends if end.seconds < inf), key=lambda end: end.seconds, default=None)

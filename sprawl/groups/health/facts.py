@@ -1,0 +1,145 @@
+"""The facts of one look at a group: from its coordinator, and from the leaders of partitions in which it is behind."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from sprawl.groups.health.countdown import RetentionFacts
+from sprawl.partitions.reader_notes import ReaderReset
+
+BEHIND_SECONDS: Final = 30.0
+"""Age of the next record from which a group is behind. Below it, no leader is asked about the group."""
+NEAR_OFFSETS: Final = 100
+"""Offsets of markers and aborted records that may lie between a commit and the open transaction that holds it up."""
+
+
+@dataclass(frozen=True, slots=True)
+class NextRecord:
+    """The first record from an offset on that is no transaction marker and is not aborted."""
+
+    offset: int
+    """If there is none, the offset up to which the leader has read."""
+    time_ms: int | None
+    """None if there is none."""
+    markers_until: int
+    """The offset behind the markers that come before any other batch."""
+
+
+@dataclass(frozen=True, slots=True)
+class KeySample:
+    """The most frequent key among the newest records of a partition."""
+
+    key: str | None
+    share: float
+
+
+@dataclass(frozen=True, slots=True)
+class OpenTransaction:
+    producer_id: int
+    transactional_id: str
+    client: str
+    """Empty if the producer began at another coordinator."""
+    age_seconds: float
+    timeout_seconds: float
+
+
+@dataclass(frozen=True, slots=True)
+class UnreadFacts:
+    """The answer of a leader about the records from one offset on. Nodes send it to each other as JSON."""
+
+    stable: int
+    """The last stable offset."""
+    open_producer: int | None = None
+    """Producer id of the open transaction at `stable`."""
+    transaction: OpenTransaction | None = None
+    """The same transaction, if a coordinator knows it."""
+    retention: RetentionFacts | None = None
+    next_record: NextRecord | None = None
+    keys: KeySample | None = None
+    resets: tuple[ReaderReset, ...] = ()
+    starts: int = 0
+    """Connections that have begun to fetch at this offset."""
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionLag:
+    group: str
+    topic: str
+    partition: int
+    committed: int | None
+    """None: the group has committed nothing for this partition, and would begin with its oldest record."""
+    records: int
+    """Without deleted records, and without transaction markers before the next record."""
+    seconds: float | None
+    """Age of the next record; None: unknown, because the group may also begin with records that arrive from now on."""
+    start: int = 0
+    end: int = 0
+    finished: int = 0
+    """Records after `committed` that a share group has finished already."""
+    committed_ms: int | None = None
+    unread: UnreadFacts | None = None
+    """None if the leader was not asked, or has not answered."""
+    arrival_rate: float | None = None
+    """Records per second in the last hour. Known only with `unread`."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberFacts:
+    id: str
+    client: str
+    host: str
+    poll_seconds: float
+    """The rebalance timeout, which is `max.poll.interval.ms` of consumers."""
+    is_silent: bool = False
+    """True if the member sends no heartbeats, as a static member while it restarts."""
+    assigned: Mapping[str, Sequence[int]] = field(default_factory=dict)
+    """Known only while the group is behind."""
+
+    def __str__(self) -> str:
+        return f"member {self.id} (client {self.client} on {self.host.lstrip('/')})"
+
+
+@dataclass(frozen=True, slots=True)
+class MemberJoined:
+    at: float
+    connection: int
+    member: MemberFacts
+
+
+@dataclass(frozen=True, slots=True)
+class MemberLeft:
+    at: float
+    connection: int
+    member_id: str
+    reason: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class OffsetsFetched:
+    """A client has asked for offsets by name, as a consumer does after `assign()`."""
+
+    at: float
+    connection: int
+
+
+GroupEvent = MemberJoined | MemberLeft | OffsetsFetched
+
+
+@dataclass(frozen=True, slots=True)
+class GroupFacts:
+    now: float
+    """Monotonic time in seconds, as in the events."""
+    wall_ms: int
+    partitions: Mapping[str, Sequence[PartitionLag]]
+    members: Sequence[MemberFacts] = ()
+    subscribed: frozenset[str] = frozenset()
+    unanswered: Mapping[str, int] = field(default_factory=dict)
+    """Number of partitions whose leader did not answer, by topic."""
+    events: Sequence[GroupEvent] = ()
+    """Events since the last look."""
+    is_share: bool = False
+    is_streams: bool = False
+    chooses_partitions: bool = False
+    """True for consumers that call `assign()`. They commit, but are no members."""

@@ -1,0 +1,180 @@
+"""Tells the coordinators of groups about records that a group has not read, and about open transactions.
+
+Only nodes ask, and only about groups that are behind. The answers are `sprawl.groups.health.facts` as JSON.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from typing import Any, Final
+from uuid import UUID
+
+import msgspec
+
+from sprawl.groups.health.countdown import RetentionFacts, retention_facts
+from sprawl.groups.health.facts import KeySample, NextRecord, OpenTransaction, UnreadFacts
+from sprawl.partitions.partition import Partition
+from sprawl.runtime import Runtime
+from sprawl.runtime.turns import in_turns
+from sprawl.tiers.catalog import Entry
+from sprawl.transactions.coordinator import TransactionCoordinator
+from sprawl_protocol.errors import ApiError, ProtocolError
+from sprawl_protocol.records import headers, records_of
+
+log: Final = logging.getLogger(__name__)
+
+UNREAD: Final = "unread"
+OPEN_TRANSACTIONS: Final = "open-transactions"
+_READ_BYTES: Final = 16 * 1024
+_SAMPLE_RECORDS: Final = 500
+_SAMPLE_BYTES: Final = 256 * 1024
+_SAMPLE_CONTENT_BYTES: Final = 8 * 1024 * 1024
+"""Limit for a batch of the sample once it is decompressed."""
+_FEWEST_SAMPLED: Final = 20
+_KEY_BYTES: Final = 100
+_QUESTIONS_PER_TURN: Final = 16
+
+
+@dataclass(frozen=True, slots=True)
+class UnreadQuestion:
+    topic: str
+    partition: int
+    offset: int
+    read_from: int | None = None
+    """Offset from which the leader looks for the next record; None: it reads nothing."""
+    wants_keys: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _SegmentExtent:
+    size: int
+    newest_ms: int
+    next_offset: int
+
+
+class UnreadQueries:
+    def __init__(
+        self,
+        find: Callable[[str, int], Partition | None],
+        tiered: Callable[[UUID, int], Sequence[Entry]],
+        transactions: TransactionCoordinator,
+        runtime: Runtime,
+    ) -> None:
+        """`tiered` returns the segments of a partition in the cloud tier, in order."""
+        self._find = find
+        self._tiered = tiered
+        self._transactions = transactions
+        self._runtime = runtime
+
+    async def unread(self, arguments: Mapping[str, Any]) -> Any:
+        """Returns facts for each question; None for a partition that this node does not lead."""
+        questions = msgspec.convert(arguments["questions"], list[UnreadQuestion])
+        return [
+            msgspec.to_builtins(await self._facts(question))
+            async for question in in_turns(questions, _QUESTIONS_PER_TURN)
+        ]
+
+    async def open_transactions(self, arguments: Mapping[str, Any]) -> Any:
+        """Returns the unfinished transactions of some producers, as far as this node coordinates them."""
+        producers: Collection[int] = set(arguments["producers"])
+        now_ms, coordinator = self._runtime.clock.agreed_ms(), self._transactions
+        transactions = [
+            OpenTransaction(
+                metadata.producer_id,
+                name,
+                coordinator.clients.get(name, ""),
+                (now_ms - metadata.started_ms) / 1000,
+                metadata.timeout_ms / 1000,
+            )
+            async for name, metadata in in_turns(coordinator.unfinished())
+            if metadata.producer_id in producers
+        ]
+        return msgspec.to_builtins(transactions)
+
+    async def _facts(self, question: UnreadQuestion) -> UnreadFacts | None:
+        partition = self._find(question.topic, question.partition)
+        if partition is None or not partition.leading:
+            return None
+        next_record = keys = None
+        try:
+            if question.read_from is not None:
+                next_record = await _next_record(partition, question.read_from)
+            if question.wants_keys:
+                keys = await self._keys(partition)
+        except (ApiError, ProtocolError) as problem:
+            log.debug("%s: unread records not examined, the next look tries again: %s", partition, problem)
+        stable = partition.last_stable_offset
+        open_at = partition.log.producers.unstable.open
+        return UnreadFacts(
+            stable=stable,
+            open_producer=next((producer for producer, first in islice(open_at.items(), 1) if first == stable), None),
+            retention=self._retention(partition, question.offset),
+            next_record=next_record,
+            keys=keys,
+            resets=partition.readers.resets(),
+            starts=partition.readers.starts_at(question.offset),
+        )
+
+    def _retention(self, partition: Partition, offset: int) -> RetentionFacts | None:
+        here, config = partition.log, partition.config
+        if here.segments.active.next_offset <= offset < partition.high_watermark:
+            with suppress(ApiError):  # the record is in no segment then, and gets no countdown
+                here.write_logged()
+        local = [_SegmentExtent(segment.size, segment.newest_ms, segment.next_offset) for segment in here.segments.all]
+        cold = [
+            _SegmentExtent(entry.segment.size, entry.segment.max_timestamp, entry.end_offset)
+            if entry.segment.max_timestamp > 0
+            else _SegmentExtent(entry.segment.size, entry.since_ms, entry.end_offset)
+            for entry in self._tiered(partition.topic_id, partition.index)
+            if here.log_start_offset < entry.end_offset <= here.local_start_offset
+        ]
+        active = here.segments.active
+        began_ms = active.first_timestamp if active.first_timestamp > 0 else active.created_ms
+        return retention_facts([*cold, *local], here.log_start_offset, offset, config, began_ms + config.closing_ms)
+
+    async def _keys(self, partition: Partition) -> KeySample:
+        """Raises `ApiError`, `ProtocolError`."""
+        end = partition.high_watermark
+        offset = max(end - _SAMPLE_RECORDS, partition.log.log_start_offset)
+        read = await partition.read(offset, _SAMPLE_BYTES, end, minimum_one=True)
+        sample: KeySample = await self._runtime.in_thread(partial(most_frequent_key, b"".join(read.buffers)))
+        return sample
+
+
+async def _next_record(partition: Partition, offset: int) -> NextRecord:
+    """Reads a few batches. Raises `ApiError`, `ProtocolError`."""
+    read = await partition.read(offset, _READ_BYTES, partition.high_watermark, minimum_one=True, with_aborted=True)
+    markers_until = offset
+    for _, header in headers(b"".join(read.buffers)):
+        if header.is_control:
+            markers_until = header.next_offset if header.base_offset <= markers_until else markers_until
+        elif not any(
+            aborted.producer_id == header.producer_id
+            and aborted.first_offset <= header.base_offset < aborted.last_offset
+            for aborted in read.aborted
+        ):
+            time_ms = header.max_timestamp if header.log_append_time else header.base_timestamp
+            return NextRecord(max(header.base_offset, offset), time_ms, markers_until)
+    return NextRecord(max(read.next_offset, offset), None, markers_until)
+
+
+def most_frequent_key(batches: bytes) -> KeySample:
+    """Raises `ProtocolError`."""
+    records = (
+        record
+        for position, header in headers(batches)
+        if not header.is_control
+        for record in records_of(batches, position, _SAMPLE_CONTENT_BYTES)
+    )
+    keys = [None if record.key is None else bytes(record.key) for record in islice(records, _SAMPLE_RECORDS)]
+    counts = Counter(key for key in keys if key is not None)
+    if len(keys) < _FEWEST_SAMPLED or not counts:
+        return KeySample(None, 0.0)
+    [(key, count)] = counts.most_common(1)
+    return KeySample(key[:_KEY_BYTES].decode(errors="backslashreplace"), count / len(keys))

@@ -1,0 +1,186 @@
+"""Names clients that harm themselves or the node: refused records, a producer or a connection for each request, a
+certificate that expires.
+
+Only such events are counted, so a batch that is appended costs nothing here. Clients are told apart by user and host,
+because many libraries put a number into the client id of each new producer. No I/O and no clock.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from sprawl.reporting.alerts import ActiveCondition
+from sprawl.reporting.producer_traffic import ProducingClient
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_WINDOW_SECONDS: Final = 300.0
+_LOOKS: Final = 3
+"""Looks in the window that must have seen the event, so that one start of many clients is no harm."""
+_MANY: Final = 600
+_FLOOD: Final = 5000
+"""Events in the window that are harm: if they go on, and even if they come at once."""
+_MOST_CLIENTS: Final = 1000
+_MOST_IDS: Final = 20
+_LONGEST_TEXT: Final = 250
+_DAY: Final = 86_400.0
+_CERTIFICATE_DAYS: Final = 14.0
+_NUMBER: Final = re.compile(r"(?<=-)\d+$")
+
+_REFUSALS: Final[Mapping[ErrorCode, str]] = {
+    ErrorCode.MESSAGE_TOO_LARGE: "send smaller batches, or raise max.message.bytes of the topic",
+    ErrorCode.RECORD_LIST_TOO_LARGE: "send smaller batches, or raise segment.bytes of the topic",
+    ErrorCode.INVALID_TIMESTAMP: "set the producer's clock, or raise message.timestamp.after.max.ms or "
+    "message.timestamp.before.max.ms of the topic",
+    ErrorCode.INVALID_RECORD: "the producer's error has the reason, such as a record that breaks the topic's schema, "
+    "or one without a key for cleanup.policy=compact",
+    ErrorCode.CORRUPT_MESSAGE: "read the producer's error, and check its library and its network",
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "allow this user to write with an ACL, or stop the producer",
+    ErrorCode.POLICY_VIOLATION: "read the producer's error, and let it write elsewhere",
+    ErrorCode.INVALID_TOPIC_EXCEPTION: "let the producer write to another topic",
+    ErrorCode.INVALID_REQUIRED_ACKS: "set acks to all, 1 or 0",
+    ErrorCode.UNSUPPORTED_COMPRESSION_TYPE: "upgrade the producer, or change its compression.type",
+}
+"""The next step for each refusal that a retry does not cure."""
+
+
+class HarmKind(StrEnum):
+    """The values are the names of the alerts."""
+
+    REFUSED = "SprawlProducerRefused"
+    PRODUCERS = "SprawlProducerChurn"
+    CONNECTIONS = "SprawlConnectionChurn"
+    CERTIFICATE = "SprawlClientCertificateExpiring"
+
+
+class Validity(NamedTuple):
+    """The life of a certificate, in seconds since 1970."""
+
+    begins: float
+    expires: float
+
+
+class _HarmKey(NamedTuple):
+    kind: HarmKind
+    principal: str
+    host: str
+    topic: str = ""
+    code: ErrorCode = ErrorCode.NONE
+
+
+@dataclass(slots=True)
+class _HarmCounts:
+    new: int = 0
+    """Events since the last look."""
+    looks: deque[tuple[float, int]] = field(default_factory=deque)
+    """Time and events of the looks in the window that had any."""
+    client_ids: Counter[str] = field(default_factory=Counter)
+
+    def look(self, now: float) -> int:
+        """Returns the events in the window."""
+        if self.new:
+            self.looks.append((now, self.new))
+            self.new = 0
+        while self.looks and now - self.looks[0][0] > _WINDOW_SECONDS:
+            self.looks.popleft()
+        return sum(count for _, count in self.looks)
+
+
+@dataclass(frozen=True, slots=True)
+class _SeenCertificate:
+    client_id: str
+    expires: float
+    warns_from: float
+    seen_at: float
+
+
+class ClientHarm:
+    def __init__(self) -> None:
+        self._counts: dict[_HarmKey, _HarmCounts] = {}
+        self._certificates: dict[tuple[str, str], _SeenCertificate] = {}
+        """The latest certificate of each user and host that expires soon."""
+
+    def refused(self, client: ProducingClient, topic: str, refusal: ApiError) -> None:
+        """Counts a batch that was not appended."""
+        if refusal.code in _REFUSALS:
+            self._count(HarmKind.REFUSED, client, topic[:_LONGEST_TEXT], refusal.code)
+
+    def new_producer(self, client: ProducingClient) -> None:
+        self._count(HarmKind.PRODUCERS, client)
+
+    def disconnected(self, client: ProducingClient) -> None:
+        self._count(HarmKind.CONNECTIONS, client)
+
+    def has_certificate(self, client: ProducingClient, validity: Validity, now: float) -> None:
+        """Notes the certificate of a client that is connected, or just was. `now` is in seconds since 1970.
+
+        A certificate that lives for hours is renewed by a program, so only the last fifth of its life counts."""
+        key, expires = (str(client.principal), client.client_host), validity.expires
+        warns_from = expires - min(_CERTIFICATE_DAYS * _DAY, (expires - validity.begins) / 5)
+        known = self._certificates.get(key)
+        if known is None and (now < warns_from or len(self._certificates) >= _MOST_CLIENTS):
+            return
+        if known is None or known.expires <= expires:
+            self._certificates[key] = _SeenCertificate(client.client_id[:_LONGEST_TEXT], expires, warns_from, now)
+
+    def _count(
+        self, kind: HarmKind, client: ProducingClient, topic: str = "", code: ErrorCode = ErrorCode.NONE
+    ) -> None:
+        key = _HarmKey(kind, str(client.principal), client.client_host, topic, code)
+        counts = self._counts.pop(key, None) or _HarmCounts()
+        self._counts[key] = counts
+        if len(self._counts) > _MOST_CLIENTS:
+            del self._counts[next(iter(self._counts))]  # the one that was quiet for the longest time
+        counts.new += 1
+        client_id = client.client_id[:_LONGEST_TEXT]
+        if kind is not HarmKind.REFUSED:
+            client_id = _NUMBER.sub("N", client_id)
+        if client_id not in counts.client_ids and len(counts.client_ids) >= _MOST_IDS:
+            del counts.client_ids[counts.client_ids.most_common()[-1][0]]
+        counts.client_ids[client_id] += 1
+
+    def look(self, now: float, wall_seconds: float) -> Mapping[str, Sequence[ActiveCondition]]:
+        """Returns the harm by the name of its alert. Call it every few seconds."""
+        by_alert: defaultdict[str, list[ActiveCondition]] = defaultdict(list)
+        for key, counts in list(self._counts.items()):
+            total = counts.look(now)
+            goes_on = len(counts.looks) >= _LOOKS and (key.kind is HarmKind.REFUSED or total >= _MANY)
+            if goes_on or total >= _FLOOD:
+                by_alert[key.kind].append(_condition(key, counts.client_ids.most_common(1)[0][0], total))
+            elif not total:
+                del self._counts[key]
+        by_alert[HarmKind.CERTIFICATE] += self._expiring(wall_seconds)
+        return by_alert
+
+    def _expiring(self, now: float) -> Iterator[ActiveCondition]:
+        """A client counts for a day after it was seen, because a nightly job needs its certificate too."""
+        for (principal, host), certificate in list(self._certificates.items()):
+            days = (certificate.expires - now) / _DAY
+            if now - certificate.seen_at > _DAY:
+                del self._certificates[principal, host]
+            elif now >= certificate.warns_from:
+                state = f"expires in {days:.1f} days" if days > 0 else "has expired"
+                text = f"the certificate of client {certificate.client_id} ({principal} on {host}) {state}"
+                yield ActiveCondition(f"{principal} on {host}", days, f"{text}; renew it, or the client is locked out")
+
+
+def _condition(key: _HarmKey, client_id: str, total: int) -> ActiveCondition:
+    subject = f"{key.principal} on {key.host}"
+    client = f"client {client_id} ({subject})"
+    if key.kind is HarmKind.PRODUCERS:
+        text = f"{client} has taken {total:,} new producer ids in 5 minutes, and brokers must remember each"
+        return ActiveCondition(subject, total, f"{text}; keep one producer for all records")
+    if key.kind is HarmKind.CONNECTIONS:
+        text = f"{client} has opened and closed {total:,} connections in 5 minutes"
+        return ActiveCondition(subject, total, f"{text}; keep one client for all requests")
+    text = f"{key.topic} has refused {total:,} batches of {client} in 5 minutes with {key.code.name}"
+    command = shlex.join(["sprawl-admin", "config", "describe", "topic", key.topic, "--all"])
+    if key.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+        command = "sprawl-admin acl list"
+    text = f"{text}; {_REFUSALS[key.code]} (`{command}`)"
+    return ActiveCondition(f"{key.topic}/{subject}/{key.code.name}", total, text, command)

@@ -1,0 +1,117 @@
+"""Verdicts reach the API and the doctor, as far as the caller may see them. Lag counts only what can be read."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from sprawl.groups.health.verdict import Verdict, VerdictKind, VerdictLevel
+from sprawl.reporting.alerts import Alert, Severity
+from tests.api.asked import RESTRICTED, Asked, asked
+from tests.api.test_group_lags import ClassicMember, ConsumerMember, StreamsMember, lags
+
+HOT = Verdict("billing", "orders", VerdictKind.HOT_KEY, VerdictLevel.WARNING, "one key", "split it", key="tenant-7")
+HELD = replace(HOT, kind=VerdictKind.OPEN_TRANSACTION, key=None, transactional_id="etl", command="txn describe etl")
+
+
+async def deny(api: Asked, kind: str, name: str, operation: str) -> None:
+    rule = {"resource_type": kind, "resource": name, "pattern": "literal", "host": "*", "principal": "User:ANONYMOUS"}
+    for permission, denied in (("allow", "all"), ("deny", operation)):
+        assert (await api.ask("POST", "/v1/acls", {**rule, "operation": denied, "permission": permission}))[0] == 201
+
+
+async def test_the_doctor_shows_a_verdict_once_with_its_command(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        monitoring = api.world.built[0].monitoring
+        monitoring.verdicts.latest = [HELD, replace(HOT, group="well", level=VerdictLevel.OK)]
+        monitoring.history.alerts = [Alert("SprawlConsumerStuck", Severity.WARNING, "billing/orders", 0, 0, "a; b")]
+        for checks in ("all", "quick"):
+            findings = await api.get(f"/v1/doctor?checks={checks}")
+            (finding,) = (row for row in findings if row["level"] == "warning" and row["check"] != "disk")
+            assert (finding["check"], finding["subject"], finding["command"]) == ("lag", "billing", HELD.command)
+            assert finding["message"].endswith("The transactional id is etl")
+
+
+@pytest.mark.parametrize(
+    ("denied", "shown"),
+    [
+        (("topic", "other", "read"), ["tenant-7", "etl"]),
+        (("topic", "orders", "read"), ["etl"]),
+        (("transactional_id", "etl", "describe"), ["tenant-7"]),
+        (("topic", "orders", "describe"), []),
+        (("group", "billing", "describe"), []),
+    ],
+)
+async def test_keys_and_transactional_ids_need_their_rights(tmp_path: Path, denied: tuple, shown: list[str]) -> None:
+    async with asked(tmp_path, **RESTRICTED) as api:
+        api.world.built[0].monitoring.verdicts.latest = [HOT, HELD]
+        await deny(api, *denied)
+        answer = str(await api.get("/v1/verdicts"))
+        assert [secret for secret in ("tenant-7", "etl") if secret in answer] == shown
+
+
+async def test_a_masked_key_is_hidden(tmp_path: Path) -> None:
+    async with asked(tmp_path, **RESTRICTED, sprawl_masked_fields="orders:key") as api:
+        api.world.built[0].monitoring.verdicts.latest = [HOT]
+        await deny(api, "topic", "orders", "alter")
+        (verdict,) = await api.get("/v1/verdicts")
+        assert (verdict["key"], verdict["message"]) == (None, "one key")
+
+
+async def behind(api: Asked, committed: int) -> None:
+    await api.world.create("orders")
+    await api.world.produce("orders", 10)
+    await api.world.coordinated("billing")
+    await api.world.commit("billing", "orders", committed)
+
+
+async def test_deleted_records_are_no_lag(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        await behind(api, 2)
+        api.world.built[0].records.partitions.find("orders", 0).delete_records(7)
+        assert set((await lags(api)).values()) == {3}
+
+
+async def test_transaction_markers_are_no_lag(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        await behind(api, 10)
+        partition = api.world.built[0].records.partitions.find("orders", 0)
+        await partition.append_marker(7, 0, 0, commit=True, transaction_version=0).commit.wait()
+        await api.world.watch.measure()
+        (measured,) = await api.get("/v1/lags")
+        (row,) = await api.get("/v1/groups/billing/lag")
+        assert (measured["records"], measured["seconds"], row["lag"], row["next_offset"]) == (0, 0, 0, 11)
+        await api.world.produce("orders", 2)
+        assert [row["lag"] for row in await api.get("/v1/groups/billing/lag")] == [2]
+
+
+@pytest.mark.parametrize("kind", [ClassicMember, ConsumerMember, StreamsMember])
+async def test_a_group_is_rebalanced_and_a_member_removed(tmp_path: Path, kind: type[ClassicMember]) -> None:
+    async with asked(tmp_path, group_initial_rebalance_delay_ms="0") as api:
+        await behind(api, 2)
+        path, coordinator = "/v1/groups/billing/rebalances", api.world.built[0].groups.service.coordinator
+
+        def progress() -> object:
+            group = coordinator.any_group("billing")
+            return group.status if kind is ClassicMember else group.state.epoch
+
+        assert (await api.ask("POST", path, {}))[0] == 409
+        await kind(api).join()
+        before = progress()
+        _, (member,) = await api.ask("POST", path, {"plan": True})
+        assert (await api.ask("POST", path, {"member": "nobody"}))[0] == 404
+        assert progress() == before
+        assert await api.ask("POST", path, {}) == (200, [member])
+        assert progress() != before
+        assert await api.ask("POST", path, {"member": member["id"]}) == (200, [member])
+        assert (await api.get("/v1/groups/billing"))["members"] == []
+
+
+async def test_a_rebalance_needs_the_right_to_read_the_group(tmp_path: Path) -> None:
+    async with asked(tmp_path, **RESTRICTED) as api:
+        await behind(api, 2)
+        await ConsumerMember(api).join()
+        await deny(api, "group", "billing", "read")
+        assert (await api.ask("POST", "/v1/groups/billing/rebalances", {}))[0] == 403

@@ -1,0 +1,56 @@
+"""The countdown agrees with what retention then does."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import pytest
+
+from sprawl.config.topics import TopicConfig
+from sprawl.groups.health.countdown import countdown, retention_facts
+from sprawl.storage.log_retention import expired
+
+RECORD_BYTES = 10_000
+MIB = 2**20
+
+
+@dataclass
+class GrowingSegment:
+    began_ms: int
+    size: int = 0
+    newest_ms: int = 0
+    next_offset: int = 0
+
+
+@pytest.mark.parametrize("asked_at", [101, 150, 400])
+@pytest.mark.parametrize(
+    ("settings", "setting"),
+    [
+        ({"retention.ms": "600000", "segment.ms": "60000"}, "retention.ms"),
+        ({"retention.ms": "600000", "segment.ms": "900000"}, "retention.ms"),
+        ({"retention.ms": "600000", "segment.bytes": str(2 * MIB)}, "retention.ms"),
+        ({"retention.bytes": str(5 * MIB), "segment.bytes": str(2 * MIB)}, "retention.bytes"),
+        ({"retention.bytes": str(5 * MIB), "retention.ms": "-1", "segment.ms": "30000"}, "retention.bytes"),
+    ],
+)
+def test_a_record_is_deleted_when_its_countdown_ends(settings: dict[str, str], setting: str, asked_at: int) -> None:
+    config, segments, offset = TopicConfig.of(settings), [GrowingSegment(0)], 100
+    for second in range(3000):
+        now_ms = second * 1000
+        if now_ms - segments[-1].began_ms > config.roll_ms or segments[-1].size + RECORD_BYTES > config.segment_bytes:
+            segments.append(GrowingSegment(now_ms))
+        active = segments[-1]
+        active.size, active.newest_ms, active.next_offset = active.size + RECORD_BYTES, now_ms, second + 1
+        if second == asked_at:
+            facts = retention_facts(segments, 0, offset, config, active.began_ms + config.roll_ms)
+            foreseen = countdown(facts, now_ms, 1.0)
+        limits = {"retention_ms": config.retention_ms, "retention_bytes": config.retention_bytes}
+        count = expired(segments, **limits, now_ms=now_ms, high_watermark=second + 1, log_start_offset=0)
+        if count and segments[count - 1].next_offset > offset:
+            break
+    assert (foreseen.setting, foreseen.seconds) == (setting, pytest.approx(second - asked_at, abs=2))
+
+
+@pytest.mark.parametrize("settings", [{"cleanup.policy": "compact"}, {"retention.ms": "-1"}])
+def test_a_topic_that_keeps_its_records_has_no_countdown(settings: dict[str, str]) -> None:
+    assert retention_facts([GrowingSegment(0, 10, 1, 5)], 0, 0, TopicConfig.of(settings), 0) is None

@@ -1,0 +1,299 @@
+"""Troubles are named within five minutes, and healthy applications raise no warning."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from math import pi, sin
+from random import Random
+
+import pytest
+
+from sprawl.groups.health.facts import KeySample, NextRecord, OffsetsFetched, OpenTransaction
+from sprawl.groups.health.verdict import ALERTS, Verdict, VerdictKind, VerdictLevel
+from sprawl.partitions.reader_notes import ReaderReset
+from tests.groups.health.application import DAY, HOUR, MINUTE, Application
+
+
+def daily(now: float) -> float:
+    return 10 + 9 * sin(2 * pi * now / DAY)
+
+
+def running(*rates, members: int = 1, speed: float = 1000.0, **more) -> Application:
+    app = Application(*rates, **more)
+    for _ in range(members):
+        app.join(speed)
+    return app
+
+
+def only_warning(app: Application, kind: VerdictKind, since: float = 0.0) -> Verdict:
+    """Returns the latest verdict, if all warnings were of this kind, and the first came within five minutes."""
+    assert {verdict.kind for _, verdict in app.warnings} == {kind}
+    assert app.warnings[0][0] - since <= 5 * MINUTE
+    assert app.verdict == app.warnings[-1][1]
+    assert kind in ALERTS
+    assert ("add consumers" in app.verdict.remedy) is (kind is VerdictKind.TOO_FEW_CONSUMERS)
+    return app.verdict
+
+
+# Troubles
+
+
+@pytest.mark.parametrize("killed", [False, True])
+@pytest.mark.parametrize("moves", [False, True], ids=["one coordinator", "two"])
+def test_a_consumer_that_crashes_at_one_record_is_shown_this_record(killed: bool, moves: bool) -> None:
+    app = Application(10)
+    app.logs[0].readable = 200
+    for start in range(20):
+        member = app.join()
+        app.run(20)
+        app.leave(member, killed=killed)
+        app.run(20)
+        if moves and start == 1:
+            app.change_coordinator()
+    verdict = only_warning(app, VerdictKind.CRASH_LOOP)
+    assert f"has started {18 if moves else 19} times at offset 200 of orders-0" in verdict.message
+    assert verdict.command == "sprawl-admin topic consume orders --partition 0 --from 200 --count 1"
+    app.logs[0].readable = float("inf")
+    app.join()
+    assert app.run(20).kind is VerdictKind.WELL
+
+
+@pytest.mark.parametrize(("fetches", "kind"), [(5, VerdictKind.CRASH_LOOP), (0, VerdictKind.IDLE)])
+def test_a_consumer_with_assign_that_crashes_differs_from_a_tool_that_polls_offsets(fetches: int, kind) -> None:
+    app = Application(10, chooses_partitions=True)
+    app.logs[0].told = {"starts": fetches}
+    for connection in range(8):
+        app.events.append(OffsetsFetched(app.now, connection))
+        app.run(30)
+    assert app.verdict.kind is kind
+
+
+@pytest.mark.parametrize("members", [1, 6])
+@pytest.mark.parametrize("moves", [False, True], ids=["one coordinator", "two"])
+def test_a_member_that_no_longer_reads_one_partition_is_named(members: int, moves: bool) -> None:
+    app = running(*[2] * 6, members=members)
+    app.logs[4].readable = 20
+    app.run(2 * MINUTE)
+    if moves:
+        app.change_coordinator()
+    app.run(3 * MINUTE)
+    verdict = only_warning(app, VerdictKind.STALLED_PARTITION)
+    owner = 1 if members == 1 else 5
+    assert "orders-4" in verdict.message
+    assert f"offset 20 has waited for 5 minutes at member m{owner} (client app on 10.0.0.{owner})" in verdict.message
+    assert verdict.command == f"sprawl-admin group rebalance billing --member m{owner}"
+
+
+@pytest.mark.parametrize(("limit", "reason"), [(10, ""), (60, ""), (290, "consumer poll timeout has expired.")])
+def test_members_that_exceed_their_poll_interval_are_no_crash_loop(limit: int, reason: str) -> None:
+    app = Application(3)
+    for _ in range(900 // (limit + 10)):
+        member = app.join(0, limit, connection=7)
+        app.run(limit)
+        app.leave(member, reason)
+        app.run(10)
+    verdict = only_warning(app, VerdictKind.SLOW_POLL)
+    assert "rebalances in" in verdict.message
+    assert "lower max.poll.records" in verdict.remedy
+
+
+@pytest.mark.parametrize(("share", "kind"), [(0.95, VerdictKind.HOT_KEY), (0.02, VerdictKind.HOT_PARTITION)])
+def test_one_partition_with_most_records_is_not_cured_by_consumers(share: float, kind: VerdictKind) -> None:
+    app = running(8.5, 0.5, 0.5, 0.5, members=4, speed=4)
+    app.logs[0].keys = KeySample("tenant-7", share)
+    app.run(6 * MINUTE)
+    verdict = only_warning(app, kind, since=0 if kind is VerdictKind.HOT_KEY else MINUTE)
+    if kind is VerdictKind.HOT_KEY:
+        assert "81% of the records have one key" in verdict.message
+        assert (verdict.key, "tenant-7" in verdict.message) == ("tenant-7", False)
+
+
+def test_a_group_behind_an_open_transaction_is_told_its_id_and_end() -> None:
+    app = running(10)
+    app.run(MINUTE)
+    log = app.logs[0]
+    log.readable = log.committed
+    for age in range(0, 300, 10):
+        transaction = OpenTransaction(7, "etl", "loader on 10.0.0.9", age, 900)
+        log.told = {"stable": log.committed, "open_producer": 7, "transaction": transaction}
+        app.run(10)
+    verdict = only_warning(app, VerdictKind.OPEN_TRANSACTION, MINUTE)
+    assert "of client loader on 10.0.0.9 has been open for 5 minutes, and times out in 10 minutes" in verdict.message
+    assert (verdict.transactional_id, verdict.command) == ("etl", "sprawl-admin txn describe etl")
+
+
+@pytest.mark.parametrize(
+    ("members", "more", "kind"),
+    [
+        (2, {}, VerdictKind.TOO_FEW_CONSUMERS),
+        (6, {}, VerdictKind.TOO_SLOW),
+        (6, {"is_share": True}, VerdictKind.TOO_FEW_CONSUMERS),
+        (2, {"chooses_partitions": True}, VerdictKind.TOO_SLOW),
+    ],
+)
+def test_more_consumers_are_advised_only_if_partitions_are_left(members: int, more: dict, kind: VerdictKind) -> None:
+    app = running(*[10] * 6, members=members, speed=7, **more)
+    app.run(HOUR)
+    only_warning(app, kind, since=MINUTE)
+    assert len(app.warnings) >= 54 * 6, "the warning does not come and go"
+
+
+def test_one_slow_member_is_named() -> None:
+    app = running(*[10] * 6, members=3)
+    app.members[1].speed = 10
+    app.run(10 * MINUTE)
+    assert "The lag is at member m2" in only_warning(app, VerdictKind.SLOW_MEMBER, since=MINUTE).message
+
+
+def test_a_group_whose_consumer_is_gone_is_warned_before_its_loss_and_told_afterwards() -> None:
+    app = running(1, retention=10 * HOUR)
+    app.run(10 * MINUTE)
+    app.leave(app.members[0])
+    idle = app.run(HOUR)
+    assert (idle.kind, idle.loses_in_seconds) == (VerdictKind.IDLE, 11 * HOUR - app.now)
+    soon = app.run(8 * HOUR - 10 * MINUTE)
+    assert soon.kind is VerdictKind.ABOUT_TO_LOSE
+    assert "loses records of orders-0 in about 2 hours" in soon.message
+    assert not app.losses
+    assert app.run(2 * HOUR).kind is VerdictKind.LOST
+    assert [str(loss) for loss in app.losses] == ["offsets 600 to 3,599 of orders-0"]
+    assert app.run(DAY + HOUR).level is VerdictLevel.OK, "the group is abandoned by now"
+
+
+def test_a_slow_consumer_is_told_when_retention_overtakes_it() -> None:
+    app = running(10, speed=5, retention=2 * HOUR)
+    foreseen = app.run(HOUR).loses_in_seconds
+    while app.logs[0].position - 50 > app.logs[0].start and app.now < DAY:
+        app.run(10)
+    assert foreseen == pytest.approx(app.now - HOUR, rel=0.1)
+    assert VerdictKind.ABOUT_TO_LOSE in {verdict.kind for _, verdict in app.warnings}
+
+
+@pytest.mark.parametrize(("client", "is_own"), [("app", True), ("another", False)])
+def test_a_jump_to_the_end_is_reported_once(client: str, is_own: bool) -> None:
+    app = running(10, speed=4)
+    app.run(5 * MINUTE)
+    log = app.logs[0]
+    log.position, app.members[0].speed = log.end, 1000
+    log.told = {"resets": (ReaderReset(client, 1200, 3000),)}
+    verdict = app.run(MINUTE)
+    assert [str(loss) for loss in app.losses] == ["offsets 1,200 to 2,999 of orders-0"] * is_own
+    assert verdict.kind is (VerdictKind.SKIPPED if is_own else VerdictKind.WELL)
+    assert app.run(HOUR).kind is VerdictKind.WELL
+
+
+def test_a_group_is_not_well_while_a_leader_does_not_answer() -> None:
+    app = running(1)
+    app.unanswered = 2
+    assert app.run(MINUTE).level is VerdictLevel.UNKNOWN
+
+
+# Healthy applications
+
+
+def test_a_nightly_job_is_idle_and_then_catches_up() -> None:
+    app = Application(daily, daily, retention=2 * DAY)
+    assert app.run(23 * HOUR).kind is VerdictKind.IDLE
+    member = app.join(speed=1000)
+    verdict, began = app.run(5 * MINUTE), app.now
+    assert verdict.kind is VerdictKind.CATCHING_UP
+    while app.run(10).kind is not VerdictKind.WELL:
+        pass
+    assert verdict.done_in_seconds == pytest.approx(app.now - began, rel=0.05)
+    app.leave(member)
+    assert app.run(HOUR).kind is VerdictKind.IDLE
+    assert not app.warnings
+
+
+@pytest.mark.parametrize("speed", [1000, 14, 0], ids=["keeping up", "catching up", "paused"])
+@pytest.mark.parametrize("killed", [False, True])
+def test_rolling_deployments_are_no_trouble(speed: float, killed: bool) -> None:
+    app = Application(*[5] * 6)
+    app.run(HOUR)
+    for _ in range(3):
+        app.join(speed)
+    for _ in range(8):
+        app.run(20 * MINUTE)
+        for old in list(app.members):
+            old.speed = 0
+            app.run(40 if killed else 0)
+            app.leave(old, killed=killed)
+            app.run(20)
+            app.join(speed)
+            app.run(30)
+    assert not app.warnings
+
+
+def test_a_paused_consumer_is_only_advice() -> None:
+    app = running(daily, daily, daily, members=2, retention=7 * DAY)
+    app.run(HOUR)
+    for member in app.members:
+        member.speed = 0
+    verdict = app.run(3 * HOUR)
+    assert (verdict.kind, verdict.level) == (VerdictKind.PAUSED, VerdictLevel.ADVICE)
+    for member in app.members:
+        member.speed = 100
+    assert app.run(2 * HOUR).kind is VerdictKind.WELL
+    assert not app.warnings
+
+
+@pytest.mark.parametrize("commit_every", [10, MINUTE, 10 * MINUTE])
+@pytest.mark.parametrize("more", [{}, {"chooses_partitions": True}], ids=["subscribe", "assign"])
+def test_a_day_of_uneven_traffic_raises_no_warning(commit_every: int, more: dict) -> None:
+    rng = Random(1)
+
+    def quiet(_: float) -> float:
+        return 0.1 * (rng.random() < 0.01)
+
+    def bursts(now: float) -> float:
+        return 150 if now % HOUR < MINUTE else 1
+
+    app = running(daily, quiet, bursts, members=2, speed=60, retention=6 * HOUR, **more)
+    app.commit_every = commit_every
+    app.run(DAY)
+    assert not app.warnings
+
+
+def test_a_consumer_that_delays_records_on_purpose_fits_no_cause() -> None:
+    app = running(daily)
+    log = app.logs[0]
+    for _ in range(8 * HOUR // 10):
+        log.readable = log.ends[max(len(log.ends) - 60, 0)]
+        app.run(10)
+    assert (app.verdict.kind, app.warnings) == (VerdictKind.UNKNOWN, [])
+
+
+def test_markers_and_aborted_records_are_nothing_to_wait_for() -> None:
+    app = running(5, lambda now: 1 * (now < 60))
+    app.logs[1].readable = 45
+    app.logs[1].told = {"next_record": NextRecord(50, None, 46)}
+    assert app.run(HOUR).kind is VerdictKind.WELL
+    assert not app.warnings
+
+
+def test_a_task_of_kafka_streams_may_restore_its_state() -> None:
+    app = running(5, 5, is_streams=True)
+    app.logs[1].readable = 0
+    app.run(20 * MINUTE)
+    assert not app.warnings
+
+
+def test_a_static_member_that_restarts_is_only_advice() -> None:
+    app = running(5, 5, members=2)
+    app.run(10 * MINUTE)
+    app.members[1].speed = 0
+    app.members[1].facts = replace(app.members[1].facts, is_silent=True)
+    assert "sends no heartbeats" in app.run(4 * MINUTE).message
+    assert not app.warnings
+
+
+@pytest.mark.parametrize(("days", "retention"), [(30, 7 * DAY), (30, None), (3, HOUR)])
+def test_a_group_that_was_abandoned_long_ago_raises_nothing(days: int, retention: float | None) -> None:
+    app = Application(1, retention=retention)
+    app.logs[0].committed_at = -days * DAY
+    app.run(2 * HOUR)
+    app.change_coordinator()
+    app.warnings.clear()
+    app.losses.clear()
+    assert "seems abandoned" in app.run(HOUR).message
+    assert (app.warnings, app.losses) == ([], [])

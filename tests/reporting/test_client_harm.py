@@ -1,0 +1,87 @@
+"""Clients that do harm are named; ordinary ones are not."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from sprawl.reporting import client_harm
+from sprawl.reporting.client_harm import ClientHarm, HarmKind, Validity
+from sprawl.wire.client import KafkaClient
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import InitProducerIdRequest, InitProducerIdResponse
+from tests.collectors.watched import watched
+
+DAY = 86_400
+
+
+def client(client_id: str = "shop", host: str = "10.0.0.1") -> SimpleNamespace:
+    return SimpleNamespace(client_id=client_id, principal="User:ann", client_host=host)
+
+
+def texts(harm: ClientHarm, now: float) -> list[str]:
+    return [held.text for conditions in harm.look(now, now).values() for held in conditions]
+
+
+def test_a_producer_for_each_record_is_named_although_its_client_id_counts_up() -> None:
+    harm = ClientHarm()
+    for look in range(4):
+        for number in range(200):
+            harm.new_producer(client(f"producer-{look * 200 + number}"))
+        harm.new_producer(client("innocent"))
+        named = texts(harm, look * 10)
+    assert [text.split(" in 5 minutes")[0] for text in named] == [
+        "client producer-N (User:ann on 10.0.0.1) has taken 804 new producer ids"
+    ]
+    assert not texts(harm, 400)
+
+
+def test_a_fleet_that_starts_does_no_harm() -> None:
+    harm = ClientHarm()
+    for _ in range(2000):
+        harm.new_producer(client())
+    for look in range(30):
+        for host in range(500):
+            harm.disconnected(client(host=f"10.0.1.{host}"))
+        assert not texts(harm, look * 10)
+
+
+@pytest.mark.parametrize(("code", "count"), [(ErrorCode.MESSAGE_TOO_LARGE, 1), (ErrorCode.NOT_ENOUGH_REPLICAS, 0)])
+def test_refusals_are_named_if_they_go_on_and_a_retry_does_not_help(code: ErrorCode, count: int) -> None:
+    harm, named = ClientHarm(), []
+    for look in range(3):
+        assert not named
+        harm.refused(client(), "photos", ApiError(code, "may quote the record"))
+        named = texts(harm, look * 60)
+    assert len(named) == count
+    assert all("client shop" in text and "max.message.bytes" in text and "quote" not in text for text in named)
+
+
+def test_a_certificate_is_named_near_its_end_until_it_is_renewed() -> None:
+    harm, now = ClientHarm(), 360 * DAY
+    harm.has_certificate(client(host="short-lived"), Validity(now - 3600, now + DAY), now)
+    harm.has_certificate(client(), Validity(0, 365 * DAY), now)
+    (text,) = texts(harm, now)
+    assert "client shop (User:ann on 10.0.0.1) expires in 5.0 days" in text
+    harm.has_certificate(client(), Validity(now, now + 365 * DAY), now)
+    harm.has_certificate(client(), Validity(0, 365 * DAY), now)
+    assert not texts(harm, now)
+
+
+async def test_a_node_counts_new_producers_and_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client_harm, "_FLOOD", 5)
+    async with watched(tmp_path) as world:
+        for _ in range(5):
+            once = KafkaClient(world.runtime)
+            await once.connect("127.0.0.1", world.node.addresses[0][2])
+            request = InitProducerIdRequest(transactional_id=None)
+            assert not (await once.request(request, expect=InitProducerIdResponse, version=4)).error_code
+            await once.close()
+        while sum(world.built[2].connections().values()) > 1:
+            await asyncio.sleep(0.01)
+        await world.watch.measure()
+        assert {alert.name for alert in world.watch.alerts.firing} >= {HarmKind.PRODUCERS, HarmKind.CONNECTIONS}
+        assert world.values()['sprawl_harmful_clients{harm="producers"}'] == 1
