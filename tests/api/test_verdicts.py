@@ -39,7 +39,7 @@ async def test_the_doctor_shows_a_verdict_once_with_its_command(tmp_path: Path) 
     [
         (("topic", "other", "read"), ["tenant-7", "etl"]),
         (("topic", "orders", "read"), ["etl"]),
-        (("transactional_id", "etl", "describe"), ["tenant-7"]),
+        (("transactional-id", "etl", "describe"), ["tenant-7"]),
         (("topic", "orders", "describe"), []),
         (("group", "billing", "describe"), []),
     ],

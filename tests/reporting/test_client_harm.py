@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import struct
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -10,10 +11,13 @@ import pytest
 
 from sprawl.reporting import client_harm
 from sprawl.reporting.client_harm import ClientHarm, HarmKind, Validity
+from sprawl.security.key_stores import client_context
 from sprawl.wire.client import KafkaClient
+from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import InitProducerIdRequest, InitProducerIdResponse
 from tests.collectors.watched import watched
+from tools.certificates import Authority
 
 DAY = 86_400
 
@@ -85,3 +89,26 @@ async def test_a_node_counts_new_producers_and_connections(tmp_path: Path, monke
         await world.watch.measure()
         assert {alert.name for alert in world.watch.alerts.firing} >= {HarmKind.PRODUCERS, HarmKind.CONNECTIONS}
         assert world.values()['sprawl_harmful_clients{harm="producers"}'] == 1
+
+
+async def test_a_node_sees_the_certificate_of_a_client(tmp_path: Path) -> None:
+    authority = Authority("Test CA")
+    trusted = authority.file(tmp_path / "ca.pem")
+    settings = {
+        "listeners": "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0",
+        "ssl_keystore_location": authority.sign("broker", "127.0.0.1").pem(tmp_path / "broker.pem"),
+        "ssl_truststore_location": trusted,
+        "ssl_client_auth": "required",
+    }
+    own = authority.sign("ann", days=3, age=90).pem(tmp_path / "ann.pem")
+    context = client_context({"ssl.truststore.location": trusted, "ssl.keystore.location": own})
+    async with watched(tmp_path, **settings) as world:
+        reader, writer = await asyncio.open_connection("127.0.0.1", world.node.addresses[1][2], ssl=context)
+        writer.write(struct.pack(">ihhih4s", 14, ApiKey.API_VERSIONS, 0, 1, 4, b"shop"))
+        await reader.readexactly(4)
+        writer.close()
+        while world.built[2].connections()["SSL"]:
+            await asyncio.sleep(0.01)
+        await world.watch.measure()
+        (alert,) = (alert for alert in world.watch.alerts.firing if alert.name == HarmKind.CERTIFICATE)
+        assert "client shop (User:CN=ann on 127.0.0.1) expires in 3.0 days" in alert.text
