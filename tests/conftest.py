@@ -1,4 +1,8 @@
-"""Coroutine tests run on a fresh event loop each. Property tests have no limits of time: machines may be busy."""
+"""Coroutine tests run on a fresh event loop each.
+
+Property tests have no limits of time, because machines may be busy. They try the same examples in each run, so that no
+test fails by chance. `make search` tries new ones.
+"""
 
 from __future__ import annotations
 
@@ -19,8 +23,11 @@ from hypothesis import HealthCheck, settings
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
-settings.register_profile("sprawl", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("sprawl")
+settings.register_profile(
+    "search", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False, print_blob=True
+)
+settings.register_profile("same-examples", settings.get_profile("search"), derandomize=True, database=None)
+settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "same-examples"))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -189,20 +189,18 @@ def test_a_session_follows_partitions_that_are_added_and_dropped(
 
 
 @pytest.mark.feature("long poll")
-def test_a_hundred_round_trips_are_quick(bootstrap: str, topic: str, new_consumer: MakeConsumer) -> None:
-    """A consumer that waits is woken by the append, not by a timer: 100 echoes take far less than 100 x the wait."""
-    consumer = new_consumer(fetch_wait_max_ms=5000)
+def test_an_append_wakes_a_waiting_consumer(bootstrap: str, topic: str, new_consumer: MakeConsumer) -> None:
+    """Each fetch may wait for five minutes, so no timer of the broker can bring the echo."""
+    consumer = new_consumer(fetch_wait_max_ms=299_000, socket_timeout_ms=300_000)
     consumer.assign([TopicPartition(topic, 0, 0)])
     producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 0})
-    started = time.monotonic()
     for number in range(100):
         producer.produce(topic, b"%d" % number)
         producer.poll(0)
-        message = consumer.poll(10)
+        message = consumer.poll(60)
         assert message is not None, f"echo {number} was lost"
         assert int(message.value()) == number
     producer.flush(10)
-    assert time.monotonic() - started < 30
 
 
 @pytest.mark.feature("restart")

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import gzip
-import os
 import random
 import resource
 import struct
 import subprocess
 import sys
-import time
 import zlib
 from collections.abc import Callable
 
@@ -278,12 +276,10 @@ def test_a_snappy_block_of_impossible_length_is_refused(size: int) -> None:
 
 @pytest.mark.parametrize("codec", CODECS)
 def test_fuzz(codec: Codec) -> None:
-    """Mutated and made-up data for a second: what comes out is right, or a `ProtocolError`, and never too large."""
-    seed = int(os.environ.get("SPRAWL_FUZZ_SEED", random.randrange(2**32)))
-    rng = random.Random(seed)
+    """Mutated and made-up data: what comes out is right, or a `ProtocolError`, and never too large."""
+    rng = random.Random(1)
     whole = [bytes(compress(codec, sample)) for sample in SAMPLES.values()]
-    until = time.monotonic() + float(os.environ.get("SPRAWL_FUZZ_SECONDS", "0.7"))
-    while time.monotonic() < until:
+    for _ in range(2000):
         data = bytearray(rng.choice(whole)) if rng.random() < 0.9 else bytearray(rng.randbytes(rng.randrange(60)))
         for _ in range(rng.randrange(4)):
             if data:
@@ -294,6 +290,6 @@ def test_fuzz(codec: Codec) -> None:
         except ProtocolError as error:
             assert str(error)
         except BaseException:
-            print(f"SPRAWL_FUZZ_SEED={seed} {codec.name} {data.hex()}")
+            print(f"{codec.name} {data.hex()}")
             raise
     assert resource.getrusage(resource.RUSAGE_SELF).ru_maxrss < 2**31

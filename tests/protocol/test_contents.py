@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import random
-import time
 from collections.abc import Callable
 
 import pytest
@@ -124,12 +122,10 @@ def test_a_record_with_many_headers_costs_no_pass_for_each(headers: bytes) -> No
 
 
 def test_fuzz() -> None:
-    """Damaged records for a second: both read the same or nothing, and raise only `ProtocolError`."""
-    seed = int(os.environ.get("SPRAWL_FUZZ_SEED", random.randrange(2**32)))
-    rng = random.Random(seed)
-    until = time.monotonic() + float(os.environ.get("SPRAWL_FUZZ_SECONDS", "1"))
+    """Damaged records: both read the same or nothing, and raise only `ProtocolError`."""
+    rng = random.Random(1)
     taken = refused = 0
-    while time.monotonic() < until or refused <= 10:  # a busy machine manages fewer within the time
+    for _ in range(1000):
         records = [some_record(rng.randrange) for _ in range(rng.randrange(1, 6))]
         data = bytearray(content(build_batch(records)))
         for _ in range(rng.randrange(1, 3)):
@@ -138,7 +134,7 @@ def test_fuzz() -> None:
             found = read_in_a_loop(data, len(records))
         except ProtocolError:
             refused += 1
-            assert read_in_columns(data, len(records), gaps=False) is None, f"SPRAWL_FUZZ_SEED={seed} {data.hex()}"
+            assert read_in_columns(data, len(records), gaps=False) is None, data.hex()
             assert not is_readable(bytes(data), len(records)), data.hex()
             continue
         taken += 1
@@ -146,6 +142,7 @@ def test_fuzz() -> None:
         read = list(records_of(around(bytes(data), len(records))))
         assert [one.timestamp - NOW for one in read] == found.times, data.hex()
         assert [one.offset for one in read] == list(range(len(read))), data.hex()
+    assert refused > 10
     assert taken, "damage to values alone is none that a reader could see"
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from datetime import datetime
 from decimal import Decimal
 from typing import Any
@@ -147,15 +146,10 @@ def test_a_table_has_at_most_500_columns() -> None:
 
 
 @pytest.mark.parametrize("value", ["1", "null"])
-def test_thousands_of_different_names_take_little_time(value: str) -> None:
+def test_thousands_of_different_names_do_not_get_a_column_each(value: str) -> None:
     records = RecordColumns(values=[b'{"f%d":%s}' % (at, value.encode()) for at in range(3000)])
-
-    def cpu_seconds() -> float:
-        columns = ValueColumns(TableMode.JSON, has_registry=False)
-        began = time.process_time()
-        schema = columns.convert(records, NEW_TABLE).schema
-        columns.convert(records, schema)
-        return time.process_time() - began
-
-    # Work inside Arrow cannot be counted in calls. One run may pay for garbage of earlier tests.
-    assert any(cpu_seconds() < 5 for _ in range(3))
+    columns = ValueColumns(TableMode.JSON, has_registry=False)
+    before = pa.default_memory_pool().total_bytes_allocated()
+    columns.convert(records, columns.convert(records, NEW_TABLE).schema)
+    allocated = pa.default_memory_pool().total_bytes_allocated() - before
+    assert allocated < 3000 * 3000 * 8, "a column for each name takes 8 bytes for each record"

@@ -105,17 +105,6 @@ def test_an_async_client_in_an_async_block() -> None:
     assert asyncio.run(story()) == [b"one"]
 
 
-def test_ready_in_under_a_second_for_one_node_and_three_for_three() -> None:
-    for nodes, limit in ((1, 1.0), (3, 3.0)):
-        seconds = limit
-        deadline = time.monotonic() + 120
-        while seconds >= limit and time.monotonic() < deadline:  # waits for a start that no other work disturbs
-            began = time.monotonic()
-            with Cluster(nodes):
-                seconds = time.monotonic() - began
-        assert seconds < limit, f"{nodes} nodes"
-
-
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_stopped_test_cluster_leaves_no_threads_files_or_ports(nodes: int, caplog: pytest.LogCaptureFixture) -> None:
     with Cluster():

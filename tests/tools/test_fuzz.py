@@ -26,7 +26,8 @@ def _quiet(caplog: pytest.LogCaptureFixture) -> None:
 
 @pytest.mark.filterwarnings("ignore:EdDSA is deprecated")
 @pytest.mark.parametrize("target", TARGETS.values(), ids=str)
-def test_a_parser_reads_an_input_or_refuses_it(target: FuzzTarget) -> None:
+def test_a_parser_reads_an_input_or_refuses_it(target: FuzzTarget, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tools.fuzz.verdicts.MOST_SECONDS", 100)  # ends a loop; only the tool judges speed
     for seed in range(3):
         target.read(target.sample(Random(seed)))
     for path in kept(target):
