@@ -57,6 +57,7 @@ nav:
       - http-routes.md
       - compatibility.md
       - performance.md
+      - evidence.md
   - Inside:
       - architecture.md
       - inside/replication.md

@@ -168,17 +168,18 @@ def main(
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     subprocess.run(["mount", "--make-rshared", "/"], check=True)  # so that an unmount reaches the nodes' namespaces
     directory = Path(tempfile.mkdtemp(prefix="sprawl-power-"))
-    problems = _run(directory, nodes, cuts, file_system, seed)
+    counts: Counter[str] = Counter()
+    problems = _run(counts, directory, nodes, cuts, file_system, seed)
     for problem in problems:
         print(f"- {problem}")
     if problems:
         print(f"violated: logs and disks are in {directory}")
         raise typer.Exit(1)
-    print("passed")
+    print("passed:", ", ".join(f"{count:,} {name}" for name, count in counts.items()))
     shutil.rmtree(directory)
 
 
-def _run(directory: Path, nodes: int, cuts: int, file_system: str, seed: int) -> list[str]:
+def _run(counts: Counter[str], directory: Path, nodes: int, cuts: int, file_system: str, seed: int) -> list[str]:
     replicas = {"offsets.topic.replication.factor": str(nodes), "min.insync.replicas": str(min(nodes, 2))}
     with ExitStack() as stack:
         network = stack.enter_context(closing(_Rebooting(directory, range(1, nodes + 1))))
@@ -196,7 +197,7 @@ def _run(directory: Path, nodes: int, cuts: int, file_system: str, seed: int) ->
             problems = trial.run(cuts)
         except NodeError as problem:
             return [str(problem)]
-        print(", ".join(f"{count} {name}" for name, count in trial.counts.items()))
+        counts.update(trial.counts)
         return problems
 
 
