@@ -8,7 +8,8 @@ BIN := $(VENV)/bin
 BROKER := $(VENV)/.broker-installed
 TOOLS := $(VENV)/.tools-installed
 OLDEST := $(VENV)/oldest
-DUCKDB := $(VENV)/duckdb
+NEWEST := $(VENV)/newest
+LOCK := deploy/constraints.txt
 # Python compiles what is imported, once it is; pip would compile all there is, for a minute.
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --use-pep517
 # uv installs the 170 packages of `dev` with a third of pip's CPU time. It does not read the settings of pip.
@@ -29,7 +30,7 @@ LISTENERS ?= PLAINTEXT://127.0.0.1:9092
 HTTP ?= 127.0.0.1:9644
 
 .DEFAULT_GOAL := help
-.PHONY: help setup start hello test lint unit oldest compat kafka minio emulators bench docs clean
+.PHONY: help setup start hello test lint unit oldest search compat kafka minio emulators bench docs lock release clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-8s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -44,15 +45,16 @@ $(BIN)/python:
 		echo "This Python cannot make virtual environments. On Debian and Ubuntu: sudo apt-get install python3-venv"; exit 1; }
 	$(PYTHON) -m venv $(VENV)
 
-$(BROKER): pyproject.toml | $(BIN)/python
+$(BROKER): pyproject.toml $(LOCK) | $(BIN)/python
 	@echo "Installing Sprawl and what it needs into $(VENV): a minute or two, this once."
-	@$(PIP) --editable '.[sql]'
+	@$(PIP) --constraint $(LOCK) --editable '.[sql]'
 	@$(COMPILE)
 	@touch $@
 
-$(TOOLS): pyproject.toml | $(BIN)/python
+$(TOOLS): pyproject.toml $(LOCK) | $(BIN)/python
 	@echo "Installing Sprawl and all that its tests need into $(VENV): a minute or two, this once."
-	@$(PIP) uv && $(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) --editable '.[dev]' || $(PIP) --editable '.[dev]'
+	@$(PIP) uv && $(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) --constraint $(LOCK) --editable '.[dev]' \
+		|| $(PIP) --constraint $(LOCK) --editable '.[dev]'
 	@$(COMPILE)
 	@touch $(BROKER) $@
 
@@ -94,6 +96,10 @@ unit: export OMP_WAIT_POLICY := PASSIVE
 unit: $(TOOLS) ## run unit and simulation tests
 	$(BIN)/python -m tools.run_tests tests -n $(WORKERS) --dist worksteal --timeout-method=thread $(PYTEST_ARGS)
 
+search: export HYPOTHESIS_PROFILE := search
+search: $(TOOLS) ## run the property tests with new random examples
+	$(BIN)/pytest tests -n $(WORKERS) -m hypothesis $(PYTEST_ARGS)
+
 # Versions without a wheel for this Python are no choice: pip could not install them either, or would compile for minutes.
 COMPILED := cramjam crc32c cryptography google-re2 lightgbm lz4 msgspec numpy rocksdict uvloop zstandard
 $(OLDEST): pyproject.toml | $(TOOLS)
@@ -102,14 +108,14 @@ $(OLDEST): pyproject.toml | $(TOOLS)
 		$(addprefix --only-binary ,$(COMPILED)) --target $@ -r pyproject.toml --extra otel --extra schemas
 	@touch $@
 
-# The extensions for tests need an older DuckDB than a new installation gets.
-$(DUCKDB): pyproject.toml | $(TOOLS)
+# The versions that pip installs without the lock file.
+$(NEWEST): pyproject.toml | $(TOOLS)
 	@rm -rf $@
-	@$(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) --no-deps --target $@ duckdb
+	@$(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) --target $@ -r pyproject.toml --extra sql
 	@touch $@
 
-oldest: $(OLDEST) $(DUCKDB) ## test with the oldest libraries that pyproject.toml allows, and the newest DuckDB
-	PYTHONPATH="$(CURDIR)/$(DUCKDB)" $(BIN)/pytest -n $(WORKERS) tests/sql
+oldest: $(OLDEST) $(NEWEST) ## test with the oldest libraries that pyproject.toml allows, and with the newest
+	PYTHONPATH="$(CURDIR)/$(NEWEST)" $(BIN)/pytest -n $(WORKERS) tests/sql tests/test_start.py tests/storage/test_log.py
 	PYTHONPATH="$(CURDIR)/$(OLDEST)" $(BIN)/pytest -n $(WORKERS) tests/protocol/test_compression.py tests/protocol/test_records.py \
 		tests/storage/test_compaction.py tests/storage/test_index_store.py tests/storage/test_log.py tests/storage/test_recovery.py \
 		tests/collectors/test_otel.py tests/schemas tests/security/test_bearer.py tests/wire/test_certificates.py \
@@ -134,6 +140,14 @@ bench: $(TOOLS) ## measure the hot paths, and compare with Apache Kafka (needs J
 docs: $(TOOLS) ## generate pages of docs/, and the site in build/site
 	$(BIN)/python -m tools.docs
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict --quiet
+
+lock: $(TOOLS) ## pin the libraries for tests, the container and releases; ARGS=--upgrade takes newer ones
+	$(BIN)/uv pip compile --quiet $(INDEX) pyproject.toml --all-extras --universal --python-version 3.11 \
+		--no-header --no-annotate --no-emit-package sprawl-broker --output-file $(LOCK) $(ARGS)
+
+release: $(TOOLS) ## build wheels, source archive, chart, list of components and checksums in dist/
+	@$(PIP) --constraint $(LOCK) --editable '.[release]'
+	$(BIN)/python -m tools.release
 
 clean: ## remove .venv, caches and build output, but not data/
 	rm -rf $(VENV) build dist .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis

@@ -8,7 +8,7 @@ COPY docs/operations.md ./docs/operations.md
 COPY sprawl ./sprawl
 COPY deploy ./deploy
 RUN python -m venv /opt/sprawl \
-    && /opt/sprawl/bin/pip install --no-cache-dir '.[azure,gcs,otel,sql]'
+    && /opt/sprawl/bin/pip install --no-cache-dir --constraint deploy/constraints.txt '.[azure,gcs,otel,sql]'
 
 FROM python:3.12-slim-bookworm
 # LightGBM's wheel needs the OpenMP runtime of the system. Debian keeps one version of it, so that none can be named.

@@ -1,0 +1,55 @@
+import hashlib
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from tools.release import VENDORED, with_vendored, write_checksums
+from tools.trial import stored_trials
+
+TOP = Path(__file__).parents[2]
+
+
+def test_the_lock_file_pins_each_dependency_and_names_no_registry():
+    text = (TOP / "deploy/constraints.txt").read_text()
+    assert "://" not in text
+    pins = {}
+    for pin in map(Requirement, text.splitlines()):
+        (version,) = pin.specifier
+        pins.setdefault(canonicalize_name(pin.name), []).append(version.version)
+    project = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]
+    for lines in (project["dependencies"], *project["optional-dependencies"].values()):
+        for needed in map(Requirement, lines):
+            if needed.name != "sprawl-broker":
+                versions = pins.get(canonicalize_name(needed.name))
+                assert versions and all(version in needed.specifier for version in versions), f"{needed}: run make lock"
+
+
+def test_the_components_include_those_of_the_console_and_no_local_path():
+    assert VENDORED.keys() == {path.stem for path in (TOP / "sprawl/console/static/vendor").glob("*.LICENSE")}
+    wheel = {"name": "sprawl-broker", "externalReferences": [{"url": "file:///build/sprawl.whl"}]}
+    components = with_vendored({"components": [wheel]})["components"]
+    assert [component["name"] for component in components] == ["sprawl-broker", *VENDORED]
+    assert components[0]["externalReferences"] == []
+
+
+def test_checksums_have_the_format_of_sha256sum(tmp_path):
+    (tmp_path / "a.whl").write_bytes(b"wheel")
+    write_checksums(tmp_path)
+    assert (tmp_path / "SHA256SUMS").read_text() == f"{hashlib.sha256(b'wheel').hexdigest()}  a.whl\n"
+
+
+@pytest.mark.skipif(not (TOP / ".git").exists(), reason="a result names its commit")
+def test_a_failed_trial_replaces_its_last_success(tmp_path):
+    results = tmp_path / "trials.json"
+    results.write_text("{}")
+    for code in (0, 1):
+        program = f"print('begun'); print('{code} failed'); print(); raise SystemExit({code})"
+        command = [sys.executable, "-m", "tools.trial", "--results", results, "Worlds", "--", "python", "-c", program]
+        assert subprocess.run(command, cwd=TOP, capture_output=True).returncode == code
+        trial = stored_trials(results)["Worlds"]
+        assert (trial.passed, trial.summary) == (not code, f"{code} failed")

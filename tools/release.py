@@ -1,0 +1,109 @@
+"""`make release`: builds the files of a release, and tries its wheel in a new environment.
+
+The environment has the libraries of the container, at the versions of the lock file. The list of components describes
+this environment, and the libraries that the console carries.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+import venv
+from pathlib import Path
+from typing import Any, Final
+
+from sprawl import __version__
+
+_TOP: Final = Path(__file__).parents[1]
+_EXTRAS: Final = "azure,gcs,otel,sql"
+VENDORED: Final = {"preact": ("11.3", "MIT"), "htm": ("3.1", "Apache-2.0"), "uplot": ("1.6.32", "MIT")}
+"""Version and licence of the libraries in `sprawl/console/static/vendor`."""
+
+
+def _run(*command: str | Path, cwd: Path = _TOP) -> str:
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+    return subprocess.run(command, cwd=cwd, env=environment, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def build_packages(out: Path) -> Path:
+    """Builds the source archive, both wheels and the chart. Returns the broker's wheel."""
+    _run(sys.executable, "-m", "hatchling", "build", "--directory", out)
+    _run(
+        sys.executable, "-m", "hatchling", "build", "--directory", out, "--target", "wheel", cwd=_TOP / "deploy/testing"
+    )
+    with tarfile.open(out / f"sprawl-{__version__}.tgz", "w:gz") as chart:
+        chart.add(_TOP / "deploy/helm/sprawl", "sprawl")
+    (wheel,) = out.glob("sprawl_broker-*.whl")
+    return wheel
+
+
+def _install(wheel: Path, home: Path) -> None:
+    venv.create(home, symlinks=True)
+    pip = (sys.executable, "-m", "pip", "--quiet", "--python", home / "bin/python")
+    _run(*pip, "install", "--no-compile", "--constraint", _TOP / "deploy/constraints.txt", f"{wheel}[{_EXTRAS}]")
+
+
+def _try_main_job(home: Path) -> None:
+    """Starts the installed broker, writes records, reads them and queries them. Raises if a result is wrong."""
+    start = [home / "bin/sprawl", "start", "--data-dir", home / "data", "--listeners", "PLAINTEXT://127.0.0.1:0"]
+    with subprocess.Popen([*start, "--http", ""], cwd=home, stderr=subprocess.PIPE, text=True) as node:
+        try:
+            ready = next((line for line in node.stderr if "ready in" in line), None)
+            if ready is None:
+                raise RuntimeError("the installed broker does not start")
+
+            def admin(*arguments: str) -> str:
+                address = ready.rpartition("://")[2].strip()
+                return _run(home / "bin/sprawl-admin", *arguments, "--bootstrap-server", address, cwd=home)
+
+            admin("topic", "create", "orders")
+            for amount in ("12.5", "30"):
+                admin("topic", "produce", "orders", "--value", f'{{"amount": {amount}}}')
+            records, total = admin("topic", "consume", "orders"), admin("sql", "SELECT sum(amount) FROM orders")
+            if "12.5" not in records or "42.5" not in total:
+                raise RuntimeError(f"the installed broker gives wrong answers:\n{records}\n{total}")
+        finally:
+            node.terminate()
+
+
+def with_vendored(components: dict[str, Any]) -> dict[str, Any]:
+    """Adds the console's libraries to a CycloneDX document, and removes the path of the installed wheel."""
+    for component in components["components"]:
+        links = component.get("externalReferences", [])
+        component["externalReferences"] = [link for link in links if not link["url"].startswith("file:")]
+    components["components"] += [
+        {"type": "library", "name": name, "version": version, "licenses": [{"license": {"id": licence}}]}
+        for name, (version, licence) in VENDORED.items()
+    ]
+    return components
+
+
+def write_checksums(out: Path) -> None:
+    lines = [f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in sorted(out.iterdir())]
+    (out / "SHA256SUMS").write_text("".join(lines))
+
+
+def main() -> None:
+    out = _TOP / "dist"
+    if out.exists():
+        shutil.rmtree(out)
+    out.mkdir()
+    wheel = build_packages(out)
+    with tempfile.TemporaryDirectory() as scratch:
+        home = Path(scratch)
+        _install(wheel, home)
+        _try_main_job(home)
+        listed = _run(sys.executable, "-m", "cyclonedx_py", "environment", "--output-reproducible", home)
+    (out / f"sprawl-{__version__}.cdx.json").write_text(json.dumps(with_vendored(json.loads(listed)), indent=1) + "\n")
+    write_checksums(out)
+    print((out / "SHA256SUMS").read_text(), end="")
+
+
+if __name__ == "__main__":
+    main()
