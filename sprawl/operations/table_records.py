@@ -37,6 +37,10 @@ _LIKE_DATA: Final = re.compile(r"[-+]?\d[\d.,:/ T-]*|\S+@\S+")
 """Matches numbers, dates and mail addresses, which are seldom titles."""
 _IN_1970: Final = re.compile(r"\d{5,10}")
 """Matches seconds, and a spreadsheet's days. As milliseconds they are so old that retention deletes the record."""
+_WITH_COMMA: Final = re.compile(r"-?\d[\d.]*,[\d,.]*\d")
+"""Matches numbers with a decimal comma, or with commas between thousands."""
+_DECIMAL_COMMA: Final = re.compile(r"-?\d+,(\d\d?|\d{4,})")
+"""Leaves out `1,234`, which may be either."""
 _SPREADSHEET: Final = 32_767
 """Characters that Excel keeps in a cell."""
 
@@ -55,6 +59,8 @@ class TableRecords:
         self._has_fields = False
         """True if all columns are fields of the value."""
         self._has_records = False
+        self._has_named_comma = False
+        """True after the warning about numbers with commas."""
 
     def read(self, line: bytes) -> Iterator[RecordLine]:
         """Raises `LineError`."""
@@ -110,7 +116,20 @@ class TableRecords:
         if row.get(_VALUE) and any(cell for title, cell in row.items() if title.startswith(_FIELD)):
             raise LineError(f"has both a {_VALUE} and fields {_FIELD}NAME: leave one of them empty")
         exact = row.pop(_EXACT, "")
+        if not exact and not self._has_named_comma:
+            self._warn_of_comma(row)
         return record_of_json(_changed(_object(exact, _EXACT), row) if exact else _of_row(row, self._fields))
+
+    def _warn_of_comma(self, row: Mapping[str, str]) -> None:
+        for title, cell in row.items():
+            name = title.removeprefix(_FIELD)
+            if "," in cell and name != title and name not in self._fields and _WITH_COMMA.fullmatch(cell):
+                self._has_named_comma = True
+                self._warn(
+                    f"cells such as {cell[:40]!r} in {name!r} stay text: write numbers with a decimal point and "
+                    "without commas, or give the types with --value-schema"
+                )
+                return
 
     def _name_column(self, number: int, cell: str) -> str:
         """Gives a title to a column that has a cell, but no title. Raises `LineError`."""
@@ -271,6 +290,8 @@ def _typed(cell: str, field: SchemaField) -> Any:
         return None
     if field.kind is FieldKind.TEXT or text in field.choices:
         return text
+    if field.kind is FieldKind.NUMBER and _DECIMAL_COMMA.fullmatch(text):
+        return _inferred(text.replace(",", "."))
     return _inferred(cell.lower() if field.kind is FieldKind.BOOLEAN else cell)
 
 

@@ -16,11 +16,11 @@ from sprawl.schemas.errors import SchemaError, SlowPattern, needs_extra
 
 _SECONDS: Final = 1.0
 """Longest search for one pattern in one text."""
-_MOST_REPEATED: Final = 100_000
+_MOST_PARTS: Final = 10_000
 """`regex` compiles `a{1000}` to a thousand parts, of some hundred bytes each."""
 _ESCAPE: Final = r"\\(?:Q.*?(?:\\E|\Z)|ud[89ab]..\\ud[c-f]..|[upx]\{[^{}]*\}|u[0-9a-f]{4}|c[a-z]|k<\w+>|.)"
 _TOKEN: Final = re.compile(
-    rf"{_ESCAPE}|\[(?:\\.|[^\]\\])*+\]|\{{(?P<least>[0-9]+)(?:,[0-9]*)?\}}|.", re.DOTALL | re.IGNORECASE
+    rf"{_ESCAPE}|\[(?:\\.|[^\]\\])*+\]?|\{{(?P<least>[0-9]+)(?:,[0-9]*)?\}}|.", re.DOTALL | re.IGNORECASE
 )
 _IN_CLASS: Final = re.compile(rf"-?\\[dw]-?|{_ESCAPE}", re.DOTALL | re.IGNORECASE)
 _ASCII_RANGES: Final = {r"\d": "0-9", r"\w": "0-9A-Za-z_"}
@@ -66,9 +66,11 @@ def _backtracking_matcher(pattern: str) -> Callable[[str], bool]:
 
 def _translated(pattern: str) -> str:
     """Returns the pattern in the syntax of `regex`. Raises `ValueError`."""
+    if len(pattern) > _MOST_PARTS:
+        raise ValueError(f"it has more than {_MOST_PARTS:,} characters")
     tokens = list(_TOKEN.finditer(pattern))
-    if _compiled_size(tokens) > _MOST_REPEATED:
-        raise ValueError(f"it repeats more than {_MOST_REPEATED:,} parts; use minLength instead")
+    if _compiled_size(tokens) > _MOST_PARTS:
+        raise ValueError(f"it repeats more than {_MOST_PARTS:,} parts; use minLength instead")
     return "".join(_translated_token(token[0]) for token in tokens)
 
 

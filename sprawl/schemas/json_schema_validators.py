@@ -39,8 +39,8 @@ _PATTERNS_ONLY.checks("regex", SchemaError)(lambda text: not isinstance(text, st
 
 def json_validator(text: str, references: Mapping[str, str]) -> Any:
     """`references` are schemas by the name that `$ref` has for them. Raises `SchemaError`."""
-    draft, main = _resource(text)
-    others = {name: _resource(reference)[1] for name, reference in references.items()}
+    draft = _fitting_draft(text)
+    others = {name: _resource(reference, _likely_draft(reference)) for name, reference in references.items()}
 
     def referred(address: str) -> Resource[Any]:
         """Finds a reference as the registry does: by its name, or the last part of it. Fetches nothing."""
@@ -50,11 +50,16 @@ def json_validator(text: str, references: Mapping[str, str]) -> Any:
         return others[max(names, key=lambda name: (address.endswith(name.lstrip("./")), len(name)))]
 
     known: Registry[Any] = Registry(retrieve=referred).with_resources(others.items())  # type: ignore[call-arg]
-    return _extended(draft)(main.contents, registry=known)
+    return _extended(draft)(_resource(text, draft).contents, registry=known)
 
 
-def _resource(text: str) -> tuple[Any, Resource[Any]]:
-    """Returns the first draft that can read a schema, and the schema. Raises `SchemaError`."""
+def _resource(text: str, draft: Any) -> Resource[Any]:
+    specification = specification_with(draft.ID_OF(draft.META_SCHEMA))
+    return specification.create_resource(json.loads(text, object_hook=_without_dialect))
+
+
+def _fitting_draft(text: str) -> Any:
+    """Returns the first draft that can read a schema. Raises `SchemaError`."""
     try:
         schema = json.loads(text, object_hook=_without_dialect)
         mistakes = []
@@ -62,7 +67,7 @@ def _resource(text: str) -> tuple[Any, Resource[Any]]:
             checker = draft(draft.META_SCHEMA, format_checker=_PATTERNS_ONLY)
             mistake = next(filter(_matters, checker.iter_errors(schema)), None)
             if mistake is None:
-                return draft, specification_with(draft.ID_OF(draft.META_SCHEMA)).create_resource(schema)
+                return draft
             mistakes.append(_cause(mistake))
             if mistakes[-1].cause is not None:  # a pattern, which older drafts may only overlook
                 break
@@ -82,14 +87,18 @@ def _likely_draft(text: str) -> Any:
 
 def _cause(mistake: ValidationError) -> ValidationError:
     """Returns the deepest of the reasons why a part of a schema fits none of the forms that a draft allows."""
-    return max(map(_cause, mistake.context or ()), key=lambda inner: len(inner.absolute_path), default=mistake)
+    reasons = map(_cause, filter(_matters, mistake.context or ()))
+    return max(reasons, key=lambda reason: len(reason.absolute_path), default=mistake)
 
 
 def _matters(mistake: ValidationError) -> bool:
     """Returns False for a mistake that changes no check, such as a name that `required` has twice."""
-    cause = _cause(mistake)
-    is_annotation = bool(cause.absolute_path) and cause.absolute_path[-1] in _ANNOTATIONS
-    return not is_annotation and cause.validator not in ("uniqueItems", "minItems", "pattern", "dependencies")
+    if mistake.absolute_path and mistake.absolute_path[-1] in _ANNOTATIONS:
+        return False
+    if mistake.context:
+        broken_forms = {reason.relative_schema_path[0] for reason in mistake.context if _matters(reason)}
+        return len(broken_forms) == len({reason.relative_schema_path[0] for reason in mistake.context})
+    return mistake.validator not in ("uniqueItems", "minItems", "pattern", "dependencies")
 
 
 def _without_dialect(part: dict[str, Any]) -> dict[str, Any]:

@@ -9,13 +9,14 @@ from __future__ import annotations
 import logging
 from asyncio.tasks import sleep
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.config.topics import TopicConfig
+from sprawl.partitions.delayed_records import AFTER
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.routing.common_topic import NodeLane, TopicDependencies
@@ -77,7 +78,9 @@ class DeadLetterQueue:
                         log.warning("%s: dead letters without key and value: %s", partition, problem.message)
                 part = letters._replace(first=position, end=end)
                 now_ms = self._dependencies.clock.agreed_ms()
-                for batch in letter_batches(origin, part, originals, now_ms, topic.max_message_bytes):
+                for batch in letter_batches(
+                    origin, part, originals, now_ms, topic.max_message_bytes, _demanded_headers(topic)
+                ):
                     await self._insist(name, partial(self._produce, name, partition.index, batch))
                     position += len(batch)
         except ApiError as refusal:
@@ -208,8 +211,18 @@ def _refusal(group_id: str, name: str, problem: str) -> ApiError:
     return ApiError(ErrorCode.INVALID_CONFIG, f"dead-letter queue {name!r} of group {group_id!r} {problem}")
 
 
+def _demanded_headers(queue: TopicConfig) -> list[tuple[str, bytes]]:
+    """A delay topic without a fixed delay refuses records that do not say when they are due."""
+    return [(AFTER, b"0")] if queue.sprawl_deliver_to and not queue.sprawl_deliver_after_ms else []
+
+
 def letter_batches(
-    origin: LetterOrigin, letters: DeadLetters, originals: Mapping[int, Record], now_ms: int, max_bytes: int
+    origin: LetterOrigin,
+    letters: DeadLetters,
+    originals: Mapping[int, Record],
+    now_ms: int,
+    max_bytes: int,
+    demanded: Sequence[tuple[str, bytes]] = (),
 ) -> Iterator[list[Record]]:
     """Yields the records in batches of at most `max_bytes`. `originals` are the failed records that are to be copied.
 
@@ -219,7 +232,7 @@ def letter_batches(
     size = _BATCH_OVERHEAD
     for offset in range(letters.first, letters.end):
         original = originals.get(offset, _NOT_COPIED)
-        reasons = _headers(origin, letters, offset)
+        reasons = [*_headers(origin, letters, offset), *demanded]
         letter = Record(0, now_ms, original.key, original.value, [*original.headers, *reasons])
         cost = _size_of(letter)
         if _BATCH_OVERHEAD + cost > max_bytes:

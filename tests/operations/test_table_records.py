@@ -9,6 +9,7 @@ import pytest
 from sprawl.operations.json_records import JsonRecords
 from sprawl.operations.record_lines import LineError, RecordLine, Warn
 from sprawl.operations.table_records import TableRecords
+from sprawl.schemas.schema_fields import FieldKind, SchemaField
 
 EXACT = {
     "partition": 1,
@@ -172,6 +173,15 @@ def test_all_rows_decide_between_two_separators(text: str, last: dict[str, objec
 def test_a_table_that_fits_two_separators_needs_its_separator_named(rows: int) -> None:
     with pytest.raises(LineError, match="both ',' and ';' may separate the cells.*--separator ';'"):
         records("Name;Price,EUR\n" + "Ada;5,50\n" * rows)
-    source = TableRecords(pytest.fail, separator=";")
+    source = TableRecords(lambda _: None, separator=";")
     [record] = [*source.read(b"Name;Price,EUR"), *source.read(b"Ada;5,50")]
     assert record.value == b'{"Name":"Ada","Price,EUR":"5,50"}'
+
+
+def test_a_decimal_comma_makes_a_number_by_a_schema_and_a_warning_without() -> None:
+    warnings: list[str] = []
+    assert records("Name;Price\nAda;5,50\nBo;7,25", warnings.append)[0].value == b'{"Name":"Ada","Price":"5,50"}'
+    assert [warning.partition(":")[0] for warning in warnings] == ["cells such as '5,50' in 'Price' stay text"]
+    source = TableRecords(pytest.fail, [SchemaField("Price", FieldKind.NUMBER, False)])
+    values = [record.value for line in (b"Name;Price", b"Ada;5,50", b"Bo;1,234") for record in source.read(line)]
+    assert values == [b'{"Name":"Ada","Price":5.50}', b'{"Name":"Bo","Price":"1,234"}'], "the schema refuses the text"

@@ -167,6 +167,8 @@ def test_references_are_found_as_the_registry_finds_them() -> None:
         ({"properties": {"a": {"pattern": "(a"}}}, "#/properties/a/pattern: the pattern '.a' cannot be checked"),
         ({"items": {"patternProperties": {r"\p{Nothing}": {}}}}, "cannot be checked"),
         ({"pattern": "(?=a)((a{999}){999}){999}"}, "repeats more than"),
+        ({"items": {"maxLength": "5", "not": {"title": 5}}}, "#/items/maxLength"),
+        ({"pattern": "[" * 100_000}, "more than 10,000 characters"),
         ({"minLength": "5"}, "#/minLength: '5' is not of type 'integer'"),
     ],
 )

@@ -272,9 +272,12 @@ async def test_a_slow_pattern_ends_the_check_of_its_batch(tmp_path: Path) -> Non
         assert "simplify the pattern" in answer.error_message
 
 
-async def test_a_guarded_queue_takes_dead_letters_but_no_wrong_records_of_clients(tmp_path: Path) -> None:
+@pytest.mark.parametrize("guard", [CONTENT, {"sprawl.deliver.to": "orders"}], ids=["validation", "delay topic"])
+async def test_a_guarded_queue_takes_dead_letters_but_no_wrong_records_of_clients(
+    tmp_path: Path, guard: dict[str, str]
+) -> None:
     async with shop_with(tmp_path, {}) as shop:
-        queue = {"name": "dlq.orders", "configs": {**CONTENT, "errors.deadletterqueue.group.enable": "true"}}
+        queue = {"name": "dlq.orders", "configs": {**guard, "errors.deadletterqueue.group.enable": "true"}}
         assert (await shop.api.ask("POST", "/v1/topics", queue))[0] == 201
         settings = {
             "share.auto.offset.reset": "earliest",

@@ -10,6 +10,7 @@ from sprawl.registry.formats import parse_schema
 from sprawl.schemas.avro import AvroCodec
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.framing import Framed
+from sprawl.schemas.json_schema_patterns import pattern_matcher
 from sprawl.schemas.protobuf import ProtobufCodec
 from sprawl.schemas.record_filter import FilterError, RecordFilter
 from tools.fuzz.verdicts import FuzzTarget
@@ -90,6 +91,15 @@ def _sample_registered(rng: Random) -> bytes:
     return rng.choice((f"AVRO {json.dumps(_TREE)}", f"JSON {json.dumps(_TREE_OF_JSON)}", f"PROTOBUF {_PROTO}")).encode()
 
 
+def _read_pattern(data: bytes) -> None:
+    pattern_matcher(data.decode(errors="replace"))("Zoë 19.99")
+
+
+def _sample_pattern(rng: Random) -> bytes:
+    parts = (r"(?!^[-+.]*$)", r"[\w-.]+", r"\p{L}", r"(?<a>\d{1,4})\k<a>", r"\u{1F600}", r"\u0041", r"\Qa\E", "[^]$")
+    return "".join(rng.sample(parts, 3)).encode()
+
+
 class _FilteredFields:
     def field(self, name: str) -> Any:
         return {"a": ["b", 1, {"c": None}]} if name in ("value", "headers") else 7
@@ -111,5 +121,6 @@ TARGETS: Final = (
     FuzzTarget("avro-records", _read_avro, (SchemaError,), _sample_avro),
     FuzzTarget("protobuf-records", _read_protobuf, (SchemaError,), _sample_protobuf),
     FuzzTarget("registered-schemas", _read_registered, (SchemaError,), _sample_registered),
+    FuzzTarget("json-schema-patterns", _read_pattern, (SchemaError,), _sample_pattern),
     FuzzTarget("protobuf-sources", _read_source, (SchemaError,), lambda rng: _PROTO.encode()),
 )
