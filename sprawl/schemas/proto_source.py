@@ -282,9 +282,12 @@ class _ProtoParser:
         token = self._next()
         try:
             octal = len(token) > 1 and token.isdecimal() and token[0] == "0"
-            return int(sign + token, 8 if octal else 0)
+            number = int(sign + token, 8 if octal else 0)
         except ValueError:
             raise SchemaError(f"{self._file.name}: {token!r} is no number") from None
+        if not -(2**31) <= number < 2**31:
+            raise SchemaError(f"{self._file.name}: the number {token:.30} has more than 32 bits")
+        return number
 
     def _until(self, end: str) -> Iterator[str]:
         """Yields tokens up to `end`, and takes it. Brackets within are kept whole."""

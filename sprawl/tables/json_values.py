@@ -7,10 +7,10 @@ reads thousands of usual values at once. `fitting.py` fits unusual ones one by o
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
+import numpy as np
 import pyarrow as pa
 from pyarrow import compute
 from pyarrow import json as arrow_json
@@ -37,8 +37,10 @@ from sprawl.tables.table_columns import TableSchema, has_renewed
 Shape: TypeAlias = "pa.DataType | Simple | dict[str, Shape] | list[Shape]"
 """Type of a value: objects have names with shapes, lists the shape of their items."""
 _UNKNOWN: Final = pa.null()
-_LONG_FRACTION: Final = re.compile(rb"[:,\[]\s*+-?(?=[0-9.]{17})([0-9]++\.[0-9]++(?:[eE][+-]?[0-9]{1,4}+)?)")
-_AS_ZEROS: Final = bytes.maketrans(b"123456789.", b"0" * 10)
+_LONG_NUMBER: Final = 17
+"""Characters of the shortest fraction that a double may round."""
+_FRACTION: Final = r"^-?[0-9]+\.[0-9]+([eE][+-]?[0-9]{1,3})?$"
+_AS_ZEROS: Final = bytes.maketrans(b"123456789.eE+-", b"0" * 14)
 
 
 class JsonColumns:
@@ -246,11 +248,17 @@ def _has_rounded_fraction(data: bytes, kind: pa.DataType) -> bool:
 
     Most long fractions are printed doubles. Arrow finds those by printing them again.
     """
-    if not any(pa.types.is_floating(leaf.type) for _, leaf in leaves(kind)) or b"0" * 17 not in data.translate(
-        _AS_ZEROS
-    ):
+    if not any(pa.types.is_floating(leaf.type) for _, leaf in leaves(kind)):
         return False
-    texts = pa.array(_LONG_FRACTION.findall(data), pa.string())
+    zeros = data.translate(_AS_ZEROS)
+    if b"0" * _LONG_NUMBER not in zeros:
+        return False
+    in_number = np.frombuffer(zeros, np.uint8) == ord("0")
+    runs = (np.flatnonzero(in_number[1:] != in_number[:-1]) + 1).reshape(-1, 2)  # braces begin and end the data
+    bounds = runs[runs[:, 1] - runs[:, 0] >= _LONG_NUMBER].ravel()
+    pieces = pa.LargeStringArray.from_buffers(len(bounds) - 1, pa.py_buffer(bounds), pa.py_buffer(data))
+    texts = pieces.take(np.arange(0, len(pieces), 2)).cast(pa.string())
+    texts = texts.filter(compute.match_substring_regex(texts, _FRACTION))
     printed = texts.cast(pa.float64()).cast(pa.string())
     return any(map(double_rounds, texts.filter(compute.not_equal(texts, printed)).to_pylist()))
 

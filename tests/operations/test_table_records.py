@@ -105,7 +105,6 @@ def test_an_unclear_table_is_refused(text: str, words: str) -> None:
         ("name,\nAda,\n", [{"name": "Ada"}]),
         ('value\n{"a": 1, "b": 2}\n', [{"a": 1, "b": 2}]),
         ("a,b\n1\n2,3\n", [{"a": 1}, {"a": 2, "b": 3}]),
-        ("a;b\n1,5;2,5\n3,5;4,5\n", [{"a": "1,5", "b": "2,5"}, {"a": "3,5", "b": "4,5"}]),
         ("a,b\n1," + "x" * 200_000, [{"a": 1, "b": "x" * 200_000}]),
     ],
     ids=lambda value: repr(value)[:30],
@@ -179,6 +178,8 @@ def test_a_table_that_fits_two_separators_needs_its_separator_named(rows: int) -
 
 
 def test_a_decimal_comma_makes_a_number_by_a_schema_and_a_warning_without() -> None:
+    cells = [json.loads(record.value or b"") for record in records("a;b\n1,5;2,5\n3,5;4,5\n", lambda _: None)]
+    assert cells == [{"a": "1,5", "b": "2,5"}, {"a": "3,5", "b": "4,5"}]
     warnings: list[str] = []
     assert records("Name;Price\nAda;5,50\nBo;7,25", warnings.append)[0].value == b'{"Name":"Ada","Price":"5,50"}'
     assert [warning.partition(":")[0] for warning in warnings] == ["cells such as '5,50' in 'Price' stay text"]

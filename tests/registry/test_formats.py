@@ -146,6 +146,7 @@ def test_a_descriptor_becomes_source_that_says_the_same() -> None:
         ("JSON", '{"type": "text"}', "unknown type"),
         ("JSON", '{"properties": {"a": {"$ref": "other.json"}}}', "name it in `references`"),
         ("PROTOBUF", "message A {", "ends too early"),
+        ("PROTOBUF", "enum A { B = 99999999999; }", "more than 32 bits"),
         ("XML", "<a/>", "Invalid schema type"),
     ],
 )
