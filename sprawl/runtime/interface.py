@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Seque
 from typing import Any, Final, Protocol, TypeVar
 
 from sprawl.runtime.clock import Clock
+from sprawl.runtime.sync_meter import SyncMeter
 
 Buffer = bytes | bytearray | memoryview
 P = TypeVar("P", bound=asyncio.BaseProtocol)
@@ -149,6 +150,9 @@ class File(Protocol):
 
 
 class FileSystem(Protocol):
+    syncs: SyncMeter
+    """Times each `File.sync`."""
+
     def open(self, path: str, *, create: bool = False) -> File:
         """Open for appending and reading. Raises `FileNotFoundError` unless `create`."""
 

@@ -152,7 +152,9 @@ class KillableFileSystem(RealFileSystem):
 
     def open(self, path: str, *, create: bool = False) -> RealFile:
         self._life.check()
-        file = KillableFile(path, create=create, readers=self._readers, syncers=self._syncers, kernel=self._kernel)
+        file = KillableFile(
+            path, create=create, readers=self._readers, syncers=self._syncers, kernel=self._kernel, meter=self.syncs
+        )
         file.life = self._life
         self.opened.add(file)
         return file

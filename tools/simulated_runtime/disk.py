@@ -10,6 +10,7 @@ import errno
 import os
 import posixpath
 import random
+from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import dataclass
 from enum import Enum
@@ -176,6 +177,10 @@ class SimulatedDisk:
         self.read_seconds = (0.00005, 0.001)
         self.slowness = 1.0
         """Every time is multiplied by this."""
+        self.limp: Callable[[], float] = lambda: 0.0
+        """Returns the seconds by which a sync that begins now takes longer."""
+        self.thread_limps: list[float] | None = None
+        """Collects these seconds while a thread works, because they do not delay the event loop."""
         self.cold_reads = 0.05
         """Share of reads that the page cache can't answer."""
         self.tearing = 0.5
@@ -221,7 +226,11 @@ class SimulatedDisk:
 
     def sync_time(self, size: int) -> float:
         least, most = self.sync_seconds
-        return self.slowness * (least + self._rng.random() * (most - least) + size * _SECONDS_PER_BYTE)
+        limp = self.limp()
+        if self.thread_limps is not None:
+            self.thread_limps.append(limp)
+            limp = 0.0
+        return limp + self.slowness * (least + self._rng.random() * (most - least) + size * _SECONDS_PER_BYTE)
 
     def read_time(self, size: int) -> float:
         least, most = self.read_seconds

@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from sprawl.runtime.interface import Buffer
+from sprawl.runtime.sync_meter import SyncMeter
 from tools.simulated_runtime.disk import Inode, normal
 from tools.simulated_runtime.scheduler import Event
 
@@ -109,7 +110,7 @@ class SimulatedFile:
             inode.synced(size, overwrites)
             self._process.trace(Event.SYNC, inode.stable, 0)
 
-        await self._process.later(disk.sync_time(size - inode.stable), finish)
+        await self._process.runtime.files.syncs.timed(self._process.later(disk.sync_time(size - inode.stable), finish))
 
     async def rewrite(self, offset: int) -> None:
         self._check()
@@ -144,10 +145,11 @@ class SimulatedFileSystem:
     blocks makes the process's next turn late.
     """
 
-    __slots__ = ("_process",)
+    __slots__ = ("_process", "syncs")
 
     def __init__(self, process: Process) -> None:
         self._process = process
+        self.syncs = SyncMeter(process.clock.monotonic)
 
     def open(self, path: str, *, create: bool = False) -> SimulatedFile:
         disk = self._disk()

@@ -54,7 +54,19 @@ class SimulatedRuntime:
 
     async def in_thread(self, work: Callable[[], R]) -> R:
         self._process.check()
-        return await self._process.later(_THREAD_LEAST + self.rng.random() * _THREAD_SPREAD, work)
+        disk, limps = self._process.node.disk, list[float]()
+
+        def in_own_thread() -> R:
+            disk.thread_limps = limps
+            try:
+                return work()
+            finally:
+                disk.thread_limps = None
+
+        result = await self._process.later(_THREAD_LEAST + self.rng.random() * _THREAD_SPREAD, in_own_thread)
+        if any(limps):
+            await self._process.later(sum(limps), lambda: None)
+        return result
 
     async def run_command(self, arguments: Sequence[str], given: bytes, timeout: float) -> int:
         self._process.check()

@@ -8,6 +8,7 @@ from __future__ import annotations
 import fcntl
 import os
 import resource
+import time
 from collections.abc import Callable
 from pathlib import Path
 from shutil import rmtree
@@ -16,18 +17,22 @@ from sprawl.runtime.interface import Buffer, is_out_of_files
 from sprawl.runtime.real.files import RealFile, sync_file
 from sprawl.runtime.real.kernel_syncs import KernelSyncs
 from sprawl.runtime.real.threads import WorkThreads
+from sprawl.runtime.sync_meter import SyncMeter
 
 
 class RealFileSystem:
-    __slots__ = ("_kernel", "_readers", "_syncers")
+    __slots__ = ("_kernel", "_readers", "_syncers", "syncs")
 
     def __init__(self, readers: WorkThreads, syncers: WorkThreads, kernel: KernelSyncs) -> None:
         self._readers = readers
         self._syncers = syncers
         self._kernel = kernel
+        self.syncs = SyncMeter(time.monotonic)
 
     def open(self, path: str, *, create: bool = False) -> RealFile:
-        return RealFile(path, create=create, readers=self._readers, syncers=self._syncers, kernel=self._kernel)
+        return RealFile(
+            path, create=create, readers=self._readers, syncers=self._syncers, kernel=self._kernel, meter=self.syncs
+        )
 
     def exists(self, path: str) -> bool:
         return os.path.lexists(path)

@@ -6,6 +6,7 @@ that close() has already given back: the descriptor lives until the last sync or
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import fcntl
 import os
@@ -22,6 +23,7 @@ from sprawl.runtime.interface import Buffer
 from sprawl.runtime.real.file_parts import RealFilePart
 from sprawl.runtime.real.kernel_syncs import KernelSyncs
 from sprawl.runtime.real.threads import WorkThreads
+from sprawl.runtime.sync_meter import SyncMeter
 
 R = TypeVar("R")
 
@@ -42,6 +44,7 @@ class RealFile:
         "_fd",
         "_kernel",
         "_lock",
+        "_meter",
         "_nowait",
         "_readers",
         "_size",
@@ -52,7 +55,14 @@ class RealFile:
     )
 
     def __init__(
-        self, path: str, *, create: bool, readers: WorkThreads, syncers: WorkThreads, kernel: KernelSyncs
+        self,
+        path: str,
+        *,
+        create: bool,
+        readers: WorkThreads,
+        syncers: WorkThreads,
+        kernel: KernelSyncs,
+        meter: SyncMeter,
     ) -> None:
         self._closed = True  # until it is open, also for __del__
         self._lock = threading.Lock()  # guards _closed and _busy: threads, too, give the descriptor back
@@ -61,6 +71,7 @@ class RealFile:
         self._readers = readers
         self._syncers = syncers
         self._kernel = kernel
+        self._meter = meter
         self._nowait = _NOWAIT
         self._cut = False  # an append failed and the file could not be cut back yet
         self.truncations = 0
@@ -142,7 +153,7 @@ class RealFile:
 
     def sync(self) -> Awaitable[None]:
         self._check_open()
-        return self._kernel.start(self._fd) or self._in_thread(self._syncers, self._sync_data)
+        return self._meter.timed(self._kernel.start(self._fd) or self._in_thread(self._syncers, self._sync_data))
 
     def _sync_data(self) -> None:
         sync_data(self._fd)
@@ -232,7 +243,7 @@ class RealFile:
         except OSError:
             self._cut = True  # tried again before the next append
 
-    def _in_thread(self, threads: WorkThreads, work: Callable[[], R]) -> Awaitable[R]:
+    def _in_thread(self, threads: WorkThreads, work: Callable[[], R]) -> asyncio.Future[R]:
         self.hold()
         try:
             return threads.run(work, self.let_go)
