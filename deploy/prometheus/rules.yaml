@@ -101,6 +101,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.instance }} will be full in less than three days at the rate of the last hours: free or add disk space"
+      - alert: SprawlDiskSlow
+        expr: sprawl_disk_slow > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "the disk of broker {{ $labels.broker }} is far slower than the others: check it, and replace it if it stays slow"
+      - alert: SprawlSyncsSlow
+        expr: sprawl_disk_sync_seconds >= 0.25
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "syncs on the disk of {{ $labels.instance }} are slow, and producers wait for them: check the disk and its load"
       - alert: SprawlNodeOverloaded
         expr: sprawl_loop_busy_ratio >= 0.9 and on (instance) changes(sprawl_starting[1m]) == 0
         for: 0s

@@ -29,7 +29,7 @@ from sprawl.config.http_settings import AlertSilence, silenced_until
 from sprawl.gossip.members import GossipMember, State
 from sprawl.reporting.alerts import NODE, Alert, AlertChange, Alerts, AudibleAlerts, ClusterSize, Readings
 from sprawl.reporting.client_harm import HarmKind
-from sprawl.reporting.conditions import built_in
+from sprawl.reporting.conditions import DiskFilling, built_in
 from sprawl.reporting.metrics import Registry
 from sprawl.reporting.node_load import LoopUse
 from sprawl.runtime import Runtime
@@ -69,7 +69,8 @@ class Watch:
         self._loop_use = loop_use
         self._certificates = certificates
         self._refused_certificates = refused_certificates
-        self.alerts = Alerts(built_in())
+        self._filling = DiskFilling()
+        self.alerts = Alerts(built_in(self._filling))
         self._audible = AudibleAlerts()
         self._webhook: Webhook | None = None
         self.client_metrics_export: ClientMetricsExport | None = None
@@ -83,6 +84,7 @@ class Watch:
         """Registers the metrics of the services. Call it before clients are served."""
         registry, clock = self._registry, self._runtime.clock
         self._services, self._installed = services, True
+        services.disks.days_until_full = self._filling.days_left
         self.traffic = Traffic(
             registry,
             services.image,
@@ -256,6 +258,8 @@ class Watch:
             clock_alone=self._runtime.clock.memory is not None,
             clock_ahead_ms=self._runtime.clock.ahead_ms,
             disk_full=self._services.logs.full,
+            slow_disks=self._services.disks.slow_disks(),
+            sync_ms=None if self._services.disks.is_slow else self._services.disks.sync_ms,
             loop_lag=self._loop_use().longest_lag,
             load=self.load.latest,
             small_batches=self.load.small_batches,
@@ -361,6 +365,17 @@ class Watch:
         free, total = partial(self._disk, files.free_bytes), partial(self._disk, files.total_bytes)
         registry.gauge("sprawl_disk_free_bytes", "Free bytes on the disk of the data directory.", free)
         registry.gauge("sprawl_disk_total_bytes", "Size of the disk of the data directory.", total)
+        registry.gauge(
+            "sprawl_disk_sync_seconds",
+            "Mean time of a sync in the last seconds, or the age of a sync that does not end.",
+            lambda: None if (sync_ms := services.disks.sync_ms) is None else sync_ms / 1000,
+        )
+        registry.table(
+            "sprawl_disk_slow",
+            "1 for each broker whose disk is far slower than the others. (On the controller.)",
+            ("broker",),
+            lambda: [((str(disk.node),), 1) for disk in services.disks.slow_disks()],
+        )
         registry.gauge(
             "sprawl_clock_in_doubt",
             "1 while the nodes do not agree on the time of this one.",

@@ -63,6 +63,13 @@ class ClusterConfig:
         "Bytes per second with which a node copies replicas that are not in sync yet, for all topics together.",
         at_least(1),
     )
+    sprawl_slow_disk_ms: int = setting(
+        INT,
+        100,
+        "Time of a sync from which a node steps aside, if most other machines sync eight times as fast; 0: never.",
+        at_least(0),
+        dynamic=True,
+    )
     follower_replication_throttled_rate: int = setting(
         LONG,
         FOREVER,

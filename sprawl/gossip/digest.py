@@ -19,6 +19,7 @@ _VERSION: Final = 0
 _UNIT: Final = 1024
 _PARTS: Final = 10_000
 _DISK_UNIT: Final = 1024 * 1024
+_SYNC_UNIT_MS: Final = 0.01
 _UNKNOWN_16: Final = 2**16 - 1
 _UNKNOWN_32: Final = 2**32 - 1
 _MOST_16: Final = _UNKNOWN_16 - 1
@@ -51,6 +52,8 @@ class Digest:
     """Hottest partition first; the encoded digest holds at most `MOST_PARTITIONS`."""
     wall_ms: int | None = None
     """The node's wall clock when it made the digest; None from earlier versions."""
+    sync_ms: float | None = None
+    """Present time of a sync, or the age of a sync that does not end; None from earlier versions."""
 
 
 class _Hot(Struct):
@@ -68,6 +71,7 @@ class _Digest(Struct, versions="0", flexible="0+"):
     loop_lag_ms: int = field(uint16, default=0)
     hottest: list[_Hot] = field(array(_Hot), default_factory=list)
     wall_ms: int = field(int64, default=_NO_TIME, tag=0, tagged="0+")
+    sync_time: int = field(uint32, default=_UNKNOWN_32, tag=1, tagged="0+")
 
 
 def encode(digest: Digest) -> bytes:
@@ -88,6 +92,7 @@ def encode(digest: Digest) -> bytes:
             for hot in digest.hottest[:MOST_PARTITIONS]
         ],
         wall_ms=_NO_TIME if digest.wall_ms is None else digest.wall_ms,
+        sync_time=_packed(digest.sync_ms, _SYNC_UNIT_MS, _MOST_32, _UNKNOWN_32),
     ).encode(_VERSION)
     assert len(data) <= MAX_DIGEST_BYTES
     return data
@@ -107,6 +112,7 @@ def decode(data: Buffer) -> Digest:
         loop_lag_ms=_unpacked(decoded.loop_lag_ms, 1, _UNKNOWN_16),
         hottest=tuple(HotPartition(hot.topic_id, hot.partition, float(hot.rate * _UNIT)) for hot in decoded.hottest),
         wall_ms=None if decoded.wall_ms == _NO_TIME else decoded.wall_ms,
+        sync_ms=_unpacked(decoded.sync_time, _SYNC_UNIT_MS, _UNKNOWN_32),
     )
 
 

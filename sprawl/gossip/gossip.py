@@ -193,8 +193,8 @@ class Gossip:
                     clocks[note.node_id] = wall_ms - int(heard_at * 1000)
         return clocks
 
-    def set_digest(self, digest: Digest) -> None:
-        self._swim.set_digest(digests.encode(digest), self._now())
+    def set_digest(self, digest: Digest, urgent: bool = False) -> None:
+        self._swim.set_digest(digests.encode(digest), self._now(), urgent=urgent)
 
     # -- packets ----------------------------------------------------------------------------------------------------
 

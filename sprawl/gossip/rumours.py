@@ -98,12 +98,12 @@ class LatestDigests:
         self._outbox: GossipQueue[DigestNote] = GossipQueue(digest_bytes)
         self._sent_at = float("-inf")
 
-    def set_mine(self, me: GossipMember, content: bytes, now: float, nodes: int) -> None:
+    def set_mine(self, me: GossipMember, content: bytes, now: float, nodes: int, *, urgent: bool) -> None:
         old = self._latest.get(me.node_id)
         version = old.version + 1 if old is not None and old.life == me.life else 1
         mine = DigestNote(me.node_id, me.life, version, content)
         self._latest[me.node_id] = mine
-        if now - self._sent_at >= self._settings.digest_pause(nodes):
+        if now - self._sent_at >= self._settings.digest_pause(nodes) / (10 if urgent else 1):
             self._sent_at = now
             self._outbox.put(me.node_id, mine)
 

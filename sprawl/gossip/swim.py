@@ -170,9 +170,9 @@ class Swim:
             self._send(member.peer, MessageKind.NEWS)
         self._next_news = now + self._settings.gossip_interval
 
-    def set_digest(self, content: bytes, now: float) -> None:
-        """Sets this node's digest. It is sent at the next digest interval, unless a later one replaces it."""
-        self._digests.set_mine(self.me, content, now, self._roster.present + 1)
+    def set_digest(self, content: bytes, now: float, *, urgent: bool = False) -> None:
+        """Sets this node's digest. It is sent if a digest interval has passed, or a tenth of it for an urgent one."""
+        self._digests.set_mine(self.me, content, now, self._roster.present + 1, urgent=urgent)
 
     # -- output -----------------------------------------------------------------------------------------------------
 

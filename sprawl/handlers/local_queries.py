@@ -58,6 +58,7 @@ LAG_SECONDS: Final = "lag-seconds"
 ALERTS: Final = "alerts"
 VERDICTS: Final = "verdicts"
 LOAD: Final = "load"
+DISK: Final = "disk"
 TOPIC_ACTIVITY: Final = "topic-activity"
 TOPIC_WRITERS: Final = "topic-writers"
 _RATE_MS: Final = 60_000

@@ -84,10 +84,12 @@ class Membership:
         peers: PeerConnections,
         load: Callable[[], Awaitable[Digest]],
         remember_clock: Callable[[], None] = lambda: None,
+        report_due: asyncio.Event | None = None,
     ) -> None:
         """`remember_clock` is called at the start, each hour, when this node's clock jumps, and when it is right again.
 
-        So the process after a crash or a power failure can notice a jump, too."""
+        So the process after a crash or a power failure can notice a jump, too. `report_due` asks for a digest at
+        once."""
         self._runtime = runtime
         self._me = me
         self._cluster_id = cluster_id
@@ -99,6 +101,7 @@ class Membership:
         self._peers = peers
         self._load = load
         self._remember_clock = remember_clock
+        self._report_due = report_due or asyncio.Event()
         self._was_in_doubt = False
         self._remember_at = -math.inf
         self._gossip: Gossip | None = None
@@ -217,8 +220,10 @@ class Membership:
 
     async def _tell_load(self, gossip: Gossip) -> None:
         while True:
-            gossip.set_digest(replace(await self._load(), wall_ms=self._runtime.clock.wall_ms()))
-            await sleep(DIGEST_SECONDS)
+            urgent = self._report_due.is_set()
+            self._report_due.clear()
+            gossip.set_digest(replace(await self._load(), wall_ms=self._runtime.clock.wall_ms()), urgent)
+            await set_within(self._report_due, DIGEST_SECONDS)
 
     # -- clocks -----------------------------------------------------------------------------------------------------
 

@@ -15,6 +15,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, suppress
+from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -465,9 +466,10 @@ class BrokerNode:
                 async for each in in_turns(services.records.partitions)
                 if each.leading
             }
-            return meter.measure(
+            digest = meter.measure(
                 runtime.clock.monotonic(), self._counts(), _free_bytes(runtime, config.data_dir), sizes.items()
             )
+            return replace(digest, sync_ms=services.disks.sync_ms)
 
         return Membership(
             runtime,
@@ -481,6 +483,7 @@ class BrokerNode:
             services.peers,
             load,
             lambda: _remember_clock(state, runtime),
+            services.disks.report_due,
         )
 
     # -- tasks ----------------------------------------------------------------------------------------------------

@@ -226,6 +226,7 @@ class RecordsFeature(NodeFeature):
     async def start(self) -> None:
         self._node.quorum.subscribe(self.partitions.image_changed)
         self._node.quorum.subscribe(self._isr_keeper.image_changed)
+        self._isr_keeper.image_changed(None, self._node.image())
         if self._tiering is not None and self._node.config.diskless_storage_system_enable:
             self._tiering.lead_diskless(self.lifecycle, self._node.logs, self.partitions, self._node.node_journals)
         await self.partitions.start(self._node.image())

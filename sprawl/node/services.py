@@ -16,6 +16,7 @@ from sprawl.handlers.login import LoginHandlers
 from sprawl.node.balancer_feature import BalancerFeature
 from sprawl.node.delays_feature import DelaysFeature
 from sprawl.node.deleted_topics_feature import DeletedTopicsFeature
+from sprawl.node.disks_feature import DisksFeature
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.links_feature import LinksFeature
@@ -65,6 +66,7 @@ class Services(NodeParts):
         )
         records = self.records = RecordsFeature(self, metadata, tiers, unwritten)
         deleted_topics = self.deleted_topics = DeletedTopicsFeature(self, metadata, tiers, records)
+        disks = self.disks = DisksFeature(self, metadata, records)
         logins = self.logins = LoginsFeature(self, metadata)
         quotas = self.quotas = QuotasFeature(self, metadata, records)
         transactions = self.transactions = TransactionsFeature(self, metadata, records)
@@ -82,6 +84,7 @@ class Services(NodeParts):
         self.features: Sequence[NodeFeature] = (
             *serving,
             deleted_topics,
+            disks,
             balancer,
             validation,
             tables,

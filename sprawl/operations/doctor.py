@@ -141,6 +141,7 @@ CHECKS: Final = (
 _TOLD_MOST: Final = 5
 """Alerts of one name whose causes a finding tells."""
 _OVERLOADED: Final = "SprawlNodeOverloaded"
+_SLOW_DISK: Final = "SprawlDiskSlow"
 _SAME: Final = {
     "SprawlBrokerLost": "brokers",
     "SprawlPartitionsLeaderless": "offline",
@@ -151,6 +152,7 @@ _SAME: Final = {
     "SprawlQuorumAtRisk": "controller",
     "SprawlDiskFull": "disk",
     "SprawlDiskNearlyFull": "disk",
+    _SLOW_DISK: "disk",
     "SprawlTooFewReplicas": "settings",
     _OVERLOADED: "load",
     **dict.fromkeys(ALERTS.values(), "lag"),
@@ -202,8 +204,8 @@ def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
         *_features(facts),
         *_loads(facts),
     ]
-    found += _bypassed_acls(facts)
     found += _machines(facts)
+    found += [*_slow_disks(facts), *_bypassed_acls(facts)]
     found += _alerts(facts, {each.check for each in found if each.level in (Level.CRITICAL, Level.WARNING)})
     found += [_unknown(facts, check, why) for check, why in facts.unknown.items()]
     judged = {*facts.skipped, *(each.check for each in found)}
@@ -281,6 +283,7 @@ def _partitions(facts: Facts) -> Iterator[Finding]:
             _named(thin),
             f"{_partitions_counted(thin)} with replicas that are not in sync{told}",
             _room_for(facts, thin)
+            or _faster_disks_for(facts, thin)
             or _revival(facts, thin, "wait until they have caught up; if they do not, look at disk and network of"),
             PAGES["under-min-isr" if closed else "under-replicated"],
         )
@@ -307,6 +310,19 @@ def _room_for(facts: Facts, ailing: Iterable[Placed]) -> str:
     if not missing or not missing <= full:
         return ""
     return f"make room on the full disk of {_brokers_named(missing)}; the replicas then catch up"
+
+
+def _faster_disks_for(facts: Facts, ailing: Iterable[Placed]) -> str:
+    """Names the slow disks if they alone explain why replicas are not in sync; otherwise returns an empty string."""
+    missing = {broker for each in ailing for broker in each.replicas if broker not in each.in_sync}
+    if not missing <= _slow_disk_alerts(facts).keys() - {*facts.fenced}:
+        return ""
+    return f"see the slow disk of {_brokers_named(missing)}; the replicas return when it is well"
+
+
+def _slow_disk_alerts(facts: Facts) -> dict[int, Mapping[str, Any]]:
+    slow = (alert for alert in facts.alerts if alert["name"] == _SLOW_DISK)
+    return {int(alert["subject"].removeprefix("broker ")): alert for alert in slow}
 
 
 def _damage(facts: Facts) -> Iterator[Finding]:
@@ -464,6 +480,14 @@ def _disks(facts: Facts) -> Iterator[Finding]:
                 told = f"{100 * disk.usable / disk.total:.1f} % free" if disk.usable else "full: writes are refused"
                 remedy, command = _room(disk, internal)
                 yield Finding("disk", level, subject, told, remedy, PAGES["disk"]).then_run(command)
+
+
+def _slow_disks(facts: Facts) -> Iterator[Finding]:
+    """Repeats the controller's alerts, with the directory of each disk."""
+    for broker, alert in _slow_disk_alerts(facts).items():
+        subject = ": ".join([str(broker), *(disk.path for disk in facts.disks.get(broker, ()))])
+        level = Level.WARNING if alert.get("silenced_until") is None else Level.ADVICE
+        yield Finding("disk", level, subject, *cause_and_step(alert), alert["docs"])
 
 
 def _internal(facts: Facts) -> frozenset[str]:

@@ -13,12 +13,14 @@ import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from typing import Final
 from uuid import UUID
 
 from sprawl.partitions.insync import JOIN_SECONDS
 from sprawl.partitions.replica import Replica
 from sprawl.quorum.image import MetadataImage
+from sprawl.quorum.slow_disks import stepped_aside
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
@@ -74,6 +76,8 @@ class IsrKeeper:
         """Leaders with a follower that may join as soon as the controller would take its broker."""
         self._expecting: set[Replica] = set()
         """Leaders whose high watermark waits for followers that are about to join."""
+        self._slow: frozenset[int] = frozenset()
+        """Brokers that have stepped aside for a slow disk. They join an ISR only where they are needed."""
 
     def due(self, replica: Replica) -> None:
         """A follower of this leader may have caught up or fallen behind."""
@@ -83,7 +87,8 @@ class IsrKeeper:
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
         """Looks again at leaders whose followers could not join, because other brokers may do so now."""
-        if self._incomplete and (old is None or old.brokers is not new.brokers):
+        slow_before, self._slow = self._slow, stepped_aside(new)
+        if self._incomplete and (old is None or old.brokers is not new.brokers or self._slow != slow_before):
             self._look_at(self._incomplete)
 
     def _look_at(self, replicas: Iterable[Replica]) -> None:
@@ -92,7 +97,7 @@ class IsrKeeper:
 
     def _expect_joining(self, replica: Replica) -> None:
         """Looks again later, because producers must not wait for a follower that stops fetching."""
-        if replica.expect_joining(self._eligible) and replica not in self._expecting:
+        if replica.expect_joining(partial(self._eligible, replica)) and replica not in self._expecting:
             self._expecting.add(replica)
             asyncio.get_running_loop().call_later(JOIN_SECONDS, self._look_again, replica)
 
@@ -101,12 +106,15 @@ class IsrKeeper:
         self._expect_joining(replica)
 
     async def run(self) -> None:
+        """Looks at all leaders at regular times, even while a follower outside of an ISR brings news all the time."""
+        loop = asyncio.get_running_loop()
+        all_due_at = loop.time() + self._lag / 2
         while True:
-            candidates: Iterable[Replica]
-            if await set_within(self._news, self._lag / 2):
-                candidates = list(self._due | self._unanswered)
-            else:
-                candidates = self._replicas()
+            has_news = await set_within(self._news, max(all_due_at - loop.time(), 0.0))
+            candidates = list(self._due | self._unanswered)
+            if not has_news or loop.time() >= all_due_at:
+                candidates = list(dict.fromkeys([*candidates, *self._replicas()]))
+                all_due_at = loop.time() + self._lag / 2
                 self._incomplete.clear()
             self._news.clear()
             self._due.clear()
@@ -140,11 +148,13 @@ class IsrKeeper:
     def _wanted(self, replica: Replica) -> tuple[int, ...] | None:
         if replica in self._unanswered and replica.insync is not None and replica.insync.pending is not None:
             return replica.insync.pending
-        return replica.wanted_isr(self._lag, self._eligible)
+        return replica.wanted_isr(self._lag, partial(self._eligible, replica))
 
-    def _eligible(self, broker: int, broker_epoch: int) -> bool:
+    def _eligible(self, replica: Replica, broker: int, broker_epoch: int) -> bool:
         """Returns True if the controller would accept the broker: it is alive and fetches in its present life
         (KIP-903)."""
+        if broker in self._slow and not replica.needs(broker):
+            return False
         return self._broker_epoch_of(broker) == broker_epoch
 
     async def _change(self, changes: list[tuple[Replica, tuple[int, ...]]]) -> None:

@@ -223,6 +223,16 @@ class PartitionManager:
             with suppress(ApiError):  # it leads no more
                 await commit.wait()
 
+    async def give_up_lost_leaderships(self) -> None:
+        """Sends clients to the new leaders while changes wait for the disk, for example behind a new log."""
+        async for partition in in_turns(self if self._applied is not self._wanted else ()):
+            wanted = None if self._wanted is None else self._wanted.partition(partition.topic_id, partition.index)
+            if wanted is None or not partition.leading or partition.config.diskless_enable:
+                continue
+            is_replaced = wanted.leader != self._node_id and wanted.leader_epoch > partition.leader_epoch
+            if is_replaced and not partition.replica.lock.locked():
+                partition.follow(wanted)
+
     async def settled(self, offset: int) -> None:
         """Wait until the changes of the image at metadata offset `offset` have taken effect on this node."""
         if self.applied_offset >= offset:
@@ -389,6 +399,8 @@ class PartitionManager:
         async with partition.replica.lock:
             if partition.log.config != config:
                 self._logs.apply_config(partition.log, config)
+            if wanted.leader_epoch < partition.leader_epoch:
+                return  # `give_up_lost_leaderships` has seen a later image
             if wanted.leader == self._node_id:
                 partition.lead(wanted)
             else:

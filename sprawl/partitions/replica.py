@@ -90,6 +90,8 @@ class Replica:
         """True if there is no other replica."""
         self._leaves = False
         """True if the present move removes this replica."""
+        self._adding: tuple[int, ...] = ()
+        """Replicas that the present move adds."""
         self._alone_again = 0.0
         """Time until which other replicas must have what producers with acks=1 get acknowledged."""
         self._alone_end = 0
@@ -173,6 +175,7 @@ class Replica:
         self.offline = self._node_id in image.offline
         self.alone = image.replicas == (self._node_id,)
         self._leaves = self._node_id in image.removing_replicas
+        self._adding = image.adding_replicas
 
     def close(self, reason: ApiError) -> None:
         """Refuses present and later requests with `reason`, because this node no longer has the replica."""
@@ -374,6 +377,10 @@ class Replica:
         return self.insync.with_room(
             leader_end=self.log.log_end_offset, leader_is_full=self.log.full, min_isr=self.min_isr
         )
+
+    def needs(self, follower: int) -> bool:
+        """Returns True if commits, or the end of a move, wait until a follower is in sync."""
+        return self.insync is not None and (follower in self._adding or not self._may_commit(self.insync))
 
     def expect_joining(self, eligible: Callable[[int, int], bool]) -> bool:
         """Lets the high watermark wait for followers that are about to join the ISR. Returns whether there are any."""

@@ -40,6 +40,7 @@ from sprawl.quorum.records import (
 from sprawl.quorum.security_changes import QuotaChange, ScramChange, alter_quotas
 from sprawl.quorum.security_image import token_record
 from sprawl.quorum.settings import LEADERSHIP_SETTINGS, ClusterSettings
+from sprawl.quorum.slow_disks import step_aside, stepped_aside
 from sprawl.quorum.topic_changes import Ground, NewPartitions, Placement, WantedTopic
 from sprawl.quorum.topic_policy import check_new_topic, check_partition_count
 from sprawl.quorum.voter_changes import VoterChanges
@@ -134,6 +135,15 @@ class Controller:
     async def elect_leaders(self, requests: Sequence[Election]) -> list[ApiError | None]:
         """Returns the results in the order of `requests`."""
         return await self._after_handover(requests, elections.elect)
+
+    async def relieve_slow_disks(self) -> None:
+        """Takes leaderships and places in in-sync sets from brokers that have stepped aside. Raises `ApiError`."""
+        image = self._quorum.proposed
+        await hand_over(image, elections.relieve(image, stepped_aside(image)), self._step_down)
+        image = self._quorum.proposed
+        while records := step_aside(image, self._settings.leadership_rules(image), brokers.PARTITIONS_AT_ONCE):
+            await self._quorum.propose(records)
+            image = self._quorum.proposed
 
     async def _after_handover(
         self, requests: Sequence[W], change: Callable[[MetadataImage, W, RulesOf], list[MetadataRecord]]

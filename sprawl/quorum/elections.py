@@ -19,6 +19,7 @@ from typing import Final
 from sprawl.quorum.image import MetadataImage, Move, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.quorum.leadership import RulesOf, all_partitions, changed, is_active
 from sprawl.quorum.records import NO_CHANGE, NO_LEADER, MetadataRecord, PartitionChangeRecord
+from sprawl.quorum.slow_disks import stepped_aside
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
@@ -52,6 +53,12 @@ def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[Me
     name, preferred = f"{topic.name}-{partition.index}", request.type is ElectionType.PREFERRED
     if (partition.leader == partition.replicas[0]) if preferred else (partition.leader != NO_LEADER):
         raise ApiError(ErrorCode.ELECTION_NOT_NEEDED, f"{name} is led by broker {partition.leader}.")
+    if preferred and partition.leader != NO_LEADER and partition.replicas[0] in stepped_aside(image):
+        raise ApiError(
+            ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE,
+            f"Broker {partition.replicas[0]}, the preferred leader of {name}, has stepped aside because its disk is "
+            "slow. Wait until it returns, or set sprawl.slow.disk.ms=0.",
+        )
     active = is_active(image)
     if preferred and partition.leader != NO_LEADER and not _may_return(image, partition):
         record = None
@@ -74,12 +81,12 @@ def elections(image: MetadataImage, kind: ElectionType) -> list[Election]:
 
 def relieve(image: MetadataImage, brokers: Set[int]) -> list[MetadataRecord]:
     """Lets other in-sync replicas lead what these brokers lead. They stay in sync, and lead on where no other can."""
-    active = is_active(image)
+    active, unfit = is_active(image), brokers | stepped_aside(image)
     records: list[MetadataRecord] = []
     for topic, partition in all_partitions(image):
         if partition.leader in brokers:
             for each in partition.replicas:
-                if each in partition.isr and each not in brokers and active(each):
+                if each in partition.isr and each not in unfit and active(each):
                     records.append(PartitionChangeRecord(partition_id=partition.index, topic_id=topic.id, leader=each))
                     break
     return records
@@ -88,13 +95,13 @@ def relieve(image: MetadataImage, brokers: Set[int]) -> list[MetadataRecord]:
 def return_leaders(
     image: MetadataImage, rules_of: RulesOf, limit: int = MOST_AT_ONCE, but: Set[int] = frozenset()
 ) -> list[MetadataRecord]:
-    """Returns leadership to preferred leaders that are in sync, except to the brokers in `but`."""
-    active = is_active(image)
+    """Returns leadership to preferred leaders that are in sync, except to the brokers in `but` and slow ones."""
+    active, unfit = is_active(image), but | stepped_aside(image)
     returning = (
         changed(topic, partition, rules_of(topic), active, prefer_first=True)
         for topic, partition in all_partitions(image)
         if partition.leader not in (NO_LEADER, partition.replicas[0])
-        if partition.replicas[0] not in but and _may_return(image, partition)
+        if partition.replicas[0] not in unfit and _may_return(image, partition)
     )
     return list(islice(filter(None, returning), limit))
 

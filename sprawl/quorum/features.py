@@ -61,6 +61,9 @@ UNIQUE_PRODUCERS_SINCE: Final = 2
 UNDELETE: Final = "sprawl.undelete"
 """Brokers that obey `sprawl.delete.protection`, and keep the records of deleted topics, register with this feature."""
 
+SLOW_DISKS: Final = "sprawl.slow.disks"
+"""Brokers that can step aside for a slow disk register with this feature."""
+
 ALWAYS_ON: Final[Mapping[str, int]] = {"kraft.version": KRAFT_VERSION, "eligible.leader.replicas.version": 1}
 """Features that every cluster has had from its start, with their only level. The metadata log does not name them."""
 
@@ -77,7 +80,7 @@ SUPPORTED: Final[Mapping[str, tuple[int, int]]] = {
     **{name: (0, len(since)) for name, since in _INITIAL_SINCE.items()},
 }
 """The least and greatest level of each feature that this software has."""
-REGISTERED: Final = {**SUPPORTED, VALIDATION: (0, 1), UNDELETE: (0, 1), LINKS: (0, 2)}
+REGISTERED: Final = {**SUPPORTED, VALIDATION: (0, 1), UNDELETE: (0, 1), SLOW_DISKS: (0, 1), LINKS: (0, 2)}
 """The same, with features that turn themselves on. Clients cannot change their levels."""
 
 

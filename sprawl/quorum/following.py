@@ -2,7 +2,8 @@
 
 One task does this for the replica's whole life. Only this task truncates or replaces the log. Without a known leader it
 asks the other nodes. It fetches from an offset only once all records below are on stable storage, because the leader
-takes the fetch for an acknowledgement.
+takes the fetch for an acknowledgement. If its disk hangs, it fetches without its directory id, which acknowledges
+nothing. So the node still learns that others lead its partitions.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final, TypeVar
 
 from sprawl.quorum import requests
@@ -18,7 +20,7 @@ from sprawl.quorum.raft import Role
 from sprawl.quorum.records import UnreadableRecordError, read_batches
 from sprawl.quorum.replica import QuorumReplica
 from sprawl.quorum.snapshots import MetadataSnapshotId, Snapshot
-from sprawl.quorum.voters import NOBODY, Address, Voters
+from sprawl.quorum.voters import NOBODY, Address, ReplicaKey, Voters
 from sprawl.runtime.interface import is_full
 from sprawl.runtime.pauses import set_within
 from sprawl.wire.client import ClientError
@@ -26,6 +28,7 @@ from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import FetchRequest, FetchResponse, FetchSnapshotResponse, PartitionData
+from sprawl_protocol.primitives import NO_ID
 
 log = logging.getLogger(__name__)
 
@@ -39,6 +42,8 @@ _REQUEST_TIMEOUT: Final = 1.0
 _PAUSE: Final = 0.05
 _NO_ROOM_PAUSE: Final = 0.5
 """Seconds between attempts that fail at once."""
+_SYNC_SECONDS: Final = 1.0
+"""Time for which a replica with a slow disk waits for a sync."""
 _MAX_SNAPSHOT_BYTES: Final = 2 * 1024 * 1024 * 1024
 
 
@@ -182,12 +187,13 @@ class Follower:
         replica = self._replica
         epoch, high_watermark, end_offset = replica.raft.epoch, replica.raft.high_watermark, replica.log.end_offset
         last_epoch = replica.log.last_epoch if end_offset else -1
-        state = (epoch, high_watermark, end_offset, last_epoch, max_wait_ms)
+        acknowledges = replica.log.durable_offset >= end_offset
+        state = (epoch, high_watermark, end_offset, last_epoch, max_wait_ms, acknowledges)
         if state != self._fetch_state:
             self._fetch_state = state
             self._fetch_request = requests.fetch_request(
                 replica.cluster_id,
-                replica.me,
+                replica.me if acknowledges else ReplicaKey(replica.me.node_id, NO_ID),
                 epoch=epoch,
                 offset=end_offset,
                 last_epoch=last_epoch,
@@ -212,13 +218,23 @@ class Follower:
             replica.log.append_replicated(data.records)
             for batch in batches:
                 replica.history.take(batch)
-            await self._while_mending(replica.log.make_durable())
+            await self._while_mending(self._sync())
         except ApiError as problem:
             if replica.log.failure is not None:
                 raise
             replica.history.truncate(replica.log.end_offset)
             log.warning("metadata log: records not written, retrying: %s", problem)
             await self._pause()
+
+    async def _sync(self) -> None:
+        """Waits until the log is durable. On a slow disk, returns earlier, and the sync goes on. Raises `ApiError`."""
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_SYNC_SECONDS):
+                    await self._replica.log.make_durable()
+                return
+            if self._replica.raft.spares_disk:
+                return
 
     async def _cut(self, epoch: int, end_offset: int) -> None:
         """Truncates this log to the last offset at which it agrees with the leader's log (KIP-595)."""

@@ -47,6 +47,8 @@ class LeadershipRules:
     unclean_elections: bool
     diskless_hosts: tuple[int, ...] | None = None
     """The brokers that can lead a diskless topic, alive or not. None for a topic with replicas on disks."""
+    slow: frozenset[int] = frozenset()
+    """Brokers that have stepped aside for a slow disk (`slow_disks.py`). They lead last, and no move waits for them."""
 
     def min_isr(self, replicas: Sequence[int]) -> int:
         """Returns min.insync.replicas, but at most the number of replicas."""
@@ -96,12 +98,11 @@ def changed(
         active = _active_without(offline, active)
     usable = _active_without(without, active)
     in_sync = tuple(filter(usable, partition.isr if isr is None else caught_up))
-    move = move.settled(_among(in_sync, move.replicas), active, rules.min_insync_replicas)
+    move = move.settled(_among(in_sync, move.replicas), _active_without(rules.slow, active), rules.min_insync_replicas)
     in_sync = _among(in_sync, move.replicas)
     eligible = _eligible(partition, rules, in_sync, move.replicas, without)
-    leader = _leader(
-        partition, _ranked(move.replicas, last_choice), in_sync, eligible, active, prefer_first=prefer_first
-    )
+    ranked = _ranked(_ranked(move.replicas, last_choice), rules.slow)
+    leader = _leader(partition, ranked, in_sync, eligible, active, prefer_first=prefer_first)
     if leader != NO_LEADER:
         election = _clean_election(leader, in_sync, eligible, rules.min_isr(move.replicas))
     elif (rules.unclean_elections if unclean is None else unclean) and any(map(usable, move.replicas)):

@@ -24,6 +24,9 @@ Safety:
 Stability: pre-votes (KIP-996) keep a node that was cut off from disturbing the others. Check-quorum stops a leader that
 is cut off. Replicas wait longer for each other while some are slow (`Slowness`).
 
+A replica with a slow disk (`spares_disk`) leaves an election to the others for some seconds, because storing a vote
+blocks its event loop. It takes part afterwards, because the others may need it.
+
 Voters change one at a time. Each replica counts the voters of the newest record in its own log, committed or not
 (KIP-853). So replicas may count different voters for a while, and may need a replica that is no voter by its own log
 (Raft thesis, 4.2.2). Such a replica answers requests for votes, and stands for election if its log is the longer one.
@@ -54,6 +57,8 @@ from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.identifiers import text_of, uuid_of
 
 _NOT_FETCHED: Final = -1
+_ABSTAIN_TIMEOUTS: Final = 5
+"""Fetch timeouts without a leader, after which a replica with a slow disk takes part in elections."""
 
 
 class Role(Enum):
@@ -131,6 +136,10 @@ class Raft:
         """Progress of all replicas, while this one leads."""
         self.deadline = 0.0
         """Time of the next call to `tick`."""
+        self.spares_disk = False
+        """True while this replica's disk is far slower than those of the others."""
+        self._led_at = now
+        """Time at which this replica last heard from a leader, or was the leader."""
         self._log = log
         self._voters = voters
         """Returns the newest voters in the log, committed or not."""
@@ -185,8 +194,13 @@ class Raft:
                 self._check_quorum(now)
             case _ if not (self.is_voter or self._needed):
                 self._become_unattached(self.epoch, now)  # look for the leader elsewhere
+            case _ if self._abstains(now):
+                self._become_unattached(self.epoch, now)
             case Role.UNATTACHED | Role.FOLLOWER | Role.PROSPECTIVE | Role.CANDIDATE:
                 self._become_prospective(now)
+
+    def _abstains(self, now: float) -> bool:
+        return self.spares_disk and not self._alone and now - self._led_at < _ABSTAIN_TIMEOUTS * self._timeouts.fetch
 
     def surely_leads(self, now: float) -> bool:
         """Returns False if the followers may have elected a successor, because they were silent for long."""
@@ -202,6 +216,7 @@ class Raft:
         if not self._hears_majority(now - limit):
             self._stop_leading(f"no majority of the voters has fetched for {limit:.1f} s", now)
             return
+        self._led_at = now
         silent = self.fetching.silent(voters, now - self._timeouts.fetch / 2)
         self._effects += [Announce(key, self.epoch) for key in silent]
         self.deadline = now + self._timeouts.fetch / 4
@@ -217,6 +232,8 @@ class Raft:
             self._become_unattached(epoch, now)
         if self.state.log_lost:
             return self._vote(ErrorCode.NONE, False)  # the candidate may lack what this log had
+        if self._abstains(now):
+            return self._vote(ErrorCode.NONE, False)
         up_to_date = (last_epoch, end_offset) >= (self._log.last_epoch, self._log.end_offset)
         self._needed = self._needed or not up_to_date
         if pre_vote:
@@ -303,6 +320,7 @@ class Raft:
             if heard_epoch == epoch:
                 self._slow_leader.silence_ended(now - heard_at, now)
             self._last_heard = (epoch, now)
+            self._led_at = now
             self._heard = True
             self._needed = False
             self.deadline = now + self._fetch_timeout(now)

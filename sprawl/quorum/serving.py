@@ -315,8 +315,11 @@ def describe(raft: Raft, voters: Voters, end_offset: int, clock: Clock) -> Quoru
         )
         return ReplicaProgress(key.node_id, key.directory_id, known.end_offset, fetched, caught_up)
 
+    progress = raft.fetching.progress
+    # A replica whose disk hangs fetches without its directory id. It is listed with what it has acknowledged.
+    unsynced = {ReplicaKey(key.node_id, NO_ID) for key in progress if key.directory_id != NO_ID}
     observers = sorted(
-        k for k, p in raft.fetching.progress.items() if k not in voters and now - p.last_fetch <= _OBSERVED
+        key for key in progress.keys() - voters.keys - unsynced if now - progress[key].last_fetch <= _OBSERVED
     )
     return QuorumDescription(
         leader_id=raft.leader_id,

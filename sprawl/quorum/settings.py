@@ -29,6 +29,7 @@ from sprawl.quorum.image import (
 )
 from sprawl.quorum.leadership import LeadershipRules, RulesOf
 from sprawl.quorum.mirrors import mirror_config
+from sprawl.quorum.slow_disks import stepped_aside
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)
@@ -123,6 +124,7 @@ class ClusterSettings:
         """Returns the rules by which the topics of an image get their leaders."""
 
         hosts = tuple(sorted(each.id for each in image.brokers.values() if DISKLESS in each.features))
+        slow = stepped_aside(image)
         known: dict[str, LeadershipRules] = {}
 
         def rules_of(topic: TopicImage) -> LeadershipRules:
@@ -133,6 +135,7 @@ class ClusterSettings:
                     config.min_insync_replicas,
                     config.unclean_leader_election_enable,
                     hosts if config.diskless_enable else None,
+                    slow,
                 )
             return rules
 

@@ -39,6 +39,7 @@ from sprawl.quorum.image import (
 )
 from sprawl.quorum.mirrors import HISTORY, check_mirror_settings
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord
+from sprawl.quorum.slow_disks import stepped_aside, without_slow
 from sprawl.quorum.snapshots import partition_record
 from sprawl.quorum.topic_policy import (
     check_protection,
@@ -303,6 +304,7 @@ def _partition_records(
     """Lets replicas on inactive brokers lead later, if too few others are in sync to commit records before."""
     config = TopicConfig.accepted(configs, ground.broker)
     brokers = ground.image.brokers
+    slow = frozenset() if config.diskless_enable else stepped_aside(ground.image)
     records: list[MetadataRecord] = []
     for index, replicas in enumerate(homes, first):
         isr = tuple(broker for broker in replicas if brokers[broker].active)
@@ -311,6 +313,7 @@ def _partition_records(
                 ErrorCode.INVALID_REPLICATION_FACTOR,
                 f"All brokers for partition {index} are fenced or shutting down. Try again later.",
             )
+        isr = without_slow(isr, slow, config.min_insync_replicas)
         can_commit = config.diskless_enable or len(isr) >= min(config.min_insync_replicas, len(replicas))
         partition = PartitionImage(
             index=index,

@@ -12,6 +12,7 @@ from enum import StrEnum
 from typing import Final
 
 from sprawl.reporting.node_load import NodeLoad, SmallBatches
+from sprawl.reporting.slow_disk import SlowDisk
 
 
 class Severity(StrEnum):
@@ -63,6 +64,10 @@ class Readings:
     """True if there are no other nodes that could tell the time."""
     disk_full: bool = False
     """True while this node refuses records because its disk is full."""
+    slow_disks: Sequence[SlowDisk] = ()
+    """Disks that are far slower than the others; known on the controller."""
+    sync_ms: float | None = None
+    """Time of a sync on this node; None also if its disk is among the controller's slow ones."""
     loop_lag: float | None = None
     """Seconds; the longest delay since the last readings."""
     load: NodeLoad | None = None

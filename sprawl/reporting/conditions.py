@@ -5,6 +5,7 @@ The Prometheus rules in deploy/prometheus express the same conditions with metri
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final
@@ -12,12 +13,14 @@ from typing import Final
 from sprawl.reporting.alerts import CLUSTER, NODE, ActiveCondition, AlertCondition, AlertRule, Readings, Severity
 from sprawl.reporting.client_harm import HarmKind
 from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, overload_text
+from sprawl.reporting.slow_disk import sync_time_text
 
 WARNING, CRITICAL = Severity
 DAY: Final = 86_400.0
 _NO_CONTROLLER_SECONDS: Final = 10.0
 _LEAST_FREE_PART: Final = 0.05
 _LATE_LOOP_SECONDS: Final = 0.25
+_SLOW_SYNC_MS: Final = 250.0
 _RELIEVED: Final = 0.8
 """Busy part below which an overload is over, so that the alert does not come and go."""
 _LATE_TABLE_FACTOR: Final = 10.0
@@ -142,13 +145,33 @@ def disk_nearly_full(readings: Readings) -> Iterator[ActiveCondition]:
         yield ActiveCondition(NODE, free / total, text)
 
 
+def disk_slow(readings: Readings) -> Iterator[ActiveCondition]:
+    """Holds for each disk that is far slower than the others, until its broker has returned."""
+    for disk in readings.slow_disks:
+        if disk.stepped_aside_ms is None:
+            state = "The broker has not stepped aside, which needs a working quorum and no brokers before version 0.3.0"
+        else:
+            state = f"The broker stepped aside at {sync_time_text(disk.stepped_aside_ms)}, and returns when it is well"
+        text = f"{disk.times_text()}. {state}: check the disk of broker {disk.node}, and replace it if it stays slow"
+        yield ActiveCondition(f"broker {disk.node}", (disk.sync_ms or disk.stepped_aside_ms or 0) / 1000, text)
+
+
+def syncs_slow(readings: Readings) -> Iterator[ActiveCondition]:
+    """Holds if syncs are slow, but the node cannot step aside: it is alone, or most other disks are slow, too."""
+    if readings.sync_ms is not None and readings.sync_ms >= _SLOW_SYNC_MS:
+        cause = f"syncs on this node's disk take {sync_time_text(readings.sync_ms)}, and producers wait for them"
+        yield ActiveCondition(
+            NODE, readings.sync_ms / 1000, f"{cause}: check the disk and its load, or use a faster one"
+        )
+
+
 class DiskFilling:
     """Holds if the disk will be full in fewer than `days`, at the rate of the last hours.
 
     The forecast needs three hours of history, because a start, an import or a burst says nothing about the next days.
     """
 
-    def __init__(self, days: float) -> None:
+    def __init__(self, days: float = 3.0) -> None:
         self._days = days
         self._seen: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
 
@@ -164,17 +187,17 @@ class DiskFilling:
             )
 
     def days_left(self) -> float | None:
-        """Returns None if the free space does not shrink, or if the history is too short.
+        """Returns None if the history is too short, and infinity if the free space does not shrink.
 
         Takes the slower of two rates, that of all samples and that of the last hour: a burst that is over does not
         count, and neither does one that has just begun.
         """
-        newest, free = self._seen[-1]
-        if newest - self._seen[0][0] < _HISTORY_SECONDS:
+        if not self._seen or self._seen[-1][0] - self._seen[0][0] < _HISTORY_SECONDS:
             return None
+        newest, free = self._seen[-1]
         recent = [each for each in self._seen if newest - each[0] <= _RECENT_SECONDS]
         rate = max(_slope(self._seen), _slope(recent))
-        return None if rate >= 0 else free / -rate / DAY
+        return math.inf if rate >= 0 else free / -rate / DAY
 
 
 def loop_late(readings: Readings) -> Iterator[ActiveCondition]:
@@ -352,7 +375,7 @@ def size_advised(readings: Readings) -> Iterator[ActiveCondition]:
         )
 
 
-def built_in() -> list[AlertRule]:
+def built_in(filling: DiskFilling | None = None) -> list[AlertRule]:
     """Returns new rules, because some conditions keep earlier readings."""
     return [
         AlertRule("SprawlPartitionsLeaderless", CRITICAL, 30.0, leaderless),
@@ -392,7 +415,9 @@ def built_in() -> list[AlertRule]:
         AlertRule("SprawlClockWrong", CRITICAL, 30.0, clock_wrong),
         AlertRule("SprawlDiskFull", CRITICAL, 0.0, disk_full),
         AlertRule("SprawlDiskNearlyFull", WARNING, 60.0, disk_nearly_full),
-        AlertRule("SprawlDiskFilling", WARNING, 600.0, DiskFilling(3.0)),
+        AlertRule("SprawlDiskFilling", WARNING, 600.0, filling or DiskFilling()),
+        AlertRule("SprawlDiskSlow", WARNING, 0.0, disk_slow),
+        AlertRule("SprawlSyncsSlow", WARNING, 60.0, syncs_slow),
         AlertRule("SprawlNodeOverloaded", WARNING, 0.0, Overloaded()),
         AlertRule("SprawlLoopLate", WARNING, 60.0, loop_late),
         AlertRule("SprawlCertificateExpiring", WARNING, 60.0, certificate_expiring),

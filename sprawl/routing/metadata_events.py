@@ -27,6 +27,7 @@ from sprawl.quorum.records import (
     UnfenceBrokerRecord,
     UnregisterBrokerRecord,
 )
+from sprawl.quorum.slow_disks import stepped_aside
 from sprawl.quorum.voters import ReplicaKey
 from sprawl.routing.healing import WEIGHT, weight_of
 
@@ -169,6 +170,8 @@ def _why_elected(step: Step, before: PartitionImage, after: PartitionImage) -> s
         return f"leader node {old}: replica does not open"
     if old not in after.replicas or old in after.removing_replicas:
         return "partition moved"
+    if old in stepped_aside(step.after):
+        return f"leader node {old}: slow disk"
     if new == after.replicas[0]:
         return "preferred leader is in sync again"
     return "another replica was elected"

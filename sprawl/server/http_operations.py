@@ -15,6 +15,7 @@ from sprawl.api.declarations import HttpOperation
 from sprawl.api.delays import DelayRoutes
 from sprawl.api.deleted_topics import DeletedTopicRoutes
 from sprawl.api.diagnosis import AlertRoutes, DiagnosisRoutes
+from sprawl.api.disks import DiskRoutes
 from sprawl.api.groups import GroupRoutes
 from sprawl.api.histories import HistoryRoutes
 from sprawl.api.http_logins import HttpLogins
@@ -69,6 +70,7 @@ ROUTES: Final = (
     QuotaRoutes,
     HistoryRoutes,
     LoadRoutes,
+    DiskRoutes,
     AlertRoutes,
     LinkRoutes,
 )

@@ -8,6 +8,7 @@ from itertools import chain
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -23,6 +24,7 @@ from sprawl_protocol.messages import (
     AlterPartitionResponsePartitionData,
     AlterPartitionResponseTopicData,
 )
+from tests.groups.fakes import on_virtual_time
 from tests.partitions.test_partition import partition, send
 from tests.storage.conftest import TOPIC_ID
 
@@ -225,3 +227,18 @@ async def test_a_leader_that_is_being_removed_drops_a_silent_follower_at_once(tm
         assert led.replica.wanted_isr(10.0, lambda *_: True) == (1, 3)
         led.replica.fetched_by(4, BROKER_EPOCH, 1)
         assert led.replica.wanted_isr(10.0, lambda *_: True) == (1, 3), "the new replica ends this leadership"
+
+
+@on_virtual_time
+async def test_all_leaders_are_looked_at_while_one_has_news_all_the_time() -> None:
+    """A follower that stays outside of an ISR is news with each fetch. Other followers may lag meanwhile."""
+    busy, quiet = (Mock(insync=None, wanted_isr=Mock(return_value=None)) for _ in range(2))
+    busy.expect_joining = lambda _: False
+    keeper = IsrKeeper(1, lambda: [busy, quiet], Mock(), lambda _: BROKER_EPOCH, lag=10.0)
+    running = asyncio.create_task(keeper.run())
+    for _ in range(12):
+        keeper.due(busy)
+        await asyncio.sleep(1)
+    assert quiet.wanted_isr.call_count == 2
+    running.cancel()
+    await asyncio.gather(running, return_exceptions=True)

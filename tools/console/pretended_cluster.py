@@ -85,6 +85,7 @@ class PretendedCluster:
             "/v1/features": lambda: [{"name": "metadata.version", "level": 30, "lowest": 7, "highest": 30}],
             "/v1/traffic": self._traffic,
             "/v1/load": self._loads,
+            "/v1/disks": self._disks,
             "/v1/alerts": lambda of="node": [],
             "/v1/alerts/history": list,
             "/v1/events": self._events,
@@ -128,6 +129,22 @@ class PretendedCluster:
             "/v1/quotas": lambda: [QUOTA],
             "/v1/quotas/use": self._quota_use,
         }
+
+    def _disks(self) -> list[dict[str, Any]]:
+        return [
+            {
+                "node": load["node"],
+                "unknown": None,
+                "stepped_aside": load["node"] == 3,
+                "path": "/var/lib/sprawl",
+                "used_bytes": 310_000_000_000,
+                "free_bytes": 190_000_000_000,
+                "fills": load["node"] != 2,
+                "days_until_full": None if load["node"] == 2 else 41.0,
+                "sync_ms": 412.0 if load["node"] == 3 else 2.4,
+            }
+            for load in self._loads()
+        ]
 
     def _loads(self) -> list[dict[str, Any]]:
         producers = [

@@ -129,7 +129,8 @@ class Invariants:
             return
         self._quorum_looks[member.node_id] = looks
         kept, believed = state_in(replica._state), replica.raft.state
-        if (believed.epoch, believed.voted_id) != (kept.epoch, kept.voted_id):
+        stores_only_votes = replica.raft.spares_disk and believed.voted_id == NOBODY
+        if (believed.epoch, believed.voted_id) != (kept.epoch, kept.voted_id) and not stores_only_votes:
             raise InvariantError(
                 f"node {member.node_id} is in quorum epoch {believed.epoch} and voted for {believed.voted_id}; on its "
                 f"disk are epoch {kept.epoch} and {kept.voted_id}"

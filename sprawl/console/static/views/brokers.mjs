@@ -8,6 +8,7 @@ import { Badge, Fact, Facts, Heading, Loaded, Name, Panel } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { count, plural, visible } from "../text.mjs";
+import { Disks } from "./disks.mjs";
 import { Load } from "./load.mjs";
 import { Settings } from "./settings.mjs";
 
@@ -79,6 +80,7 @@ export function Brokers() {
   const live = useLive("/v1/brokers");
   return html`<${Heading} title="Brokers" />
     <${Loaded} live=${live} what="brokers">${(rows) => html`<${ByMachine} rows=${rows} />`}<//>
+    <${Disks} />
     <${Load} clients />
     <${Features} />`;
 }
@@ -115,6 +117,7 @@ export function Broker({ at: [, id] }) {
           <${Fact} label="Leaders">${count(broker.leaders)}<//>
           <${Fact} label="Replicas">${count(broker.replicas)}<//>
         <//>
+        ${broker.state !== "fenced" && html`<${Disks} broker=${broker.id} />`}
         ${broker.state !== "fenced" && html`<${Load} broker=${broker.id} clients />`}
         <${Settings} path=${path`/v1/brokers/${id}/configs`} what=${`broker ${id}`} may=${may("cluster", "alter-configs")} />`}
     <//>

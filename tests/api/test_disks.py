@@ -1,0 +1,65 @@
+"""HTTP API, metrics, alerts and the doctor show the same disks."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from sprawl.operations.disks import Disk
+from sprawl.operations.doctor import Level, diagnose
+from sprawl.reporting.alerts import Alerts, Readings
+from sprawl.reporting.conditions import DAY, built_in
+from sprawl.reporting.slow_disk import SlowDisk
+from tests.api.asked import asked
+from tests.operations.test_incidents import facts
+
+
+async def test_node_describes_its_disk(tmp_path):
+    async with asked(tmp_path) as api:
+        [disk] = await api.get("/v1/disks")
+        assert (disk["unknown"], disk["stepped_aside"], disk["fills"], disk["days_until_full"]) == (
+            None,
+            False,
+            None,
+            None,
+        )
+        assert disk["path"].startswith(str(tmp_path))
+        metrics = api.world.values()
+        assert disk["used_bytes"] + disk["free_bytes"] == metrics["sprawl_disk_total_bytes"]
+        assert disk["sync_ms"] > 0 < metrics["sprawl_disk_sync_seconds"]
+
+
+@pytest.mark.parametrize(("bytes_per_day", "days"), [(10**9, pytest.approx(9.83, abs=0.01)), (0, None)])
+async def test_days_until_full_follow_the_free_space(tmp_path, bytes_per_day, days):
+    async with asked(tmp_path) as api:
+        filling = api.world.watch._filling
+        filling._seen.clear()
+        for now in range(0, 4 * 3600, 60):
+            list(filling(Readings(now, free_bytes=int(10**10 - bytes_per_day * now / DAY))))
+        [disk] = await api.get("/v1/disks")
+        assert (disk["fills"], disk["days_until_full"]) == (bool(bytes_per_day), days)
+
+
+def test_alert_and_doctor_name_the_slow_disk_beside_the_others():
+    [change] = Alerts(built_in()).evaluate(Readings(0.0, slow_disks=[SlowDisk(3, 412.0, {1: 2.04, 2: 11.0}, 405)]))
+    alert = {"node": 1, "name": change.alert.name, "subject": change.alert.subject, "text": change.alert.text}
+    known = replace(
+        facts((), {"orders": (1, (1, 2, 3), (1, 2))}),
+        alerts=[{**alert, "severity": "warning", "docs": "docs/operations.md#sprawldiskslow"}],
+        disks={3: (Disk("/data", 100, 50, False, ()),)},
+    )
+    findings = {finding.check: finding for finding in diagnose(known)}
+    assert (findings["disk"].level, findings["disk"].title) == (Level.WARNING, "broker 3: /data")
+    assert findings["disk"].message == (
+        "syncs on the disk of broker 3 take 412 ms (2.0 ms on broker 1, 11 ms on broker 2). The broker stepped aside "
+        "at 405 ms, and returns when it is well"
+    )
+    assert "slow disk of broker 3" in findings["under-replicated"].remedy
+
+
+def test_slowness_of_all_disks_is_an_alert_after_a_minute():
+    alerts = Alerts(built_in())
+    assert not alerts.evaluate(Readings(0.0, sync_ms=400.0))
+    [change] = alerts.evaluate(Readings(60.0, sync_ms=400.0))
+    assert (change.alert.name, "400 ms" in change.alert.text) == ("SprawlSyncsSlow", True)
