@@ -48,6 +48,7 @@ class Worlds:
     queues: bool = False
     undelete: bool = False
     machines: bool = False
+    limping: bool = False
 
     def plan(self, seed: int, only: list[int] | None = None) -> WorldPlan:
         return plan(
@@ -60,6 +61,7 @@ class Worlds:
             queues=self.queues,
             undelete=self.undelete,
             machines=self.machines,
+            limping=self.limping,
         )
 
     def command(self, seed: int, only: Iterable[int] | None = None) -> str:
@@ -67,6 +69,7 @@ class Worlds:
         pace = "" if self.pace is None else f" --pace {self.pace}"
         parts = " --diskless" * self.diskless + " --queues" * self.queues + " --undelete" * self.undelete
         parts += " --machines" * self.machines
+        parts += " --limping" * self.limping
         narrowed = "" if only is None else " --only '" + ",".join(map(str, only)) + "'"
         return f"python -m tools.simulate --seed {seed} --seconds {self.seconds!r}{pace}{kinds}{parts}{narrowed}"
 
@@ -99,6 +102,7 @@ def main(
     machines: Annotated[
         bool, typer.Option("--machines", help="Only worlds in which nodes share machines or racks, and fail together.")
     ] = False,
+    limping: Annotated[bool, typer.Option("--limping", help="Only worlds with disks that limp or hang.")] = False,
     ledger: Annotated[Path | None, typer.Option(help="Append a line per seed to this file.")] = None,
     commit: Annotated[str, typer.Option(help="Name of the tested version, for the ledger.")] = "",
     verbose: Annotated[bool, typer.Option("--verbose", help="With --seed: print the logs of the nodes.")] = False,
@@ -129,12 +133,13 @@ def main(
                     queues=queues,
                     undelete=undelete,
                     machines=machines,
+                    limping=limping,
                 ),
                 verbose=verbose,
             )
         )
     length = seconds or (hours * 3600 / seeds if hours is not None else _USUAL_SECONDS)
-    worlds = Worlds(length, pace, drawn, diskless, queues, undelete, machines=machines)
+    worlds = Worlds(length, pace, drawn, diskless, queues, undelete, machines=machines, limping=limping)
     note = None if ledger is None else partial(keep, ledger, commit)
     raise typer.Exit(_many(range(first, first + seeds), worlds, jobs, note, shrinking=not no_shrink))
 
@@ -148,6 +153,8 @@ def _one(wanted: WorldPlan, *, verbose: bool) -> int:
     console.print(f"seed {wanted.seed}: {wanted.nodes} nodes, {wanted.partitions} partitions, {wanted.settings}")
     for fault in wanted.faults:
         console.print(f"  {fault.at:8.3f} s  {fault.kind.value:<15} for {fault.length:.3f} s")
+    for limp in wanted.limps:
+        console.print(f"  {limp.at:8.3f} s  {limp.kind.value + ' disk':<15} for {limp.length:.3f} s")
     began = perf_counter()
     outcome = simulate(wanted)
     _report([outcome], perf_counter() - began)
@@ -225,6 +232,7 @@ def _report(outcomes: list[WorldOutcome], took: float) -> None:
         f"{sum(outcome.delayed for outcome in outcomes)} delayed records delivered, "
         f"{sum(outcome.undeleted for outcome in outcomes)} topics undeleted and "
         f"{sum(outcome.not_undeleted for outcome in outcomes)} refused, "
+        f"{sum(outcome.steps_aside for outcome in outcomes)} steps aside, "
         f"{sum(outcome.compared for outcome in outcomes)} batches compared",
         highlight=False,
     )

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from tools.simulate.faults import FaultKind
+from tools.simulate.limping import Limp, LimpKind
 from tools.simulate.low_limits import LowLimits
 from tools.simulate.machines import MachineLayout
 from tools.simulate.planting import Mutant, planted
@@ -58,6 +59,19 @@ _LATE_VERIFICATION: Final = Mutant(
 _TASKS: Final = {**_TRANSACTIONS, "transactional": 0, "streams": 1, "partitions": 4}
 _SHARES: Final = {**_TRANSACTIONS, "transactional": 0, "shared": 1, "partitions": 2}
 _SCHEMAS: Final = {**_TRANSACTIONS, "transactional": 0, "schemas": True}
+_COMPARISON: Final = "sprawl.gossip.sync_times:DiskComparison"
+_ONLY_LIMPS: Final = {
+    **_TRANSACTIONS,
+    "transactional": 0,
+    "pause": 0.5,
+    "seconds": 30.0,
+    "faults": (),
+    "layout": None,
+    "tiered": False,
+    "diskless": False,
+}
+_SLOW_CONTROLLER: Final = {**_ONLY_LIMPS, "limps": (Limp(3.0, 24.0, LimpKind.SLOW, 0.2, True, 1),)}
+_SHARED_SLOWNESS: Final = {**_ONLY_LIMPS, "limps": (Limp(3.0, 24.0, LimpKind.SHARED, 0.2, False, 1),)}
 _DELAYS: Final = {**_TRANSACTIONS, "transactional": 0, "delayed": 1}
 _COPIER: Final = "sprawl.delays.copy_producer:CopyProducer"
 _SLOW_COPIER: Final = Mutant(
@@ -310,8 +324,11 @@ MUTANTS: Final = (
     Mutant(
         "metadata-fetched-before-it-is-durable",
         "sprawl.quorum.following:Follower._append",
-        "await self._while_mending(replica.log.make_durable())",
+        "await self._while_mending(self._sync())",
         "pass",
+        also=Mutant(
+            "", "sprawl.quorum.following:Follower._request", "replica.log.durable_offset >= end_offset", "True"
+        ),
     ),
     # -- the disk
     Mutant(
@@ -726,6 +743,48 @@ MUTANTS: Final = (
         "deleted.append(partition)",
         kinds=(FaultKind.KILL,),
         world={**_TRANSACTIONS, "transactional": 0, "undone": 1},
+    ),
+    Mutant(
+        "disk-is-slow-without-a-comparison",
+        f"{_COMPARISON}._is_far_slower",
+        "return 2 * faster_machines > len(nodes)",
+        "return True",
+        world=_SHARED_SLOWNESS,
+    ),
+    Mutant(
+        "slow-node-returns-without-probation",
+        f"{_COMPARISON}.compare",
+        "since + self._probation(node)",
+        "since",
+        world=_SLOW_CONTROLLER,
+    ),
+    Mutant(
+        "slow-node-never-returns",
+        f"{_COMPARISON}.compare",
+        "(self._aside - recovered)",
+        "self._aside",
+        world=_SLOW_CONTROLLER,
+    ),
+    Mutant(
+        "slow-node-leaves-below-min-isr",
+        "sprawl.quorum.slow_disks:without_slow",
+        "(*well, *needed)",
+        "tuple(well)",
+        world=_SLOW_CONTROLLER,
+    ),
+    Mutant(
+        "slow-follower-joins-at-once",
+        "sprawl.partitions.isr_keeper:IsrKeeper._eligible",
+        "broker in self._slow and",
+        "False and",
+        world=_SLOW_CONTROLLER,
+    ),
+    Mutant(
+        "slow-controller-stays",
+        "sprawl.node.disks_feature:DisksFeature._watch",
+        "await self._resign_as_controller()",
+        "pass",
+        world=_SLOW_CONTROLLER,
     ),
     Mutant(
         "next-coordinator-forgets-owed-markers",

@@ -54,6 +54,7 @@ from tools.simulate.group import SimulatedGroup
 from tools.simulate.group_times import GroupTimes
 from tools.simulate.invariants import Invariants
 from tools.simulate.leader_acks import LeaderAcks
+from tools.simulate.limping import LEAST_SECONDS, RETURN_SECONDS, Limp, LimpingDisks, draw_limps
 from tools.simulate.low_limits import LowLimits
 from tools.simulate.machines import MachineLayout, until_spread
 from tools.simulate.node_timeouts import NodeTimeouts
@@ -98,6 +99,9 @@ _ORDERED: Final = 0.5
 _PAUSING: Final = 0.5
 _DELETING: Final = 0.5
 _MACHINES: Final = 0.1
+_LIMPING: Final = 0.15
+_ONLY_LIMPS: Final = 0.3
+"""Share of the worlds of `--limping` without other faults."""
 _DELAYED: Final = 0.3
 """Share of the worlds."""
 _CLOCKS_DIFFER_MS: Final = 1000
@@ -191,6 +195,7 @@ class WorldPlan:
     storage: WorldStorage
     layout: MachineLayout | None
     """None if each node has a machine of its own, and the racks go by turns."""
+    limps: tuple[Limp, ...] = ()
 
     @property
     def grace(self) -> float:
@@ -233,6 +238,8 @@ class WorldOutcome:
     """Times that a deleted topic came back whole."""
     not_undeleted: int = 0
     """Times that the cluster named a partition whose records faults had taken."""
+    steps_aside: int = 0
+    """Times that a node stepped aside for a slow disk."""
 
 
 def plan(
@@ -246,12 +253,13 @@ def plan(
     queues: bool = False,
     undelete: bool = False,
     machines: bool = False,
+    limping: bool = False,
 ) -> WorldPlan:
     """`seconds`: on average over many seeds; or, where the `pace` is told, of this one. `only`: the numbers of the
     faults that are to happen. `kinds`: those that may be drawn; None: any. `diskless`: the world has diskless topics,
     and in some patient ones the store is away for ten minutes. `queues`: the world has a share group with an order by
     key, and a delay topic. `undelete`: the world has a topic that is deleted and undeleted. `machines`: nodes share
-    machines or racks."""
+    machines or racks. `limping`: disks limp or hang for long."""
     rng = random.Random(f"plan {seed}")
     drawn = draw(rng)
     if pace is None:
@@ -261,6 +269,8 @@ def plan(
     away = diskless and drawn.patient and seed % _WITHOUT_STORE == 0
     if away:
         seconds = max(seconds, 1.2 * _STORE_AWAY)
+    if limping:
+        seconds = max(seconds, LEAST_SECONDS)
     nodes = rng.choice(drawn.nodes)
     settings = {
         "replica.lag.time.max.ms": str(rng.choice([500, 1000, 3000, 10_000])),
@@ -300,6 +310,10 @@ def plan(
     if kinds is None:
         storage = WorldStorage.drawn(random.Random(f"storage {seed}"), always_syncs=diskless)
         faults = [fault for fault in faults if fault.kind not in storage.broken_by]
+    lame = random.Random(f"limping {seed}")
+    has_limps = (lame.random() < _LIMPING and pace is None and kinds is None) or limping
+    if lame.random() < _ONLY_LIMPS and limping:
+        faults = []
     loses_records = any(fault.kind in LOSES_RECORDS for fault in faults)
     if only is not None:
         faults = [fault for number, fault in enumerate(faults) if number in only]
@@ -336,6 +350,7 @@ def plan(
         undone=int(undelete),
         storage=storage,
         layout=layout,
+        limps=draw_limps(lame, seconds) if has_limps else (),
     )
 
 
@@ -358,7 +373,7 @@ def simulate(plan: WorldPlan) -> WorldOutcome:
         warnings.simplefilter("ignore", RuntimeWarning)  # of coroutines that the end of the world left unawaited
         with limits, timeouts, Simulation(plan.seed, strict=False) as world:
             try:
-                world.run(_Course(world, plan, outcome).story(), limit=plan.seconds + 4 * _SETTLING)
+                world.run(_Course(world, plan, outcome).story(), limit=plan.seconds + 4 * _SETTLING + RETURN_SECONDS)
             except Exception as problem:  # noqa: BLE001 - whatever it is, this seed has failed
                 outcome.problem = _described(problem)
             outcome.virtual_seconds = world.now
@@ -396,6 +411,7 @@ class _Course:
         self._nemesis = Nemesis(
             world, self._cluster, lambda: not invariants.ailing(), invariants.leaders, invariants.replicas
         )
+        self._limping = LimpingDisks(self._cluster, invariants, plan.limps, has_other_faults=bool(plan.faults))
         self._names = [member.name for member in self._cluster.members.values()]
         self._links = ClientLinks(self._runtime, self._names)
         indexes = range(plan.partitions)
@@ -494,7 +510,7 @@ class _Course:
         clients = (*self._producers, *self._readers, *self._committers, *self._groups)
         tasks += [asyncio.create_task(client.run()) for client in clients]
         while_disturbed = (*self._fleeting, *self._leader_acks, *self._transfers, *self._share_groups, *self._schemas)
-        while_disturbed += (*self._deletions, *self._delays, *self._undone, *self._compacted)
+        while_disturbed += (*self._deletions, *self._delays, *self._undone, *self._compacted, self._limping)
         passing = [asyncio.create_task(work) for work in (self._disturb(), *(each.run() for each in while_disturbed))]
         try:
             await _unless_one_ends([*tasks, *passing], asyncio.sleep(plan.seconds))
@@ -511,6 +527,7 @@ class _Course:
                 self._nemesis.heal()
                 await _unless_one_ends(tasks, self._until_backed_up())
         finally:
+            self._outcome.steps_aside = self._limping.steps_aside
             self._outcome.fired = self._nemesis.fired
             self._outcome.acknowledged = sum(len(seen.acknowledged) for seen in self._seen)
             self._outcome.by_leader = sum(each.acknowledged for each in self._leader_acks)
@@ -543,6 +560,7 @@ class _Course:
         )
         for group in self._share_groups:
             await group.begin()
+        await self._limping.begin(self._links)
         await self._until_whole("at the start")
         if self._plan.layout is not None:
             self._plan.layout.start_the_rest(self._cluster)
@@ -556,6 +574,7 @@ class _Course:
     async def _watch(self) -> None:
         while True:
             self._invariants.look()
+            self._limping.look()
             await asyncio.sleep(self._plan.pace.looks if self._nemesis.lately() else _REST)
 
     async def _keep_running(self) -> None:
@@ -580,6 +599,7 @@ class _Course:
             raise AssertionError(f"not well {_SETTLING:g} s {when}: {reason}; {endings or ''}") from None
 
     async def _until_well(self) -> None:
+        await self._limping.until_returned()
         await self._until_whole("after the last fault")
         if self._plan.layout is not None:
             if any(fault.kind in (FaultKind.MOVE, FaultKind.MOVES) for fault in self._plan.faults):

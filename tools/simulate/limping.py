@@ -1,0 +1,214 @@
+"""Disks that limp or hang for many seconds, and checks of the nodes that step aside.
+
+In every world:
+
+- A broker that steps aside never takes an in-sync set below min.insync.replicas.
+- A broker stays aside for at least the first probation, and returns within the longest one once all faults are over.
+
+In worlds whose only faults are limps, one at a time:
+
+- Only a broker whose own disk limps steps aside. A slowness of all disks makes no broker step aside.
+- Within 20 s, the broker is not the controller, leads nothing that others could, and is in sync only where needed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum
+from typing import Final
+
+from sprawl.gossip.sync_times import FIRST_PROBATION, LONGEST_PROBATION
+from sprawl.quorum.image import MetadataImage, PartitionImage
+from sprawl.quorum.slow_disks import stepped_aside
+from tools.simulate.clients import ClientLinks, create
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.invariants import InvariantError, Invariants
+
+LEAST_SECONDS: Final = 45.0
+"""Length of the shortest world with limps."""
+RETURN_SECONDS: Final = LONGEST_PROBATION + 60.0
+_STEP_ASIDE_SECONDS: Final = 20.0
+_AFTERMATH: Final = 15.0
+"""Seconds after a limp in which its reports may still count."""
+_MIN_ISR: Final = 2
+_PAIRS: Final = "pairs"
+"""A topic that needs both of its replicas."""
+_CHECKED_TOPICS: Final = (_PAIRS, "orders")
+
+
+class LimpKind(Enum):
+    SLOW = "slow"
+    HANG = "hang"
+    SHARED = "shared"
+    FITFUL = "fitful"
+    """Slow and well in turns of some seconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class Limp:
+    at: float
+    length: float
+    kind: LimpKind
+    sync_seconds: float
+    strikes_controller: bool
+    salt: int
+
+
+def draw_limps(rng: random.Random, seconds: float) -> tuple[Limp, ...]:
+    """Returns limps that follow each other. The last one is over before the end."""
+    limps: list[Limp] = []
+    at = rng.uniform(1.0, 10.0)
+    while at < seconds - _STEP_ASIDE_SECONDS:
+        length = min(rng.uniform(10.0, 60.0), seconds - at)
+        kind, sync_seconds = rng.choice(list(LimpKind)), rng.choice([0.2, 0.4, 0.4, 1.5])
+        limps.append(Limp(at, length, kind, sync_seconds, rng.random() < 0.5, rng.getrandbits(32)))
+        at += length + rng.uniform(_AFTERMATH, 90.0)
+    return tuple(limps)
+
+
+def slow_down(member: SimulatedMember, sync_seconds: float) -> None:
+    """Makes each sync take so much longer; 0 ends that."""
+    member.machine.disk.limp = lambda: sync_seconds
+
+
+def hang(member: SimulatedMember, seconds: float) -> None:
+    """Lets no sync end for so long."""
+    clock = member.machine.clock
+    end = clock.monotonic() + seconds
+    member.machine.disk.limp = lambda: max(end - clock.monotonic(), 0.0)
+
+
+class LimpingDisks:
+    def __init__(
+        self, cluster: SimulatedCluster, invariants: Invariants, limps: Sequence[Limp], *, has_other_faults: bool
+    ) -> None:
+        self._cluster = cluster
+        self._invariants = invariants
+        self._limps = limps
+        self._has_other_faults = has_other_faults
+        self._image: MetadataImage | None = None
+        self._aside_since: dict[int, float] = {}
+        self._limps_until: dict[int, float] = {}
+        """End of the last limp that a node had alone."""
+        self._problems: list[str] = []
+        self.steps_aside = 0
+        earlier = cluster.on_image
+
+        def on_image(image: MetadataImage) -> None:
+            earlier(image)
+            self._note(image)
+
+        cluster.on_image = on_image
+
+    async def begin(self, links: ClientLinks) -> None:
+        if self._limps:
+            await create(links, partitions=len(self._cluster.members), replicas=2, min_isr=_MIN_ISR, topic=_PAIRS)
+
+    async def run(self) -> None:
+        """Runs until it is cancelled. Raises `InvariantError`."""
+        began = self._cluster.world.now
+        for limp in self._limps:
+            await asyncio.sleep(max(began + limp.at - self._cluster.world.now, 0.0))
+            try:
+                await self._strike(limp, random.Random(limp.salt))
+            finally:
+                for member in self._cluster.members.values():
+                    slow_down(member, 0.0)
+        await asyncio.Event().wait()
+
+    def look(self) -> None:
+        """Raises `InvariantError`."""
+        if self._problems:
+            raise InvariantError(self._problems[0])
+
+    async def until_returned(self) -> None:
+        """Waits until no broker is aside. Raises `InvariantError`."""
+        deadline = self._cluster.world.now + RETURN_SECONDS
+        while self._aside_since:
+            if self._cluster.world.now > deadline:
+                raise InvariantError(
+                    f"nodes {sorted(self._aside_since)} are aside {RETURN_SECONDS:g} s after the faults"
+                )
+            await asyncio.sleep(1.0)
+
+    # -- faults -----------------------------------------------------------------------------------------------------
+
+    async def _strike(self, limp: Limp, rng: random.Random) -> None:
+        members = list(self._cluster.members.values())
+        if limp.kind is LimpKind.SHARED:
+            for member in members:
+                slow_down(member, limp.sync_seconds)
+            await asyncio.sleep(limp.length)
+            return
+        controllers = [member for member in members if limp.strikes_controller and _is_controller(member)]
+        victim = rng.choice(controllers or members)
+        end = self._limps_until[victim.node_id] = self._cluster.world.now + limp.length
+        if limp.kind is LimpKind.FITFUL:
+            while True:
+                for sync_seconds in (limp.sync_seconds, 0.0):
+                    slow_down(victim, sync_seconds)
+                    await asyncio.sleep(min(rng.uniform(2.0, 15.0), end - self._cluster.world.now))
+                    if self._cluster.world.now >= end:
+                        return
+        if limp.kind is LimpKind.HANG:
+            hang(victim, limp.length)
+        else:
+            slow_down(victim, limp.sync_seconds)
+        await asyncio.sleep(min(limp.length, _STEP_ASIDE_SECONDS))
+        while self._cluster.world.now < end:
+            if not self._has_other_faults:
+                self._check_stepped_aside(victim)
+            await asyncio.sleep(min(1.0, end - self._cluster.world.now))
+
+    # -- checks -----------------------------------------------------------------------------------------------------
+
+    def _check_stepped_aside(self, victim: SimulatedMember) -> None:
+        image, node = self._invariants.newest_image(), victim.node_id
+        assert image is not None, "the cluster has begun"
+        late = f"node {node} has limped for over {_STEP_ASIDE_SECONDS:g} s"
+        if image.controller_id == node:
+            raise InvariantError(f"{late}, and is the controller")
+        for name in _CHECKED_TOPICS:
+            for partition in () if image.is_diskless(name) else image.topics[name].partitions:
+                if partition.leader == node and len(partition.isr) > 1:
+                    raise InvariantError(f"{late}, and leads {name}-{partition.index}")
+                if node in partition.isr and len(partition.isr) > _MIN_ISR and node not in partition.adding_replicas:
+                    raise InvariantError(f"{late}, and {name}-{partition.index} waits for it")
+
+    def _note(self, image: MetadataImage) -> None:
+        before = self._image
+        if before is not None and image.offset <= before.offset:
+            return
+        self._image = image
+        aside, now = stepped_aside(image), self._cluster.world.now
+        for node in aside - self._aside_since.keys():
+            self._aside_since[node] = now
+            self.steps_aside += 1
+            if not self._has_other_faults and now > self._limps_until.get(node, -_AFTERMATH) + _AFTERMATH:
+                self._problems.append(f"node {node} stepped aside, but its disk is no slower than the others")
+        for node in self._aside_since.keys() - aside:
+            seconds = now - self._aside_since.pop(node)
+            if seconds < FIRST_PROBATION:
+                self._problems.append(f"node {node} flaps: it returned after {seconds:.0f} s")
+        pairs = image.topics.get(_PAIRS)
+        if before is not None and pairs is not None:
+            for partition in pairs.partitions:
+                self._check_min_isr(image, before.partition(pairs.id, partition.index), partition)
+
+    def _check_min_isr(self, image: MetadataImage, before: PartitionImage | None, after: PartitionImage) -> None:
+        """Looks at single changes in which a slow leader was replaced. A follower may also leave because it lags."""
+        if before is None or after.partition_epoch != before.partition_epoch + 1:
+            return
+        former = image.brokers.get(before.leader)
+        if former is None or not former.active or former.id not in self._aside_since or former.id == after.leader:
+            return
+        is_whole = (before.directories, before.replicas) == (after.directories, after.replicas)
+        if is_whole and len(after.isr) < min(_MIN_ISR, len(before.isr)):
+            self._problems.append(f"node {former.id} stepped aside, and left {after.isr} in {_PAIRS}-{after.index}")
+
+
+def _is_controller(member: SimulatedMember) -> bool:
+    return member.node is not None and member.node.services is not None and member.node.services.quorum.leading
