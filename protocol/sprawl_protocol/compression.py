@@ -14,6 +14,7 @@ Decompresses all that it has compressed, and compares: records were lost to a co
 
 from __future__ import annotations
 
+import io
 import mmap
 import struct
 import threading  # noqa: TID251 - for a lock; nothing here starts a thread
@@ -24,7 +25,7 @@ from typing import Any, Final
 
 import cramjam
 
-from sprawl_protocol.decompressed_size import decompressed_size
+from sprawl_protocol.decompressed_size import READERS, decompressed_size
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.primitives import Buffer
 
@@ -137,6 +138,37 @@ def _decompressed(codec: Codec, data: Buffer, limit: int, guess: int) -> Buffer:
         case Codec.ZSTD:
             work = _codecs().zstd.decompress_into
     return _decompress_into(work, codec, data, limit, guess)
+
+
+class DecompressedStream:
+    """Decompresses data in pieces, so that their size does not matter. Snappy, which shrinks nothing to less than one
+    part in 22, is decompressed at once."""
+
+    def __init__(self, codec: Codec, data: Buffer, limit: int) -> None:
+        """Raises as `decompress`; so does `read`."""
+        self._codec = codec
+        self._data = data
+        self._limit = limit
+        self._size = 0
+        if reader := READERS.get(codec.name.lower()):
+            self._source, self._damages = reader(data)
+        else:
+            self._source, self._damages = io.BytesIO(decompress(codec, data, limit)), ()
+
+    def read(self, size: int) -> bytes:
+        """Returns fewer bytes only at the end."""
+        pieces = []
+        try:
+            while size > 0 and (piece := self._source.read(min(size, _PIECE))):
+                pieces.append(piece)
+                size -= len(piece)
+        except self._damages as error:
+            name = self._codec.name.lower()
+            raise ProtocolError(f"{name} data of {len(self._data)} bytes are damaged: {error}") from None
+        self._size += sum(map(len, pieces))
+        if self._size > self._limit:
+            raise _too_large(self._codec, self._data, self._limit)
+        return b"".join(pieces)
 
 
 def _size_told(view: memoryview) -> int:

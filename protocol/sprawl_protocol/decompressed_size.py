@@ -23,6 +23,7 @@ _PIECE: Final = 1024 * 1024
 
 class _Reader(Protocol):
     def readinto(self, buffer: Any, /) -> int | None: ...
+    def read(self, size: int, /) -> bytes: ...
 
 
 def _read_gzip(data: Buffer) -> tuple[_Reader, tuple[type[Exception], ...]]:

@@ -58,6 +58,7 @@ __all__ = [
     "newest_timestamp",
     "read_header",
     "read_varint",
+    "records_in",
     "records_of",
     "stamp",
     "stamp_log_append_time",
@@ -85,12 +86,16 @@ def records_of(buf: Buffer, pos: int = 0, limit: int = MAX_DECOMPRESSED) -> Iter
     `limit` bounds what it may decompress to. Raises `ProtocolError`, at the latest with the last record.
     """
     header = read_header(buf, pos)
-    content = content_of(buf, pos, header, limit)
+    yield from records_in(content_of(buf, pos, header, limit), header, header.record_count)
+
+
+def records_in(content: memoryview, header: BatchHeader, count: int) -> Iterator[Record]:
+    """Yields `count` records of a batch, which fill the decompressed `content`. Raises `ProtocolError`."""
     base_offset, base_timestamp = header.base_offset, header.base_timestamp
     append_time = header.max_timestamp if header.log_append_time else None
     at = 0
     try:
-        for _ in range(header.record_count):
+        for _ in range(count):
             size, at = read_varint(content, at)
             end = at + size
             if size < 0 or end > len(content):

@@ -18,8 +18,8 @@ from uuid import UUID
 
 import msgspec
 
-from sprawl.api.declarations import Caller
-from sprawl.api.decoded_records import RecordDecoder, RecordMasks
+from sprawl.api.declarations import CLIENT_ID, Caller
+from sprawl.api.decoded_records import RequestReaders
 from sprawl.api.problems import Problem
 from sprawl.api.visible_topics import VisibleTopics
 from sprawl.config.http_settings import AlertSilence
@@ -36,7 +36,6 @@ from sprawl.operations.loads import inactive_row, load_row
 from sprawl.operations.offsets import Partition, known_offsets
 from sprawl.operations.port_probe import is_port_closed
 from sprawl.operations.retries import patiently, refusal_of
-from sprawl.registry.service import OwnRegistry
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation
@@ -50,7 +49,6 @@ from sprawl_protocol.messages import REQUESTS, ApiVersionsRequest, ApiVersionsRe
 
 R = TypeVar("R", bound=Response)
 
-CLIENT_ID: Final = "http"
 _BY_NAME: Final[Mapping[ApiKey, int]] = {
     ApiKey.PRODUCE: 12,
     ApiKey.FETCH: 12,
@@ -80,11 +78,7 @@ class ClusterClient:
         self.runtime = runtime
         self.authorizer = services.metadata.authorizer
         self.visible = VisibleTopics(services.image, self.authorizer)
-        registry = services.settings.broker(services.image()).sprawl_schema_registry_url
-        self.decoder = RecordDecoder(
-            registry or OwnRegistry(services.registry.service, services.identity.node_id), runtime
-        )
-        self.masks = RecordMasks(services, self.decoder, runtime)
+        self.readers = RequestReaders(services, runtime)
         self._listener = listener
         self._me = services.identity.node_id
         self._forwarder = services.forwarder(any_node=True)

@@ -9,6 +9,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -28,6 +29,8 @@ class Caller:
     listener: str = "HTTP"
 
 
+CLIENT_ID: Final = "http"
+"""The client id of all callers, for quotas and logs."""
 SILENT_BROKERS: Final = "Silent-Brokers"
 
 
@@ -54,6 +57,11 @@ class EncodedAnswer:
     """An answer that is JSON already, because encoding it would hold up the event loop."""
 
     json: bytes
+
+    @classmethod
+    def of(cls, answer: Any) -> EncodedAnswer:
+        """Runs in a thread."""
+        return cls(f"{json.dumps(answer)}\n".encode())
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,44 +1,91 @@
-"""Decodes records with a schema registry to JSON text, and hides fields that a caller may not see."""
+"""Makes the `RecordReader` of a request, with the masks and quotas of its caller, and shows records as JSON."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
-from sprawl.api.declarations import Caller
+from sprawl.api.declarations import CLIENT_ID, Caller
+from sprawl.api.shapes import integer, obj, text
 from sprawl.config.definitions import ConfigError
-from sprawl.config.http_settings import MaskedField
 from sprawl.node.services import Services
-from sprawl.operations.dead_letters import schema_topic
 from sprawl.operations.record_schemas import RecordSchemas
-from sprawl.operations.topic_mask import OriginNeeded, TopicMask
+from sprawl.reading.left_out import LeftOut, LeftOutCause
+from sprawl.reading.quota import ReadQuota
+from sprawl.reading.reader import RecordContents, RecordReader
+from sprawl.reading.topic_mask import TopicMask
 from sprawl.registry.service import OwnRegistry
 from sprawl.runtime import Runtime
-from sprawl.schemas.errors import SchemaError
+from sprawl.schemas.compiled import Decoded
+from sprawl.schemas.errors import NotFramed, SchemaError
 from sprawl.schemas.exact_json import write_json
 from sprawl.schemas.framing import SchemaName
-from sprawl.schemas.record_matching import LoadedCodecs, SchemaNeeded
 from sprawl.schemas.registry import schema_path, subject_path
 from sprawl.schemas.settings import RegistrySettings, registry_settings
 from sprawl.security.access import Operation, Requester, topic
 from sprawl_protocol.records import Record
 
-T = TypeVar("T")
-_SECONDS: Final = 1.0
-"""Time for all records of an answer. Those that are left are shown as they are."""
-_REGISTRY_SECONDS: Final = 0.5
-"""Less than the time for an answer. Otherwise a silent registry would never count as silent, and delay each answer."""
+_SECONDS: Final = 10.0
+"""Time at the registry for all records of an answer. Those that are left say so."""
+_REGISTRY_SECONDS: Final = 3.0
+"""A silent registry delays one answer by this time, and then counts as silent for a while."""
+_DECODED_CHARACTERS: Final = 24 * 1024 * 1024
+"""Decoded keys and values of one answer. A schema repeats the names of fields, so they exceed the records by far."""
+
+LEFT_OUT = obj(
+    {
+        "partition": integer(),
+        "offset": integer(),
+        "cause": text(enum=[str(cause) for cause in LeftOutCause]),
+        "problem": text(),
+    }
+)
 
 
-class RecordDecoder:
-    def __init__(self, registry: str | OwnRegistry, runtime: Runtime) -> None:
-        """`registry`: the URL of another registry, or the cluster's own. Raises `ConfigError`."""
-        self._own = None if isinstance(registry, str) else registry
-        address = _settings(registry) if isinstance(registry, str) else registry
-        self.schemas = RecordSchemas(address, runtime, _REGISTRY_SECONDS)
+class RequestReaders:
+    def __init__(self, services: Services, runtime: Runtime) -> None:
+        """Raises `ConfigError`."""
+        self._services = services
+        self._runtime = runtime
+        url = services.settings.broker(services.image()).sprawl_schema_registry_url
+        self._own = None if url else OwnRegistry(services.registry.service, services.identity.node_id)
+        self.schemas = RecordSchemas(self._own or settings_of(url), runtime, _REGISTRY_SECONDS)
+
+    def quota(self, caller: Caller, patience: float) -> ReadQuota:
+        """`patience`: seconds for which the request waits for its quotas."""
+        quotas = self._services.quotas.client_quotas
+        return ReadQuota(quotas, self._runtime.clock, caller.principal.name, CLIENT_ID, patience)
+
+    def of(self, caller: Caller, name: str, quota: ReadQuota) -> RecordReader:
+        has_schemas = self._own is None or self._own.has_schemas
+        return RecordReader(
+            name,
+            self.schemas.compiled if has_schemas else None,
+            mask=self._mask(caller, name),
+            quota=quota,
+            in_thread=self._runtime.in_thread,
+            schema_seconds=_SECONDS,
+        )
+
+    def hides_key(self, caller: Caller, name: str) -> bool:
+        """Returns True if the caller may not see all of the keys in a topic."""
+        mask = self._mask(caller, name)
+        return mask is not None and mask.hides_keys
+
+    def sees_all(self, caller: Caller, name: str) -> bool:
+        """Returns True if the caller may read the topic, and all fields of its records."""
+        mask = self._mask(caller, name)
+        may_read = self._services.metadata.authorizer.authorize(caller, Operation.READ, topic(name), quiet=True)
+        return may_read and (mask is None or not mask.hides_own_fields)
+
+    def _mask(self, caller: Caller, name: str) -> TopicMask | None:
+        """Returns None if no field of any topic is masked."""
+        rules = self._services.settings.broker(self._services.image()).sprawl_masked_fields
+        return TopicMask(name, rules, partial(self._may_alter, caller)) if rules else None
+
+    def _may_alter(self, caller: Caller, name: str) -> bool:
+        return self._services.metadata.authorizer.authorize(caller, Operation.ALTER, topic(name), quiet=True)
 
     async def admits(self, user: Requester, schema: str, subject: str) -> bool:
         """Returns False if the user may not describe a schema of this cluster, which is named as in `encode`.
@@ -48,21 +95,40 @@ class RecordDecoder:
         target = subject_path(named) if isinstance(named, str) else schema_path(named, subject)
         return self._own is None or await self._own.admits(user, target)
 
-    async def decode(self, topic: str, records: Sequence[Record]) -> list[dict[str, Any]]:
-        """Returns what there is to say about each record; empty for one without a schema."""
-        found: list[dict[str, Any]] = [{} for _ in records]
-        if self._own is not None and not self._own.has_schemas:
-            return found
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_SECONDS):
-                for record, parts in zip(records, found, strict=True):
-                    for part, content in (await self.schemas.contents(topic, record)).items():
-                        decoded = {"json": write_json(content.json), "schema": content.schema}
-                        parts[str(part)] = decoded if content.schema else {"problem": content.problem}
-        return found
+
+class DecodedTexts:
+    """Decodes the records of one answer to JSON text."""
+
+    def __init__(self) -> None:
+        self._room = _DECODED_CHARACTERS
+
+    async def of(self, reader: RecordReader, records: Sequence[Record]) -> list[dict[str, Any]]:
+        """Returns the content of each part that names a schema, or the reason why it is missing."""
+        return await reader.contents(records, self._texts)
+
+    def _texts(self, contents: RecordContents) -> dict[str, Any]:
+        return {
+            str(part): self._text(content) if isinstance(content, Decoded) else {"problem": str(content)}
+            for part, content in contents.items()
+            if not isinstance(content, NotFramed)
+        }
+
+    def _text(self, content: Decoded) -> dict[str, str]:
+        if self._room > 0:
+            json_text = write_json(content.value)
+            self._room -= len(json_text)
+            if self._room >= 0:
+                return {"json": json_text, "schema": str(content.schema)}
+        limit = f"{_DECODED_CHARACTERS >> 20} MiB"
+        return {"problem": f"the decoded records of this answer exceed {limit}: ask for fewer records"}
 
 
-def _settings(url: str) -> RegistrySettings:
+def left_out_json(partition: int, record: LeftOut) -> dict[str, Any]:
+    return {"partition": partition, "offset": record.offset, "cause": str(record.cause), "problem": record.problem}
+
+
+def settings_of(url: str) -> RegistrySettings:
+    """Raises `ConfigError`."""
     try:
         settings = registry_settings({"schema.registry.url": url})
     except SchemaError as problem:
@@ -70,46 +136,3 @@ def _settings(url: str) -> RegistrySettings:
     if settings is None:
         raise ConfigError("sprawl.schema.registry.url", "(hidden)", "It names no address.")
     return settings
-
-
-class RecordMasks:
-    def __init__(self, services: Services, decoder: RecordDecoder, runtime: Runtime) -> None:
-        self._services = services
-        self._decoder = decoder
-        self._runtime = runtime
-
-    def of(self, caller: Caller, name: str) -> TopicMask | None:
-        """Returns None if no field of any topic is masked."""
-        rules = self._rules()
-        return TopicMask(name, rules, partial(self._may_alter, caller)) if rules else None
-
-    def hides_key(self, caller: Caller, name: str) -> bool:
-        """Returns True if the caller may not see all of the keys in a topic."""
-        hidden = any(rule.part == "key" and rule.is_in(name) for rule in self._rules())
-        return hidden and not self._may_alter(caller, name)
-
-    def _rules(self) -> list[MaskedField]:
-        entries = self._services.settings.broker(self._services.image()).sprawl_masked_fields
-        return list(map(MaskedField.parse, entries))
-
-    def _may_alter(self, caller: Caller, name: str) -> bool:
-        return self._services.metadata.authorizer.authorize(caller, Operation.ALTER, topic(name), quiet=True)
-
-    async def masked(self, caller: Caller, name: str, records: Sequence[Record]) -> Sequence[Record]:
-        mask = self.of(caller, name)
-        if mask is None:
-            return records
-        codecs = LoadedCodecs(partial(schema_topic, name))
-        return await self.repeated(codecs, lambda: [mask.masked(record, codecs) for record in records])
-
-    async def repeated(self, codecs: LoadedCodecs, work: Callable[[], T], *, short: bool = False) -> T:
-        """Does the work with records again until it has the codecs and the rights that it needs. A thread does it
-        unless it is short."""
-        while True:
-            try:
-                return work() if short else await self._runtime.in_thread(work)
-            except SchemaNeeded as needed:
-                codec = await self._decoder.schemas.codec(needed.schema, needed.subject)
-                codecs.by_subject[needed.subject, needed.schema] = codec
-            except OriginNeeded as needed:
-                needed.mask.judge(needed.origins)

@@ -262,7 +262,7 @@ class GroupRoutes(HttpRoutes):
         waiting, silent = await self._cluster.waiting(call.caller, call.path["group"], call.query["limit"])
         call.silent.update(silent)
         hidden = {
-            name for name in {row["topic"] for row in waiting} if self._cluster.masks.hides_key(call.caller, name)
+            name for name in {row["topic"] for row in waiting} if self._cluster.readers.hides_key(call.caller, name)
         }
         return [{**row, "key": None} if row["topic"] in hidden else row for row in waiting]
 

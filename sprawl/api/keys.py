@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
-from sprawl.api.declarations import ApiCall, HttpRoutes, Parameter, route
+from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, Parameter, route
+from sprawl.api.decoded_records import LEFT_OUT
 from sprawl.api.problems import Problem
-from sprawl.api.record_search import FOUND, MOST_RECORDS, found_json
+from sprawl.api.record_search import FOUND, MOST_RECORDS, answer_with
 from sprawl.api.records import PAGE_BYTES
-from sprawl.api.shapes import array, boolean, integer, obj, text
-from sprawl.operations.key_search import KeySearch, key_forms
+from sprawl.api.shapes import array, boolean, integer, nullable, obj, text
+from sprawl.operations.key_search import KeySearch
+from sprawl.operations.record_reading import refusal_for
+from sprawl.reading.left_out import LeftOut
 from sprawl.schemas.exact_json import bytes_of_json
 
 _SECONDS: Final = 20.0
@@ -21,7 +24,12 @@ KEY_RECORDS = obj(
         "more": boolean("True if the key's history has older records."),
         "searched": array(integer(), "Partitions that were searched."),
         "unavailable": array(integer(), "Partitions whose leaders do not answer. They may have the key, too."),
-        "unfinished": array(integer(), "Partitions whose older records were not searched within 20 seconds."),
+        "unfinished": array(
+            integer(), "Partitions whose older records were not searched within 20 seconds and the quota."
+        ),
+        "held_back": array(integer(), "Partitions with records behind an open transaction, which were not searched."),
+        "left_out": array(LEFT_OUT, "Records that cannot be read, and have the key or may have it."),
+        "schema_problem": nullable("string", "Reason why keys with a schema could not be compared."),
     }
 )
 _HISTORY = Parameter("history", text(enum=["true", "false"]), "true: also older records, of all partitions.", "false")
@@ -30,41 +38,38 @@ _ENCODING = Parameter("encoding", text(enum=["text", "base64"]), "Form of the ke
 
 
 class KeyRoutes(HttpRoutes):
-    @route("GET", "/v1/topics/{topic}/keys/{key}", KEY_RECORDS, query=(_HISTORY, _LIMIT, _ENCODING), problems=(404,))
-    async def get_key(self, call: ApiCall) -> dict[str, Any]:
+    @route(
+        "GET",
+        "/v1/topics/{topic}/keys/{key}",
+        KEY_RECORDS,
+        query=(_HISTORY, _LIMIT, _ENCODING),
+        problems=(404, 413, 429),
+    )
+    async def get_key(self, call: ApiCall) -> EncodedAnswer:
         """Get the newest record of a key, or its history."""
         cluster = self._cluster
         topic = call.path["topic"]
         cluster.leaders(call.caller, topic)  # refuses a topic that the caller may not see
-        if cluster.masks.hides_key(call.caller, topic):
+        if cluster.readers.hides_key(call.caller, topic):
             raise Problem(
                 403, f"the keys of {topic} are hidden from {call.caller.principal}", "TOPIC_AUTHORIZATION_FAILED"
             )
-        keys = await key_forms(cluster.decoder.schemas, topic, _key(call))
-        search = KeySearch(cluster.of(call.caller), topic, keys, cluster.runtime.in_thread, _SECONDS)
+        quota = cluster.readers.quota(call.caller, _SECONDS)
+        reader = cluster.readers.of(call.caller, topic, quota)
+        search = KeySearch(cluster.of(call.caller), reader, _key(call), _SECONDS, reader.most_bytes(_MOST_BYTES))
         result = await (search.history(call.query["limit"]) if call.query["history"] == "true" else search.newest())
-        masked = await cluster.masks.masked(call.caller, topic, [record for _, record in result.records])
-        visible = [
-            (partition, record)
-            for (partition, _), record in zip(result.records, masked, strict=True)
-            if record.key in keys
-        ]
-        page = []
-        size = 0
-        for partition, record in visible:
-            if size < _MOST_BYTES:
-                page.append((partition, record))
-            size += len(record.value or b"")
-        decoded = await cluster.decoder.decode(topic, [record for _, record in page])
-        return {
-            "records": [
-                found_json(partition, record, parts) for (partition, record), parts in zip(page, decoded, strict=True)
-            ],
-            "more": bool(page) and (result.has_more or len(page) < len(visible)),
+        for partition, newest in result.records[:1]:
+            if isinstance(newest, LeftOut) and call.query["history"] != "true":
+                raise refusal_for(f"{topic}-{partition}@{newest.offset}", newest)
+        facts = {
+            "more": result.has_more,
             "searched": result.searched,
             "unavailable": result.unavailable,
             "unfinished": result.unfinished,
+            "held_back": result.held_back,
+            "schema_problem": result.schema_problem or None,
         }
+        return await answer_with(reader, [*result.records, *result.unreadable], facts)
 
 
 def _key(call: ApiCall) -> bytes:

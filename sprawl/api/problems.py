@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import math
 from typing import Any, Final
 
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, UNREACHABLE, USAGE, ClusterRefusedError, NoAnswerError
+from sprawl.reading.quota import QuotaUsedUp
 from sprawl.reporting.http import HttpPage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -119,7 +121,8 @@ class Problem(Exception):
 def problem_of(error: ApiError) -> Problem:
     status = _STATUS.get(error.code, 500)
     message = error.message or error.code.name.replace("_", " ").lower()
-    return Problem(status, message, error.code.name, **({"Retry_After": "1"} if status in (429, 503) else {}))
+    seconds = math.ceil(error.seconds) if isinstance(error, QuotaUsedUp) else 1
+    return Problem(status, message, error.code.name, **({"Retry_After": str(seconds)} if status in (429, 503) else {}))
 
 
 def problem_of_refusal(refusal: ClusterRefusedError) -> Problem:

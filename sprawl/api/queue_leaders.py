@@ -6,18 +6,22 @@ import asyncio
 import itertools
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final, NamedTuple
 
 import msgspec
 
-from sprawl.api.asking import CLIENT_ID, ClusterClient
-from sprawl.api.declarations import Caller
+from sprawl.api.asking import ClusterClient
+from sprawl.api.declarations import CLIENT_ID, Caller
 from sprawl.handlers.forwarder import envelope_of, result_of
 from sprawl.handlers.share_fetch import EXACT, by_topic
 from sprawl.handlers.share_receipts import ACKNOWLEDGE_RECEIPTS, ReceivedRecords, RecordRefusal
 from sprawl.quorum.image import TopicIdPartition, TopicImage
+from sprawl.reading.batches import StoredBatches
+from sprawl.reading.budget import LARGEST_RECORD, ReadBudget, detached, size_of
+from sprawl.reading.left_out import LeftOut
+from sprawl.reading.reader import resting
 from sprawl.share.receipts import MEMBER_BYTES, Receipt, member_id_of
 from sprawl.share.record_states import AcknowledgeType
 from sprawl.share.share_sessions import SESSIONLESS
@@ -30,13 +34,15 @@ from sprawl_protocol.messages.share_groups import (
     ShareFetchRequestFetchTopic,
     ShareFetchResponsePartitionData,
 )
-from sprawl_protocol.records import Record, headers, records_of
+from sprawl_protocol.records import Record
 
 _FETCH_SECONDS: Final = 3.0
 """Time for a leader's answer. It does not wait for records, but for up to a second for a state that it loads."""
 _ACKNOWLEDGE_SECONDS: Final = 10.0
 _SILENT_SECONDS: Final = 3.0
 """Time for which a leader that did not answer is left out, so that it holds up no records of the others."""
+_MOST_BYTES: Final = 2 * LARGEST_RECORD
+"""Leaders lock about as many decompressed bytes as were asked for. Those of earlier versions count stored bytes."""
 _LANES: Final = range(-116, -100)
 """Numbers of the connections to each leader. No client connection has them."""
 
@@ -45,7 +51,7 @@ class LockedRecord(NamedTuple):
     topic: str
     receipt: Receipt
     deliveries: int
-    record: Record
+    record: Record | LeftOut
 
 
 @dataclass(slots=True)
@@ -53,6 +59,10 @@ class LockedRecords:
     records: list[LockedRecord] = field(default_factory=list)
     size: int = 0
     """Bytes of the batches, as quotas count them."""
+    budget: ReadBudget = field(default_factory=lambda: ReadBudget(_MOST_BYTES))
+    """Decompressed bytes of the records."""
+    surplus: list[Receipt] = field(default_factory=list)
+    """Locked records beyond the budget."""
     lock_ms: int = 0
     gaps: list[Receipt] = field(default_factory=list)
     """Locked offsets without a record: transaction markers, and what compaction has removed."""
@@ -80,9 +90,10 @@ class QueueLeaders:
         member = self._runtime.token_bytes(MEMBER_BYTES)
         for node, partitions in self._by_leader(topics):
             room = most - len(locked.records)
-            if room <= 0 or locked.size >= most_bytes:
+            free_bytes = most_bytes - max(locked.size, locked.budget.bytes)
+            if room <= 0 or free_bytes <= 0:
                 break
-            request = _fetch_request(group_id, member, partitions, room, most_bytes - locked.size)
+            request = _fetch_request(group_id, member, partitions, room, free_bytes)
             try:
                 answer = await self._fetch(caller, node, request)
             except (ApiError, ClientError) as problem:
@@ -94,8 +105,11 @@ class QueueLeaders:
                     await self._add(
                         locked, names[topic.topic_id], Receipt(topic.topic_id, data.partition_index, 0, member), data
                     )
-        if locked.gaps:  # if this fails, their locks expire
-            await self.acknowledge(caller, group_id, dict.fromkeys(locked.gaps, AcknowledgeType.GAP))
+        unwanted = dict.fromkeys(locked.gaps, AcknowledgeType.GAP) | dict.fromkeys(
+            locked.surplus, AcknowledgeType.RELEASE
+        )
+        if unwanted:  # if this fails, their locks expire
+            await self.acknowledge(caller, group_id, unwanted)
         return locked
 
     def _by_leader(self, topics: Iterable[TopicImage]) -> list[tuple[int, list[TopicIdPartition]]]:
@@ -150,17 +164,19 @@ class QueueLeaders:
             for offset in range(run.first_offset, run.last_offset + 1)
         }
         try:
-            records = await self._runtime.in_thread(partial(_records_at, data, deliveries))
+            records = await self._runtime.in_thread(partial(_records_at, data, deliveries, locked.budget))
         except ProtocolError as problem:
             locked.unavailable[topic, data.partition_index] = f"offset {min(deliveries)} cannot be read: {problem}"
             return
         locked.size += len(data.records or b"")
         for offset, count in deliveries.items():
             receipt = partition._replace(offset=offset)
-            if offset in records:
-                locked.records.append(LockedRecord(topic, receipt, count, records[offset]))
-            else:
+            if offset not in records:
                 locked.gaps.append(receipt)
+            elif (record := records[offset]) is None:
+                locked.surplus.append(receipt)
+            else:
+                locked.records.append(LockedRecord(topic, receipt, count, record))
 
     async def acknowledge(
         self, caller: Caller, group_id: str, types: Mapping[Receipt, AcknowledgeType]
@@ -244,14 +260,17 @@ def _fetch_request(
     )
 
 
-def _records_at(data: ShareFetchResponsePartitionData, offsets: Mapping[int, int]) -> dict[int, Record]:
-    """Returns the records of the answer that have these offsets. Raises `ProtocolError`."""
-    batches = data.records or b""
-    last = max(offsets)
-    return {
-        record.offset: record
-        for position, header in headers(batches)
-        if not header.is_control
-        for record in itertools.takewhile(lambda record: record.offset <= last, records_of(batches, position))
-        if record.offset in offsets
-    }
+def _records_at(
+    data: ShareFetchResponsePartitionData, offsets: Mapping[int, int], budget: ReadBudget
+) -> dict[int, Record | LeftOut | None]:
+    """Returns the records that have these offsets; None for those beyond the budget. Raises `ProtocolError`."""
+    records: dict[int, Record | LeftOut | None] = {}
+    fits = True
+    for record in resting(StoredBatches(data.records or b"", min(offsets), max(offsets) + 1).records()):
+        if isinstance(record, LeftOut):
+            lost = (offset for offset in offsets if record.offset <= offset < record.next_offset)
+            records |= {offset: replace(record, offset=offset, beginning=None) for offset in lost}
+        elif record.offset in offsets:
+            fits = fits and budget.take(size_of(record))
+            records[record.offset] = detached(record) if fits else None
+    return records

@@ -7,28 +7,29 @@ as they do for Kafka's share consumers.
 from __future__ import annotations
 
 import asyncio
-import json
-import math
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Mapping, Sequence
 from functools import cached_property, partial
 from itertools import groupby
 from typing import Any, Final, TypeVar
 
-from sprawl.api.asking import CLIENT_ID, ClusterClient
+from sprawl.api.asking import ClusterClient
 from sprawl.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, route
+from sprawl.api.decoded_records import LEFT_OUT, DecodedTexts, left_out_json
 from sprawl.api.problems import Problem, problem_of
 from sprawl.api.queue_leaders import LockedRecord, LockedRecords, QueueLeaders
 from sprawl.api.queue_members import QueueMember, QueueMembers
-from sprawl.api.record_search import FOUND
-from sprawl.api.records import MOST_RECORDS, PAGE_BYTES, record_json
+from sprawl.api.record_search import FOUND, found_json
+from sprawl.api.records import MOST_RECORDS, PAGE_BYTES
 from sprawl.api.shapes import array, integer, obj, text
 from sprawl.config.identity import secret_in
 from sprawl.quorum.image import TopicImage
 from sprawl.quorum.security_changes import QuotaKey
 from sprawl.quotas.request_throttle import REQUEST_TIME_MOST, TimedWork
+from sprawl.reading.budget import LARGEST_RECORD, ReadBudget
+from sprawl.reading.left_out import LeftOut
+from sprawl.reading.quota import ReadQuota
 from sprawl.runtime.turns import in_turns
-from sprawl.schemas.field_mask import MaskedRecord
 from sprawl.security.access import Operation, check_access, group, topic
 from sprawl.share.receipts import ReceiptSigner
 from sprawl.share.record_states import AcknowledgeType
@@ -45,6 +46,8 @@ _LONGEST_PAUSE: Final = 0.1
 """Seconds between two questions to the leaders while workers wait. Only one of a member's requests asks."""
 _STARTING_SECONDS: Final = 10.0
 """Time for which the first requests wait for partitions whose states are being created."""
+_MASKED_BYTES: Final = 2 * LARGEST_RECORD
+"""Records of an answer. A mask turns Avro and Protobuf into JSON, which may be much larger than the leaders know."""
 _TYPES: Final = {
     "accept": AcknowledgeType.ACCEPT,
     "release": AcknowledgeType.RELEASE,
@@ -60,19 +63,19 @@ RECEIVE = obj(
         "wait_ms": integer("Longest wait for the first record. Default: 0.", minimum=0, maximum=_LONGEST_WAIT_MS),
     },
 )
-_RECEIVED_RECORD = {
-    **FOUND,
-    "properties": {
-        "receipt": text("Acknowledges this delivery, on any node."),
-        "topic": text(),
-        "delivery_count": integer("1 for the first delivery."),
-        **FOUND["properties"],
-    },
-    "required": ["receipt", "topic", "delivery_count", *FOUND["required"]],
+_DELIVERY = {
+    "receipt": text("Acknowledges this delivery, on any node."),
+    "topic": text(),
+    "delivery_count": integer("1 for the first delivery."),
 }
+_RECEIVED_RECORD, _UNREAD_RECORD = (
+    {**shape, "properties": {**_DELIVERY, **shape["properties"]}, "required": [*_DELIVERY, *shape["required"]]}
+    for shape in (FOUND, LEFT_OUT)
+)
 RECEIVED = obj(
     {
         "records": array(_RECEIVED_RECORD),
+        "left_out": array(_UNREAD_RECORD, "Locked records that cannot be read here. Reject or release them."),
         "lock_ms": integer("Time in which the records must be acknowledged or renewed."),
         "unavailable": array(
             obj({"topic": text(), "partition": integer(), "problem": text()}), "Partitions that could not be read now."
@@ -94,44 +97,27 @@ class QueueRoutes(HttpRoutes):
     )
     async def receive(self, call: ApiCall) -> EncodedAnswer:
         """Receive records of a share group. Each is locked for the caller, and has a receipt."""
-        return await self._charged(call.caller, self._receive(call))
+        quota = self._cluster.readers.quota(call.caller, call.body.get("wait_ms", 0) / 1000)
+        return await self._charged(quota, self._receive(call, quota))
 
-    async def _charged(self, caller: Caller, work: Awaitable[T]) -> T:
+    async def _charged(self, quota: ReadQuota, work: Awaitable[T]) -> T:
         """Counts the time of a request for the quota `request_percentage`, also if the request fails."""
         timed = TimedWork(work, self._cluster.runtime.clock.monotonic)
         try:
             return await timed
         finally:
-            self._charge(caller, QuotaKey.REQUEST_TIME, 100 * timed.seconds)
+            quota.charge(QuotaKey.REQUEST_TIME, 100 * timed.seconds, REQUEST_TIME_MOST)
 
-    def _charge(self, caller: Caller, quota: QuotaKey, amount: float) -> float:
-        """Returns the seconds that the caller must wait."""
-        now = self._cluster.runtime.clock.monotonic()
-        most = REQUEST_TIME_MOST if quota is QuotaKey.REQUEST_TIME else math.inf
-        return self._cluster.services.quotas.client_quotas.charge(
-            quota, caller.principal.name, CLIENT_ID, amount, now, most
-        )
-
-    async def _until_within(self, caller: Caller, quota: QuotaKey, deadline: float) -> None:
-        """Raises `Problem` if the quota is still used up at the deadline."""
-        while seconds := self._charge(caller, quota, 0):
-            if self._cluster.runtime.clock.monotonic() + seconds > deadline:
-                reason = f"the quota {quota} is used up: wait {seconds:.1f} s"
-                raise Problem(
-                    429, reason, ErrorCode.THROTTLING_QUOTA_EXCEEDED.name, Retry_After=str(math.ceil(seconds))
-                )
-            await sleep(max(seconds, _FIRST_PAUSE))
-
-    async def _receive(self, call: ApiCall) -> EncodedAnswer:
+    async def _receive(self, call: ApiCall, quota: ReadQuota) -> EncodedAnswer:
         group_id = call.path["group"]
         self._cluster.services.shares.partitions.check_served()
         self._readable_topics(call)
         deadline = self._cluster.runtime.clock.monotonic() + call.body.get("wait_ms", 0) / 1000
         async with self._members.member(call.caller, group_id, frozenset(call.body["topics"])) as member:
-            locked = await self._take(call, deadline)
+            locked = await self._take(call, quota)
             if not locked.records:
-                locked = await self._wait(call, member, deadline, locked)
-        return await self._answer(call.caller, group_id, locked)
+                locked = await self._wait(call, quota, member, deadline, locked)
+        return await self._answer(call.caller, quota, group_id, locked)
 
     def _readable_topics(self, call: ApiCall) -> list[TopicImage]:
         """Raises `Problem`, `ApiError`."""
@@ -141,22 +127,22 @@ class QueueRoutes(HttpRoutes):
             check_access(self._cluster.authorizer, call.caller, Operation.READ, topic(name))
         return [self._cluster.visible.one(call.caller, name).topic for name in names]
 
-    async def _take(self, call: ApiCall, deadline: float) -> LockedRecords:
+    async def _take(self, call: ApiCall, quota: ReadQuota) -> LockedRecords:
         """Locks records as soon as the caller's quotas allow. Raises `Problem`, `ApiError`."""
-        for quota in (QuotaKey.REQUEST_TIME, QuotaKey.FETCHED_BYTES):
-            await self._until_within(call.caller, quota, deadline)
-        quotas = self._cluster.services.quotas.client_quotas
-        client = QuotaKey.FETCHED_BYTES, call.caller.principal.name, CLIENT_ID
+        await quota.admit(QuotaKey.REQUEST_TIME)
+        await quota.admit(QuotaKey.FETCHED_BYTES)
         most = call.body.get("max", _DEFAULT_RECORDS)
-        most_bytes = max(int(min(quotas.most_at_once(*client) or PAGE_BYTES, PAGE_BYTES)), 1)
+        most_bytes = quota.most_bytes(PAGE_BYTES)
         while True:
             topics = self._readable_topics(call)
             locked = await self._leaders.take(call.caller, call.path["group"], topics, most, most_bytes)
-            self._charge(call.caller, QuotaKey.FETCHED_BYTES, locked.size)
+            quota.charge_fetch(locked.size)
             if locked.records or not locked.gaps:
                 return locked
 
-    async def _wait(self, call: ApiCall, member: QueueMember, deadline: float, locked: LockedRecords) -> LockedRecords:
+    async def _wait(
+        self, call: ApiCall, quota: ReadQuota, member: QueueMember, deadline: float, locked: LockedRecords
+    ) -> LockedRecords:
         """Asks the leaders again until they have records. `locked`: their last answer. Raises `Problem`, `ApiError`."""
         clock = self._cluster.runtime.clock
 
@@ -178,17 +164,24 @@ class QueueRoutes(HttpRoutes):
             while not locked.records and seconds_left() > 0:
                 await sleep(min(pause, seconds_left()))
                 pause = min(max(2 * pause, _FIRST_PAUSE), _LONGEST_PAUSE)
-                locked = await self._take(call, deadline)
+                locked = await self._take(call, quota)
         finally:
             member.polling.release()
         return locked
 
-    async def _answer(self, caller: Caller, group_id: str, locked: LockedRecords) -> EncodedAnswer:
-        shown: list[tuple[LockedRecord, Record, Mapping[str, Any]]] = []
+    async def _answer(self, caller: Caller, quota: ReadQuota, group_id: str, locked: LockedRecords) -> EncodedAnswer:
+        signer = ReceiptSigner(self._secret, group_id)
+        texts = DecodedTexts()
+        budget = ReadBudget(_MASKED_BYTES)
+        shown: list[tuple[LockedRecord, Record | LeftOut, dict[str, Any]]] = []
         for name, same_topic in groupby(locked.records, lambda delivery: delivery.topic):
             deliveries = list(same_topic)
-            records = await self._cluster.masks.masked(caller, name, [delivery.record for delivery in deliveries])
-            shown += zip(deliveries, records, await self._cluster.decoder.decode(name, records), strict=True)
+            reader = self._cluster.readers.of(caller, name, quota)
+            visible = await reader.within([delivery.record for delivery in deliveries], budget)
+            decoded = iter(await texts.of(reader, [record for record in visible if isinstance(record, Record)]))
+            for delivery, record in zip(deliveries, visible, strict=True):
+                shown.append((delivery, record, next(decoded) if isinstance(record, Record) else {}))
+        quota.charge_answer(budget.bytes)
         answer = {
             "lock_ms": locked.lock_ms or self._cluster.services.shares.partitions.settings(group_id).delivery.lock_ms,
             "unavailable": [
@@ -196,8 +189,8 @@ class QueueRoutes(HttpRoutes):
                 for (name, index), problem in sorted(locked.unavailable.items())
             ],
         }
-        encode = partial(_encoded, answer, shown, ReceiptSigner(self._secret, group_id))
-        return EncodedAnswer(await self._cluster.runtime.in_thread(encode) if shown else encode())
+        encode = partial(_encoded, answer, shown, signer)
+        return await self._cluster.runtime.in_thread(encode) if shown else encode()
 
     @route(
         "POST",
@@ -209,10 +202,11 @@ class QueueRoutes(HttpRoutes):
     )
     async def acknowledge(self, call: ApiCall) -> dict[str, int]:
         """Accept, release, reject or renew received records. An error lists the refused receipts; all others count."""
+        quota = self._cluster.readers.quota(call.caller, 0)
         try:
-            return await self._charged(call.caller, self._acknowledge(call))
+            return await self._charged(quota, self._acknowledge(call))
         finally:  # a quota delays only the answer, because locks would expire
-            if seconds := self._charge(call.caller, QuotaKey.REQUEST_TIME, 0):
+            if seconds := min(quota.wait(QuotaKey.REQUEST_TIME), REQUEST_TIME_MOST):
                 await sleep(seconds)
 
     async def _acknowledge(self, call: ApiCall) -> dict[str, int]:
@@ -239,22 +233,24 @@ class QueueRoutes(HttpRoutes):
 
 
 def _encoded(
-    answer: Mapping[str, Any], shown: Sequence[tuple[LockedRecord, Record, Mapping[str, Any]]], signer: ReceiptSigner
-) -> bytes:
+    answer: Mapping[str, Any],
+    shown: Sequence[tuple[LockedRecord, Record | LeftOut, dict[str, Any]]],
+    signer: ReceiptSigner,
+) -> EncodedAnswer:
     """`shown`: each delivery, its record as the caller may see it, and the parts that schemas have decoded."""
-    records = [
-        {
+    records, left_out = [], []
+    for delivery, record, decoded in shown:
+        partition = delivery.receipt.partition
+        facts = {
             "receipt": signer.sign(delivery.receipt),
             "topic": delivery.topic,
-            "partition": delivery.receipt.partition,
             "delivery_count": delivery.deliveries,
-            **record_json(record),
-            **({"decoded": decoded} if decoded else {}),
-            **({"masked": True} if isinstance(record, MaskedRecord) else {}),
         }
-        for delivery, record, decoded in shown
-    ]
-    return json.dumps({"records": records, **answer}).encode() + b"\n"
+        if isinstance(record, LeftOut):
+            left_out.append({**facts, **left_out_json(partition, record)})
+        else:
+            records.append({**facts, **found_json(partition, record, decoded)})
+    return EncodedAnswer.of({"records": records, "left_out": left_out, **answer})
 
 
 def _types_of(body: Mapping[str, Sequence[str]]) -> dict[str, AcknowledgeType]:

@@ -14,8 +14,8 @@ Batches are read whole, because a part of one costs as much. So each is read onc
 from __future__ import annotations
 
 import asyncio
-from collections import deque
-from collections.abc import Iterator, Sequence
+from collections import Counter, deque
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import partial
@@ -24,26 +24,27 @@ from math import inf
 from operator import itemgetter
 from typing import Any, Final
 
-from sprawl.api.declarations import ApiCall, HttpRoutes, route
+from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, route
+from sprawl.api.decoded_records import LEFT_OUT, DecodedTexts, left_out_json
 from sprawl.api.problems import Problem
-from sprawl.api.records import PAGE_BYTES, RECORD, read_partition, record_json
+from sprawl.api.records import PAGE_BYTES, QUOTA_SECONDS, RECORD, read_partition, record_json
 from sprawl.api.shapes import INT64, array, boolean, integer, obj, text
-from sprawl.operations.dead_letters import schema_topic
 from sprawl.operations.errors import NoAnswerError
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition
-from sprawl.operations.record_reading import next_offset, visible_records
-from sprawl.operations.topic_mask import TopicMask
-from sprawl.runtime.turns import rest
-from sprawl.schemas.field_mask import MaskedRecord
+from sprawl.reading.batches import BatchPiece, StoredBatches
+from sprawl.reading.budget import ReadBudget, detached, size_of
+from sprawl.reading.field_mask import MaskedRecord
+from sprawl.reading.left_out import LeftOut
+from sprawl.reading.quota import QuotaUsedUp
+from sprawl.reading.reader import RecordReader
+from sprawl.reading.record_matching import RecordMatcher
 from sprawl.schemas.framing import RecordPart
 from sprawl.schemas.record_filter import FilterError, RecordFilter
-from sprawl.schemas.record_matching import LoadedCodecs, RecordMatcher
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ErrorCode, ProtocolError
-from sprawl_protocol.key_scan import may_have_key
+from sprawl_protocol.keyed_records import keyed_records
 from sprawl_protocol.messages import PartitionData
-from sprawl_protocol.primitives import Buffer
-from sprawl_protocol.records import Record, records_of
+from sprawl_protocol.records import Record
 
 MOST_PARTITIONS: Final = 100
 MOST_RECORDS: Final = 500
@@ -57,17 +58,12 @@ _READ_LEAST: Final = 64 * 1024
 _READ_MOST: Final = 1024 * 1024
 """Bytes of one partition that a round takes. It takes one batch at least."""
 _SLICE_BYTES: Final = 4 * 1024 * 1024
-"""Keys and values of the matches that a round keeps."""
+"""Decompressed bytes of the matches that a search keeps."""
 _FITS: Final = 0.8
 """Part of `_READ_MOST` that the estimate of the next batches may fill."""
 _MOVED: Final = (ErrorCode.LEADER_NOT_AVAILABLE.name, ErrorCode.NOT_LEADER_OR_FOLLOWER.name)
 _TO_END: Final = 2**53 - 1
 """Offset that stands for the end of a partition. Programs in JavaScript know no larger whole number."""
-_REST_RECORDS: Final = 50
-_REST_BYTES: Final = 64 * 1024
-"""Records and bytes between two rests."""
-_INLINE_BYTES: Final = 16 * 1024
-"""A thread parses larger answers, and compressed ones: they may hold thousands of records."""
 
 
 class SearchOrder(StrEnum):
@@ -117,6 +113,8 @@ WANTED = obj(
 RESULT = obj(
     {
         "records": array(FOUND),
+        "left_out": array(LEFT_OUT, "Records that cannot be read or searched, and may be matches."),
+        "held_back": array(integer(), "Partitions with records behind an open transaction, which are not searched."),
         "positions": array(POSITION, "`positions` of the next search in the same order."),
         "ends": array(POSITION, "`positions` of a search that follows new records (`oldest`)."),
         "scanned": integer("Number of records that were searched."),
@@ -142,13 +140,18 @@ class SearchedPartition:
     leader: int = -1
     reached: int | None = None
     """Timestamp of the last record that the search has looked at; None before the first one."""
-    matches: list[Record] = field(default_factory=list)
+    matches: list[Record | LeftOut] = field(default_factory=list)
     stalled: bool = False
-    """The leader had no records ready: they may be on their way from the cloud tier."""
+    """The leader had no records ready: they may be on their way from the cloud tier. Or the quota is used up."""
     silent: bool = False
     """The leader does not answer any more."""
     span: float = inf
     """Number of offsets that one read can take, by the size of the last batches."""
+
+    bytes: int = 0
+    """Size of the matches."""
+    is_held_back: bool = False
+    """Records behind the start of an open transaction follow the end."""
 
     @property
     def left(self) -> bool:
@@ -162,17 +165,34 @@ class SearchedPartition:
 
     def position(self, order: SearchOrder, taken: int) -> dict[str, int]:
         """Returns the position for the next search if this answer has `taken` matches."""
-        newest = order is SearchOrder.NEWEST
-        offset, reached = self.high if newest else self.low, self.reached
-        if taken < len(self.matches):
-            following = self.matches[taken]
-            offset, reached = following.offset + newest, following.timestamp
+        offset, reached = self._after(order, taken)
         return {"partition": self.partition, "offset": offset, **({} if reached is None else {"time": reached})}
+
+    def add(self, matches: Sequence[Record | LeftOut]) -> None:
+        self.matches += matches
+        self.bytes += sum(map(size_of, matches))
+
+    def keep(self, order: SearchOrder, count: int) -> None:
+        """Goes back to the end of the first `count` matches, and forgets the others."""
+        offset, self.reached = self._after(order, count)
+        del self.matches[count:]
+        self.bytes = sum(map(size_of, self.matches))
+        if order is SearchOrder.NEWEST:
+            self.high = offset
+        else:
+            self.low = offset
+
+    def _after(self, order: SearchOrder, count: int) -> tuple[int, int | None]:
+        newest = order is SearchOrder.NEWEST
+        if count >= len(self.matches):
+            return self.high if newest else self.low, self.reached
+        following = self.matches[count]
+        return _behind(following) if newest else following.offset, following.timestamp
 
 
 @dataclass(frozen=True, slots=True)
 class RecordSlice:
-    matches: list[Record]
+    matches: list[Record | LeftOut]
     scanned: int
     begin: int
     next_offset: int
@@ -183,75 +203,87 @@ class RecordSlice:
 
 
 def slice_of(
-    data: PartitionData,
-    low: int,
-    high: int,
+    reader: RecordReader,
+    batches: StoredBatches,
+    partition: int,
     most: int,
     matcher: RecordMatcher,
-    mask: TopicMask | None = None,
     *,
     newest: bool = False,
 ) -> RecordSlice:
-    """Returns the first `most` matches at the offsets from `low` up to `high`, or the last ones. With a `mask`, the
-    search knows only what the caller may see.
+    """Returns the first `most` matches, or the last ones. The search knows only what the caller may see.
 
-    Lets the event loop go on every millisecond or so, because it usually runs in a thread. Raises `SchemaNeeded`."""
-    matches: deque[Record] = deque()
-    scanned = size = seen_bytes = rested = 0
+    Runs in `RecordReader.run`."""
+    matches: deque[Record | LeftOut] = deque()
+    scanned = size = 0
     first = last = None
-    begin = low
+    begin = batches.start
     try:
-        if (
-            matcher.key
-            and (mask is None or not mask.hides_own_fields)
-            and (skipped := _without_key(data, low, high, matcher.key))
-        ):
+        sees_keys = reader.mask is None or not reader.mask.hides_own_fields
+        if matcher.key and sees_keys and (skipped := _without_key(batches, matcher.key)):
             return skipped
-        for record in visible_records(data, low):
-            if record.offset >= high:
-                return RecordSlice(list(matches), scanned, begin, high, first, last)
+        for record in reader.visible(batches.records()):
             scanned += 1
-            seen_bytes += _size(record)
-            if scanned % _REST_RECORDS == 0 or seen_bytes > rested + _REST_BYTES:
-                rested = seen_bytes
-                rest()
-            seen = record if mask is None else mask.masked(record, matcher.codecs)
-            if matcher.matches(seen, data.partition_index):
-                size += _size(seen)
+            match = record if isinstance(record, LeftOut) else matcher.match(record, partition)
+            if match is not None:
+                size += size_of(match)
                 if matches and not newest and (len(matches) == most or size > _SLICE_BYTES):
                     return RecordSlice(list(matches), scanned, begin, record.offset, first, last)
-                matches.append(seen)
+                matches.append(detached(match))
                 while newest and (len(matches) > most or (size > _SLICE_BYTES and len(matches) > 1)):
-                    left_out = matches.popleft()
-                    size -= _size(left_out)
-                    begin, first = left_out.offset + 1, matches[0].timestamp
+                    oldest = matches.popleft()
+                    size -= size_of(oldest)
+                    begin, first = _behind(oldest), matches[0].timestamp
             last = record.timestamp
             first = last if first is None else first
     except ProtocolError as problem:
-        raise Problem(500, f"a record batch behind offset {low} cannot be read: {problem}") from problem
-    return RecordSlice(list(matches), scanned, begin, min(next_offset(data.records, low), high), first, last)
+        raise Problem(500, f"a record batch behind offset {batches.start} cannot be read: {problem}") from problem
+    return RecordSlice(list(matches), scanned, begin, batches.next_offset, first, last)
 
 
-def _without_key(data: PartitionData, low: int, high: int, key: bytes) -> RecordSlice | None:
+def _behind(record: Record | LeftOut) -> int:
+    return record.next_offset if isinstance(record, LeftOut) else record.offset + 1
+
+
+def _without_key(batches: StoredBatches, key: bytes) -> RecordSlice | None:
     """Returns an empty slice if the bytes of the batches show that they lack the key. Raises `ProtocolError`."""
-    batches = data.records or b""
-    wanted = [(at, header) for at, header in headers(batches) if header.base_offset < high and header.next_offset > low]
-    if not wanted or any(may_have_key(batches, at, header, (key,)) for at, header in wanted):
-        return None
-    full = [(at, header) for at, header in wanted if header.record_count and not header.is_control]
-    if not all(_has_plain_key(next(records_of(batches, at))) for at, _ in (*full[:1], *full[-1:])):
-        return None
-    scanned = sum(header.record_count for _, header in full)
-    following = min(wanted[-1][1].next_offset, high)
-    return RecordSlice(
-        [], min(scanned, following - low), low, following, wanted[0][1].base_timestamp, wanted[-1][1].max_timestamp
-    )
+    scanned = 0
+    first = last = None
+    for piece in batches.pieces():
+        if isinstance(piece, LeftOut) or piece.may_have([key]) or not _has_plain_keys(piece):
+            return None
+        scanned += piece.count
+        first = piece.header.base_timestamp if first is None else first
+        last = piece.header.max_timestamp
+    following = batches.next_offset
+    return RecordSlice([], min(scanned, following - batches.start), batches.start, following, first, last)
 
 
-def _has_plain_key(record: Record) -> bool:
-    """Returns False for a key that a filter decodes: by a schema, or as JSON."""
-    has_schema = any(name == RecordPart.KEY.header for name, _ in record.headers)
-    return not has_schema and bytes(record.key or b"").lstrip()[:1] not in (b"\0", b"\1", b'"')
+def _has_plain_keys(piece: BatchPiece) -> bool:
+    """Returns False if a filter decodes a key: by a schema, or as JSON."""
+    content = bytes(piece.content)
+    try:
+        signs = {key.lstrip()[:1] for some in keyed_records(content, piece.count) for key in some.keys if key}
+    except ProtocolError:
+        return False  # the walk names the damage
+    return signs.isdisjoint((b"\0", b"\1", b'"')) and RecordPart.KEY.header.encode() not in content
+
+
+async def answer_with(
+    reader: RecordReader, matches: Sequence[tuple[int, Record | LeftOut]], facts: Mapping[str, Any]
+) -> EncodedAnswer:
+    """Returns an answer with `records` and `left_out`. `matches` come with their partitions."""
+    records = [(partition, record) for partition, record in matches if isinstance(record, Record)]
+    left_out = [left_out_json(partition, record) for partition, record in matches if isinstance(record, LeftOut)]
+    decoded = await DecodedTexts().of(reader, [record for _, record in records])
+    if reader.quota is not None:
+        reader.quota.charge_answer(sum(size_of(record) for _, record in records))
+
+    def encode() -> EncodedAnswer:
+        shown = [found_json(*match, parts) for match, parts in zip(records, decoded, strict=True)]
+        return EncodedAnswer.of({"records": shown, "left_out": left_out, **facts})
+
+    return await reader.run(encode, is_short=not records)
 
 
 def found_json(partition: int, record: Record, decoded: dict[str, Any]) -> dict[str, Any]:
@@ -264,42 +296,51 @@ def found_json(partition: int, record: Record, decoded: dict[str, Any]) -> dict[
     }
 
 
-def _size(record: Record) -> int:
-    return len(record.key or b"") + len(record.value or b"")
-
-
-def is_short(batches: Buffer) -> bool:
-    """Returns True if the event loop may go through the records itself."""
-    return len(batches) <= _INLINE_BYTES and not any(each.codec_number for _, each in headers(batches))
-
-
-def take(
-    searched: Sequence[SearchedPartition], order: SearchOrder, limit: int
-) -> tuple[list[tuple[int, Record]], bool]:
-    """Returns the first matches by time, with their partitions, and True if the answer is full.
-
-    Keeps the order of each partition. Stops where a partition that is not searched to its end may have the next match.
-    """
+def _in_order(
+    searched: Sequence[SearchedPartition], order: SearchOrder
+) -> Iterator[tuple[int, Record | LeftOut | None]]:
+    """Yields the matches by time, with their partitions, and keeps the order of each partition. None marks the place of
+    a partition that is not searched to its end."""
     sign = -1 if order is SearchOrder.NEWEST else 1
 
-    def of(each: SearchedPartition) -> Iterator[tuple[float, bool, int, Record | None]]:
+    def of(each: SearchedPartition) -> Iterator[tuple[float, bool, int, Record | LeftOut | None]]:
         for record in each.matches:
             yield sign * record.timestamp, False, each.partition, record
         if each.left and not each.silent:
             yield each.progress(order), True, each.partition, None
 
-    taken: list[tuple[int, Record]] = []
-    size = 0
-    for _, _, partition, record in merge(*map(of, searched), key=itemgetter(0, 1)):
+    return map(itemgetter(2, 3), merge(*map(of, searched), key=itemgetter(0, 1)))
+
+
+def take(
+    searched: Sequence[SearchedPartition], order: SearchOrder, limit: int, most_bytes: int = PAGE_BYTES
+) -> tuple[list[tuple[int, Record | LeftOut]], bool]:
+    """Returns the first matches, and True if the answer is full. Stops where a partition may have the next match."""
+    taken: list[tuple[int, Record | LeftOut]] = []
+    budget = ReadBudget(most_bytes, limit)
+    for partition, record in _in_order(searched, order):
         if record is None:
             return taken, False
-        size += _size(record)
-        if taken and size > PAGE_BYTES:
+        if not budget.take(size_of(record)):
             return taken, True
         taken.append((partition, record))
-        if len(taken) == limit:
+        if budget.is_used_up:
             return taken, True
     return taken, False
+
+
+def forget_late_matches(searched: Sequence[SearchedPartition], order: SearchOrder) -> None:
+    """Keeps only the first matches if all partitions together have too many bytes. A later search finds the others."""
+    if sum(each.bytes for each in searched) <= 2 * _SLICE_BYTES:
+        return
+    kept: Counter[int] = Counter()
+    size = 0
+    for partition, record in _in_order(searched, order):
+        if record is not None and size <= _SLICE_BYTES:
+            kept[partition] += 1
+            size += size_of(record)
+    for each in searched:
+        each.keep(order, kept[each.partition])
 
 
 def behind(searched: Sequence[SearchedPartition], order: SearchOrder) -> list[SearchedPartition]:
@@ -309,16 +350,32 @@ def behind(searched: Sequence[SearchedPartition], order: SearchOrder) -> list[Se
     return [each for each in left if each.progress(order) <= middle]
 
 
+@dataclass(frozen=True, slots=True)
+class _Search:
+    """One request."""
+
+    call: ApiCall
+    reader: RecordReader
+    matcher: RecordMatcher
+    partitions: Sequence[SearchedPartition]
+    order: SearchOrder
+    most: int
+    """Matches that one read keeps."""
+
+
 class SearchRoutes(HttpRoutes):
-    @route("POST", "/v1/topics/{topic}/search", RESULT, body=WANTED, problems=(404,))
-    async def search_records(self, call: ApiCall) -> dict[str, Any]:
+    @route("POST", "/v1/topics/{topic}/search", RESULT, body=WANTED, problems=(404, 429))
+    async def search_records(self, call: ApiCall) -> EncodedAnswer:
         """Search the records of some partitions (default: the first ones). Changes nothing."""
         body = call.body
         order = SearchOrder(body.get("order", SearchOrder.NEWEST))
         limit = body.get("limit", 50)
-        matcher = self._matcher(call)
+        quota = self._cluster.readers.quota(call.caller, QUOTA_SECONDS)
+        reader = self._cluster.readers.of(call.caller, call.path["topic"], quota)
+        matcher = self._matcher(call, reader)
         positions = {each["partition"]: each for each in body.get("positions", ())}
         wanted = self._partitions(call, positions)
+        await quota.admit()
         searched = await self._begin(call, wanted, order, positions)
         scanned = 0
         deadline = self._cluster.runtime.clock.monotonic() + _SECONDS
@@ -326,11 +383,12 @@ class SearchRoutes(HttpRoutes):
         for each in searched:
             each.span = min(most, max(_ROUND // len(searched), 20))
         room = _ROUND_BYTES // max(len(searched), 1)
-        records: list[tuple[int, Record]] = []
+        search = _Search(call, reader, matcher, searched, order, most)
+        records: list[tuple[int, Record | LeftOut]] = []
         while slow := behind(searched, order):
             room = min(max(room, _READ_LEAST), _READ_MOST)
-            scanned += sum(await asyncio.gather(*(self._read(call, each, order, most, room, matcher) for each in slow)))
-            records, full = take(searched, order, limit)
+            scanned += sum(await asyncio.gather(*(self._read(search, each, room) for each in slow)))
+            records, full = take(searched, order, limit, reader.most_bytes(PAGE_BYTES))
             if full or self._cluster.runtime.clock.monotonic() > deadline:
                 break
             room *= 2
@@ -340,12 +398,7 @@ class SearchRoutes(HttpRoutes):
         absent = sorted(set(taken) - {each.partition for each in searched})
         unavailable = sorted([*absent, *(each.partition for each in searched if each.silent)])
         start = _TO_END if order is SearchOrder.NEWEST else 0
-        decoded = await self._cluster.decoder.decode(call.path["topic"], [record for _, record in records])
-        return {
-            "records": [
-                found_json(partition, record, parts)
-                for (partition, record), parts in zip(records, decoded, strict=True)
-            ],
+        facts = {
             "positions": [
                 *(each.position(order, taken[each.partition]) for each in searched),
                 *(positions.get(each, {"partition": each, "offset": start}) for each in absent),
@@ -356,15 +409,16 @@ class SearchRoutes(HttpRoutes):
             "finished": not unavailable
             and not any(each.left or taken[each.partition] < len(each.matches) for each in searched),
             "unavailable": unavailable,
+            "held_back": [each.partition for each in searched if each.is_held_back],
         }
+        return await answer_with(reader, records, facts)
 
-    def _matcher(self, call: ApiCall) -> RecordMatcher:
+    def _matcher(self, call: ApiCall, reader: RecordReader) -> RecordMatcher:
         try:
             wanted = RecordFilter.parse(call.body["filter"]) if call.body.get("filter") else None
         except FilterError as problem:
             raise Problem(400, f"filter: {problem}") from None
-        codecs = LoadedCodecs(partial(schema_topic, call.path["topic"]))
-        return RecordMatcher(codecs, call.body.get("contains", ""), wanted)
+        return RecordMatcher(reader.codecs, call.body.get("contains", ""), wanted)
 
     def _partitions(self, call: ApiCall, positions: dict[int, dict[str, int]]) -> dict[Partition, int]:
         """Returns the partitions to search with their leaders. Raises `Problem`."""
@@ -384,6 +438,7 @@ class SearchRoutes(HttpRoutes):
         silent = await self._cluster.silent()
         wanted = {part: leader for part, leader in wanted.items() if leader not in silent}
         starts = await self._cluster.offsets(call.caller, wanted, EARLIEST)
+        written = await self._cluster.offsets(call.caller, wanted, LATEST)
         ends = await self._cluster.offsets(call.caller, wanted, LATEST, committed=True)
         times = {} if since is None else await self._cluster.offsets(call.caller, wanted, since)
         searched = []
@@ -402,22 +457,18 @@ class SearchRoutes(HttpRoutes):
                     low = low if at is None else max(low, at)
                 reached, end = position.get("time"), max(end, at or 0)
                 searched.append(SearchedPartition(each, min(low, high), high, end, leader, reached))
+                searched[-1].is_held_back = written.get(each, 0) > ends[each]
         return searched
 
-    async def _read(
-        self,
-        call: ApiCall,
-        searched: SearchedPartition,
-        order: SearchOrder,
-        most: int,
-        room: int,
-        matcher: RecordMatcher,
-    ) -> int:
-        """Reads up to `room` bytes, and returns the number of records. Keeps up to `most` matches."""
+    async def _read(self, search: _Search, searched: SearchedPartition, room: int) -> int:
+        """Reads up to `room` bytes, and returns the number of records."""
+        call = search.call
         try:
-            if order is SearchOrder.NEWEST:
-                return await self._read_back(call, searched, most, matcher)
-            return await self._read_on(call, searched, most, room, matcher)
+            if search.order is SearchOrder.NEWEST:
+                return await self._read_back(search, searched)
+            return await self._read_on(search, searched, room)
+        except QuotaUsedUp:
+            searched.stalled = True
         except NoAnswerError:
             searched.silent = True
         except Problem as problem:
@@ -431,54 +482,49 @@ class SearchRoutes(HttpRoutes):
                 raise
         return 0
 
-    async def _read_on(
-        self, call: ApiCall, searched: SearchedPartition, most: int, room: int, matcher: RecordMatcher
-    ) -> int:
-        data = await self._batches(call, searched, searched.low, room)
-        found = await self._slice(call, data, searched.low, searched.high, most, matcher)
-        searched.matches += found.matches
-        searched.stalled = found.next_offset == searched.low
-        searched.low = found.next_offset
-        searched.reached = searched.reached if found.last_time is None else found.last_time
+    async def _read_on(self, search: _Search, searched: SearchedPartition, room: int) -> int:
+        low = searched.low
+        data = await self._batches(search, searched, low, room)
+        found = await self._slice(search, searched, search.reader.batches(data, low, searched.high))
+        if searched.low == low:  # otherwise it has forgotten matches meanwhile
+            searched.add(found.matches)
+            searched.stalled = found.next_offset == low
+            searched.low = found.next_offset
+            searched.reached = searched.reached if found.last_time is None else found.last_time
+            forget_late_matches(search.partitions, search.order)
         return found.scanned
 
-    async def _read_back(self, call: ApiCall, searched: SearchedPartition, most: int, matcher: RecordMatcher) -> int:
+    async def _read_back(self, search: _Search, searched: SearchedPartition) -> int:
+        high = searched.high
         while True:
-            wanted = max(searched.low, searched.high - max(int(searched.span), 1))
-            data = await self._batches(call, searched, wanted, _READ_MOST)
-            following = next_offset(data.records, wanted)
+            wanted = max(searched.low, high - max(int(searched.span), 1))
+            data = await self._batches(search, searched, wanted, _READ_MOST)
+            following = search.reader.batches(data, wanted).next_offset
             if following == wanted:
                 searched.stalled = True
                 return 0
             size, begin = len(data.records or b""), headers(data.records or b"")[0][1].base_offset
-            if following >= searched.high:
+            if following >= high:
                 break
             searched.span = following - wanted  # large records: their newest ones fit into a shorter read
-        low = max(searched.low, begin)
-        found = await self._slice(call, data, low, searched.high, most, matcher, newest=True)
-        searched.matches += reversed(found.matches)
-        searched.high = found.begin
-        searched.reached = searched.reached if found.first_time is None else found.first_time
-        searched.span = min(4 * searched.span, _FITS * _READ_MOST * (following - begin) / size)
+        found = await self._slice(search, searched, search.reader.batches(data, max(searched.low, begin), high))
+        if searched.high == high:  # as in `_read_on`
+            searched.add(found.matches[::-1])
+            searched.high = found.begin
+            searched.reached = searched.reached if found.first_time is None else found.first_time
+            room = search.reader.most_bytes(_READ_MOST)
+            searched.span = min(4 * searched.span, _FITS * room * (following - begin) / size)
+            forget_late_matches(search.partitions, search.order)
         return found.scanned
 
-    async def _batches(self, call: ApiCall, searched: SearchedPartition, offset: int, room: int) -> PartitionData:
-        """Raises `Problem`, `ClusterRefusedError`."""
-        part = call.path["topic"], searched.partition
-        return await read_partition(self._cluster.of(call.caller), searched.leader, part, offset, most_bytes=room)
+    async def _batches(self, search: _Search, searched: SearchedPartition, offset: int, room: int) -> PartitionData:
+        """Raises `Problem`, `ClusterRefusedError`, `QuotaUsedUp`."""
+        cluster = self._cluster.of(search.call.caller)
+        return await read_partition(
+            cluster, search.reader, searched.partition, searched.leader, offset, most_bytes=room
+        )
 
-    async def _slice(
-        self,
-        call: ApiCall,
-        data: PartitionData,
-        low: int,
-        high: int,
-        most: int,
-        matcher: RecordMatcher,
-        *,
-        newest: bool = False,
-    ) -> RecordSlice:
-        masks = self._cluster.masks
-        mask = masks.of(call.caller, call.path["topic"])
-        work = partial(slice_of, data, low, high, most, matcher, mask, newest=newest)
-        return await masks.repeated(matcher.codecs, work, short=is_short(data.records or b""))
+    async def _slice(self, search: _Search, searched: SearchedPartition, batches: StoredBatches) -> RecordSlice:
+        newest = search.order is SearchOrder.NEWEST
+        work = partial(slice_of, search.reader, batches, searched.partition, search.most, search.matcher, newest=newest)
+        return await search.reader.run(work, is_short=batches.is_short)

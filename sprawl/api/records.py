@@ -11,18 +11,22 @@ import json
 from functools import partial
 from typing import Any, Final
 
-from sprawl.api.declarations import ApiCall, HttpRoutes, Parameter, route
+from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, Parameter, route
 from sprawl.api.problems import Problem, problem_of
 from sprawl.api.shapes import INT32, INT64, array, boolean, integer, nullable, obj, text
 from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.dead_letters import letters_at, plan_redrive, redrive
+from sprawl.operations.dead_letters import LetterSource, plan_redrive, redrive
 from sprawl.operations.events import read_events
-from sprawl.operations.offsets import EARLIEST, LATEST, Partition
+from sprawl.operations.offsets import EARLIEST, LATEST
 from sprawl.operations.record_lines import Content, RecordLine
-from sprawl.operations.record_reading import next_offset, visible_records
+from sprawl.operations.record_reading import refusal_for
 from sprawl.operations.record_writing import Writer
 from sprawl.quorum.image import EVENTS_TOPIC
-from sprawl.routing.topic_client import Leader, fetch_of
+from sprawl.reading.batches import StoredBatches
+from sprawl.reading.budget import size_of
+from sprawl.reading.left_out import LeftOut
+from sprawl.reading.reader import RecordReader
+from sprawl.reading.subjects import subject_of
 from sprawl.schemas.errors import RegistryError, SchemaError
 from sprawl.schemas.exact_json import COMPACT, bytes_of_json, bytes_to_json, exact_number, write_json
 from sprawl.schemas.framing import RecordPart
@@ -34,7 +38,10 @@ from sprawl_protocol.records import Record
 
 MOST_RECORDS: Final = 1000
 PAGE_BYTES: Final = 1024 * 1024
-"""Limit of keys and values per response; the record that exceeds it begins the next response."""
+"""Decompressed bytes of the records in a response; the record that exceeds them begins the next response."""
+QUOTA_SECONDS: Final = 1.0
+"""Longest wait for the caller's quota, after which a read gets status 429."""
+_REDRIVE_BYTES: Final = 64 * 1024 * 1024
 _ENDS: Final = {"earliest": EARLIEST, "latest": LATEST}
 
 _BASE64 = {**obj({"base64": text()}), "title": 'an object {"base64": ...}'}
@@ -152,7 +159,7 @@ class RecordRoutes(HttpRoutes):
     async def _encoded(self, topic: str, line: RecordLine, position: str) -> RecordLine:
         """Encodes parts that name a schema. Raises `Problem`."""
         try:
-            return await self._cluster.decoder.schemas.encode(topic, line, {})
+            return await self._cluster.readers.schemas.encode(topic, line, {})
         except RegistryError as problem:
             raise Problem(503, f"{position}: {problem}", Retry_After="1") from None
         except SchemaError as problem:
@@ -164,7 +171,7 @@ class RecordRoutes(HttpRoutes):
         for part, schema in dict.fromkeys(
             (part, content["schema"]) for part, content in parts if names_schema(content)
         ):
-            if not await self._cluster.decoder.admits(call.caller, schema, f"{call.path['topic']}-{part}"):
+            if not await self._cluster.readers.admits(call.caller, schema, subject_of(call.path["topic"], part)):
                 message = f"{call.caller.principal} may not describe a subject that has schema {schema}"
                 raise Problem(403, message, "TOPIC_AUTHORIZATION_FAILED")
 
@@ -173,9 +180,9 @@ class RecordRoutes(HttpRoutes):
         "/v1/topics/{topic}/partitions/{partition}/records",
         READ,
         query=(_OFFSET, _LIMIT, _WAIT),
-        problems=(404, 416),
+        problems=(404, 413, 416, 429),
     )
-    async def consume(self, call: ApiCall) -> dict[str, Any]:
+    async def consume(self, call: ApiCall) -> EncodedAnswer:
         """Read records from an offset, without a consumer group."""
         topic, partition = call.path["topic"], call.path["partition"]
         leaders, part, begin = self._cluster.leaders(call.caller, topic), (topic, partition), call.query["offset"]
@@ -188,30 +195,33 @@ class RecordRoutes(HttpRoutes):
             offset = offsets[partition]
         else:
             offset = min(int(begin), INT64)
-        data = await read_partition(self._cluster.of(call.caller), leaders[part], part, offset, call.query["wait_ms"])
-        records = await self._cluster.runtime.in_thread(partial(page_of, data, offset, call.query["limit"]))
-        shown = await self._cluster.masks.masked(call.caller, topic, records)
-        return {
-            "records": [record_json(record) for record in shown],
-            "next_offset": records[-1].offset + 1 if records else next_offset(data.records, offset),
-            "end_offset": data.high_watermark,
-        }
+        readers = self._cluster.readers
+        wait_ms = call.query["wait_ms"]
+        quota = readers.quota(call.caller, max(QUOTA_SECONDS, wait_ms / 1000))
+        reader = readers.of(call.caller, topic, quota)
+        data = await read_partition(self._cluster.of(call.caller), reader, partition, leaders[part], offset, wait_ms)
+        records, following = await _page(reader, partition, reader.batches(data, offset), call.query["limit"])
+        quota.charge_answer(sum(map(size_of, records)))
+        ends = {"next_offset": following, "end_offset": data.high_watermark}
+        return await self._cluster.runtime.in_thread(
+            lambda: EncodedAnswer.of({"records": list(map(record_json, records)), **ends})
+        )
 
     @route(
         "POST",
         "/v1/topics/{topic}/redrive",
         array(RETURNED),
         body=obj({"letters": array(_LETTER, minItems=1, maxItems=MOST_RECORDS)}),
-        problems=(404, 413),
+        problems=(404, 413, 429),
     )
     async def redrive_letters(self, call: ApiCall) -> list[dict[str, Any]]:
         """Write dead letters to their original topics again. The letters stay in this topic."""
         cluster = self._cluster.of(call.caller)
         in_thread = self._cluster.runtime.in_thread
         places = list(dict.fromkeys((letter["partition"], letter["offset"]) for letter in call.body["letters"]))
-        returns = await plan_redrive(
-            cluster, await letters_at(cluster, call.path["topic"], places, in_thread), "", in_thread
-        )
+        quota = self._cluster.readers.quota(call.caller, QUOTA_SECONDS)
+        source = LetterSource(cluster, partial(RecordReader, quota=quota, in_thread=in_thread), _REDRIVE_BYTES)
+        returns = await plan_redrive(source, await source.letters_at(call.path["topic"], places))
         await redrive(cluster, returns, in_thread)
         rows = (planned.row() for planned in returns)
         return [{name: row[name] for name in RETURNED["properties"]} for row in rows]  # reasons may quote masked fields
@@ -227,43 +237,40 @@ class RecordRoutes(HttpRoutes):
 
 async def read_partition(
     cluster: ClusterQueries,
+    reader: RecordReader,
+    partition: int,
     leader: int,
-    part: Partition,
     offset: int,
     wait_ms: int = 0,
     *,
     most_bytes: int = PAGE_BYTES,
 ) -> PartitionData:
     """Returns whole batches with committed records. The first one may begin before `offset`. Raises `Problem`,
-    `ClusterRefusedError`."""
-    name = f"{part[0]}-{part[1]}"
+    `ClusterRefusedError`, `QuotaUsedUp`."""
+    name = f"{reader.topic}-{partition}"
     if leader < 0:
         raise problem_of(ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name} has no leader now"))
-    fetched = await fetch_of(
-        cluster, {part: Leader(leader)}, {part: offset}, wait_ms=wait_ms, partition_bytes=most_bytes
-    )
-    data = fetched[part]
+    data = await reader.fetch(cluster, partition, leader, offset, wait_ms=wait_ms, most_bytes=most_bytes)
     if code := ErrorCode(data.error_code):
         raise problem_of(ApiError(code, f"{name} at offset {offset}: {code.name}"))
     return data
 
 
-def page_of(data: PartitionData, offset: int, limit: int) -> list[Record]:
-    """Returns committed records from `offset` on. Raises `Problem`."""
-    page: list[Record] = []
-    size = 0
+async def _page(reader: RecordReader, partition: int, batches: StoredBatches, limit: int) -> tuple[list[Record], int]:
+    """Returns the records before the first one that cannot be read, and the next offset. That record is an error,
+    because a loop over `next_offset` would not notice a gap. Raises `Problem`, `ClusterRefusedError`."""
     try:
-        for record in visible_records(data, offset):
-            size += len(record.key or b"") + len(record.value or b"")
-            if page and size > PAGE_BYTES:
-                return page
-            page.append(record)
-            if len(page) == limit:
-                return page
+        page = await reader.page(batches, PAGE_BYTES, limit)
     except ProtocolError as problem:
-        if not page:
-            raise Problem(500, f"record batch at offset {offset} cannot be read: {problem}") from problem
-    return page
+        raise Problem(500, f"record batch at offset {batches.start} cannot be read: {problem}") from problem
+    records: list[Record] = []
+    for record in page:
+        if isinstance(record, LeftOut):
+            if not records:
+                raise refusal_for(f"{reader.topic}-{partition}@{record.offset}", record)
+            break
+        records.append(record)
+    return records, records[-1].offset + 1 if records else batches.next_offset
 
 
 def _line(record: dict[str, Any], position: str) -> RecordLine:

@@ -14,6 +14,7 @@ from sprawl.api.shapes import array, boolean, integer, nullable, obj, text
 from sprawl.config.topics import TopicConfig
 from sprawl.node.services import Services
 from sprawl.objects.errors import StoreError
+from sprawl.reading.quota import QuotaUsedUp
 from sprawl.schemas.errors import RegistryError
 from sprawl.security.access import EVERYWHERE, Operation, ResourceType, check_access, topic
 from sprawl.sql.topic_names import topic_named
@@ -22,6 +23,8 @@ from sprawl.sql.topic_report import QueriedTopic
 _ROWS: Final = 10_000
 _MOST_ROWS: Final = 100_000
 _MOST_RECORDS: Final = 100_000_000
+_QUOTA_SECONDS: Final = 10.0
+"""Time after which a query waits no longer for its author's quota."""
 
 COLUMN = obj({"name": text(), "type": text("Type in DuckDB, such as `BIGINT`.")})
 QUERIED_TOPIC = obj(
@@ -32,6 +35,7 @@ QUERIED_TOPIC = obj(
         "left_out": integer("Number of older records that were not read."),
         "since": nullable("integer", "Time since which all records were read, in milliseconds since 1970."),
         "missing_partitions": array(integer(), "Partitions whose leaders do not answer."),
+        "held_back": integer("Number of offsets behind the start of open transactions, which were not read."),
         "may_lack_fields": boolean("True: fields are hidden from the caller."),
         "invalid": integer("Number of records that cannot be read, and are not in the answer."),
         "without_fields": integer(
@@ -69,7 +73,7 @@ QUERY = obj(
 
 
 class SqlRoutes(HttpRoutes):
-    @route("POST", "/v1/sql", ROWS, body=QUERY, problems=(422, 501))
+    @route("POST", "/v1/sql", ROWS, body=QUERY, problems=(422, 429, 501))
     async def run_sql(self, call: ApiCall) -> EncodedAnswer:
         """Run a query on topics. Changes nothing."""
         services = self._cluster.services
@@ -81,7 +85,11 @@ class SqlRoutes(HttpRoutes):
         try:
             records = call.body.get("records")
             topics = CallersTopics(services, call.caller)
-            answer = await service.answer(call.body["query"], topics, call.body.get("rows", _ROWS), records)
+            quota = self._cluster.readers.quota(call.caller, _QUOTA_SECONDS)
+            answer = await service.answer(call.body["query"], topics, call.body.get("rows", _ROWS), records, quota)
+        except QuotaUsedUp as refusal:
+            refusal.message += ", and read fewer records, by a condition for the time or by `records`"
+            raise
         except QueryError as problem:
             raise Problem(422 if problem.is_limit else 400, str(problem)) from None
         except (RegistryError, StoreError) as problem:
@@ -105,6 +113,7 @@ def topic_json(report: QueriedTopic) -> dict[str, Any]:
         "left_out": report.left_out,
         "since": report.since_ms,
         "missing_partitions": report.missing_partitions,
+        "held_back": report.held_back,
         "may_lack_fields": report.rows.has_hidden_fields,
         "invalid": report.rows.invalid,
         "without_fields": report.rows.without_fields,

@@ -18,6 +18,7 @@ from sprawl.operations.partitions import set_replicas
 from sprawl.operations.tiered import LATEST_TIERED
 from sprawl.operations.topics import NewTopic, add_partitions, create_topic, delete_topics
 from sprawl.quorum.image import ConfigKind
+from sprawl.reading.subjects import subject_of
 from sprawl.runtime.turns import in_turns
 from sprawl.schemas.schema_fields import messages_of
 from sprawl.tiers.segment_locations import Tier
@@ -291,7 +292,7 @@ class TopicSchemaRoutes(HttpRoutes):
         self._cluster.visible.one(call.caller, name)  # raises a problem if the caller may not see the topic
         schemas = []
         for part in ("key", "value"):
-            newest = await self._cluster.decoder.schemas.newest(f"{name}-{part}")
+            newest = await self._cluster.readers.schemas.newest(subject_of(name, part))
             if newest is None or newest[0].id is None:
                 continue
             schema = newest[0]

@@ -24,7 +24,7 @@ from sprawl.quotas.client_quotas import ClientQuotas
 from sprawl.reporting.history import NodeHistory
 from sprawl.routing.router import Router
 from sprawl.runtime import Clock
-from sprawl.runtime.turns import in_turns
+from sprawl.runtime.turns import InThread, in_turns
 from sprawl.security.access import (
     CLUSTER,
     Authorizer,
@@ -80,6 +80,7 @@ class LocalQueries:
         shares: SharePartitions,
         authorizer: Authorizer,
         audit: Callable[[str, str, str], None],
+        in_thread: InThread,
     ) -> None:
         """`tiered`: what the cloud has of a partition, in order. `audit` gets kind, subject and reason of an act."""
         self._audit = audit
@@ -87,6 +88,7 @@ class LocalQueries:
         self._router = router
         self._tiered = tiered
         self._shares = shares
+        self._in_thread = in_thread
         self._authorizer = authorizer
 
     async def rebalances(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -141,7 +143,9 @@ class LocalQueries:
             topic_name = share.partition.topic
             check_access(self._authorizer, requester, Operation.READ, topic(topic_name))
             place = {"topic": topic_name, "partition": share.partition.index}
-            records += [{**place, **_waiting(record)} for record in await share.waiting(int(given["most"]))]
+            records += [
+                {**place, **_waiting(record)} for record in await share.waiting(int(given["most"]), self._in_thread)
+            ]
         return records
 
 

@@ -265,7 +265,12 @@ class ShareFetchHandlers(ApiHandlers):
                 return
             exact = request.share_acquire_mode == EXACT
             limits = DeliveryLimits(
-                max_records, room, max(request.batch_size, 1), exact, minimum_one=max_bytes == limit
+                max_records,
+                room,
+                max(request.batch_size, 1),
+                exact,
+                minimum_one=max_bytes == limit,
+                is_decompressed=request.share_session_epoch == SESSIONLESS,
             )
             try:
                 await share.loaded()
@@ -277,6 +282,7 @@ class ShareFetchHandlers(ApiHandlers):
                         member.member_id,
                         limits,
                         self._read_scheduler.reader_may,
+                        self._in_thread,
                         read_committed=settings.read_committed,
                     )
                 else:
@@ -294,7 +300,7 @@ class ShareFetchHandlers(ApiHandlers):
                 records.add(delivered.size)
                 share.partition.gave(delivered.size, None)
                 max_records -= delivered.records
-                max_bytes -= delivered.size
+                max_bytes -= delivered.counted
 
     def _queue_reader(self, share: LedSharePartition) -> QueueReader:
         if share.reader is None:

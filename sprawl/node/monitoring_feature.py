@@ -67,7 +67,13 @@ class MonitoringFeature(NodeFeature):
         self.history = NodeHistory()
         history = HistoryQueries(self.history, access, node.identity.node_id, node.runtime.clock.monotonic)
         local = LocalQueries(
-            groups.service.coordinator, records.router, tiers.segments, shares.partitions, access, metadata.events.audit
+            groups.service.coordinator,
+            records.router,
+            tiers.segments,
+            shares.partitions,
+            access,
+            metadata.events.audit,
+            node.runtime.in_thread,
         )
         clock = node.runtime.clock
         activity = TopicActivityQueries(lambda: records.partitions, node.image, self.history, access, clock)

@@ -44,7 +44,9 @@ class SharesFeature(NodeFeature):
         )
         self.states = ShareStateClient(self.state.topic, node.ask_coordinator)
         self.key_promises = KeyPromises(metadata.topic_dependencies, self.states)
-        self.dead_letters = DeadLetterQueue(metadata.topic_dependencies, node.present, node.settings.log_config)
+        self.dead_letters = DeadLetterQueue(
+            metadata.topic_dependencies, node.present, node.settings.log_config, node.runtime.in_thread
+        )
         self.partitions = SharePartitions(
             records.router,
             self.states,

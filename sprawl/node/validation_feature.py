@@ -20,7 +20,6 @@ from sprawl.security.access import Operation, Requester, check_access, topic
 from sprawl.validation.produced_batch import ProducedBatch
 from sprawl.validation.refusals import SchemaRefusals
 from sprawl.wire.dispatch import RequestContext
-from sprawl_protocol.compression import MAX_DECOMPRESSED
 from sprawl_protocol.records import BatchHeader
 
 if TYPE_CHECKING:
@@ -46,7 +45,7 @@ class ValidationFeature(NodeFeature):
         rules = self._rules(partition.topic, config)
         if not rules or _has_dead_letters(client, config, header):
             return None
-        batch = ProducedBatch(partition.topic, data, header, MAX_DECOMPRESSED, rules)
+        batch = ProducedBatch(partition.topic, data, header, rules)
         if self._validator is not None and self._validator.passes_at_once(batch):
             return None
         return partial(self._check, batch, client)

@@ -7,6 +7,7 @@ share groups (KIP-1191), Kafka Connect, Kafka Streams (KIP-1034) and Spring for 
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -17,9 +18,11 @@ from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import DENIED, NOT_FOUND, PARTIAL, ClusterRefusedError, must_succeed
 from sprawl.operations.offsets import Partition, leaders_of
 from sprawl.operations.record_lines import RecordLine
-from sprawl.operations.record_reading import Reader, StartPosition, begins, visible_records
+from sprawl.operations.record_reading import Reader, StartPosition, begins, refusal_for
 from sprawl.operations.record_writing import Writer
-from sprawl.routing.topic_client import Leader, fetch_of
+from sprawl.reading.budget import ANY_SIZE, ReadBudget, size_of
+from sprawl.reading.left_out import LeftOut
+from sprawl.reading.reader import RecordReader
 from sprawl.runtime.turns import InThread, without_thread
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode, ProtocolError
@@ -29,19 +32,6 @@ from sprawl_protocol.records import Record
 MOST: Final = 1000
 """Letters that are read at once."""
 _BATCH: Final = 100
-
-
-QUOTING: Final = (
-    "__connect.errors.exception.message",
-    "__connect.errors.exception.stacktrace",
-    "__streams.errors.message",
-    "__streams.errors.stacktrace",
-    "kafka_dlt-exception-message",
-    "kafka_dlt-exception-stacktrace",
-    "kafka_dlt-key-exception-message",
-    "kafka_dlt-key-exception-stacktrace",
-)
-"""Added headers with texts of exceptions, which often quote the record."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,8 +86,6 @@ _FAMILIES: Final = (
     ),
 )
 _PREFIXES: Final = tuple(family.prefix for family in _FAMILIES)
-_TOPICS: Final = frozenset(f"{family.prefix}{family.origin}topic" for family in _FAMILIES)
-"""Headers that name the topic from which a record was copied."""
 
 
 def letter_of(part: Partition, record: Record) -> Letter:
@@ -108,17 +96,6 @@ def letter_of(part: Partition, record: Record) -> Letter:
         if own:
             return _letter_of(part, record, family, own)
     return Letter(part, record, None, -1, "", "", None, False)
-
-
-def origins_of(record: Record) -> list[str]:
-    """Returns the topics that the record was copied from, oldest first. A letter that has failed again may name
-    several."""
-    return [bytes(value or b"").decode(errors="replace") for name, value in record.headers if name in _TOPICS]
-
-
-def schema_topic(topic: str, record: Record) -> str:
-    """Returns the topic whose subjects have the record's schemas. A copy names them as the original does."""
-    return next(iter(origins_of(record)), topic) if record.headers else topic
 
 
 def _letter_of(part: Partition, record: Record, family: _Family, headers: Mapping[str, bytes]) -> Letter:
@@ -172,24 +149,64 @@ async def read_letters(
     return sorted(letters, key=lambda letter: (letter.part, letter.record.offset))
 
 
-async def letters_at(
-    cluster: ClusterQueries, topic: str, places: Sequence[tuple[int, int]], in_thread: InThread = without_thread
-) -> list[Letter]:
-    """Returns the letters at these partitions and offsets."""
-    letters = []
-    for partition, offset in places:
-        record = await _record_at(cluster, (topic, partition), offset, in_thread)
-        if record is None:
-            raise ClusterRefusedError(f"{topic} has no record at {partition}@{offset}", NOT_FOUND)
-        letters.append(letter_of((topic, partition), record))
-    return letters
+class LetterSource:
+    """Reads single letters and their originals, which all stay in memory until they are written."""
+
+    def __init__(
+        self,
+        cluster: ClusterQueries,
+        reader_of: Callable[[str], RecordReader] = partial(RecordReader, largest=ANY_SIZE),  # noqa: B008
+        most_bytes: float = math.inf,
+    ) -> None:
+        """`reader_of` returns a reader without a mask, because records go back unchanged."""
+        self._cluster = cluster
+        self._reader_of = reader_of
+        self._most_bytes = most_bytes
+        self._budget = ReadBudget(most_bytes)
+
+    async def letters_at(self, topic: str, places: Sequence[tuple[int, int]]) -> list[Letter]:
+        """Returns the letters at these partitions and offsets."""
+        letters = []
+        for partition, offset in places:
+            record = await self.record_at((topic, partition), offset)
+            if record is None:
+                raise ClusterRefusedError(f"{topic} has no record at {partition}@{offset}", NOT_FOUND)
+            letters.append(letter_of((topic, partition), record))
+        return letters
+
+    async def record_at(self, part: Partition, offset: int) -> Record | None:
+        """Returns None if the partition has no committed record there. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+        reader = self._reader_of(part[0])
+        name = f"{part[0]}-{part[1]}@{offset}"
+        data = await self._cluster.patiently(partial(self._fetch, reader, part, offset), only_reads=True)
+        try:
+            page = [] if data is None else await reader.page(reader.batches(data, offset, offset + 1), 1, 1)
+        except ProtocolError as problem:
+            raise ClusterRefusedError(f"{name} cannot be read: {problem}") from None
+        if not page:
+            return None
+        [record] = page
+        if isinstance(record, LeftOut):
+            raise refusal_for(name, record)
+        if not self._budget.take(size_of(record)):
+            reason = f"the letters have more than {self._most_bytes:,} bytes when decompressed: send fewer at once"
+            raise ClusterRefusedError.of(name, ErrorCode.RECORD_LIST_TOO_LARGE, reason)
+        return record
+
+    async def _fetch(self, reader: RecordReader, part: Partition, offset: int) -> PartitionData | None:
+        leader = (await leaders_of(self._cluster, [part[0]])).get(part)
+        if leader is None:
+            return None
+        data = await reader.fetch(self._cluster, part[1], leader, offset, most_bytes=1)
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            return None
+        must_succeed(f"{part[0]}-{part[1]}", data)
+        return data
 
 
-async def plan_redrive(
-    cluster: ClusterQueries, letters: Sequence[Letter], into: str = "", in_thread: InThread = without_thread
-) -> list[Return]:
+async def plan_redrive(source: LetterSource, letters: Sequence[Letter], into: str = "") -> list[Return]:
     """`into`: another topic than where they came from."""
-    return [await _planned(cluster, letter, into, in_thread) for letter in letters]
+    return [await _planned(source, letter, into) for letter in letters]
 
 
 async def redrive(cluster: ClusterQueries, returns: Sequence[Return], in_thread: InThread = without_thread) -> int:
@@ -210,7 +227,7 @@ async def redrive(cluster: ClusterQueries, returns: Sequence[Return], in_thread:
     return written
 
 
-async def _planned(cluster: ClusterQueries, letter: Letter, into: str, in_thread: InThread) -> Return:
+async def _planned(source: LetterSource, letter: Letter, into: str) -> Return:
     target = into or ("" if letter.origin is None else letter.origin[0])
     if not target:
         return Return(letter, "", None, "no header says where it came from: name a topic")
@@ -218,7 +235,7 @@ async def _planned(cluster: ClusterQueries, letter: Letter, into: str, in_thread
     if letter.sparse and letter.origin is not None:
         missing = "is not there any more"
         try:
-            original = await _record_at(cluster, letter.origin, letter.offset, in_thread)
+            original = await source.record_at(letter.origin, letter.offset)
         except ClusterRefusedError as refusal:
             if refusal.exit_code not in (NOT_FOUND, DENIED):
                 raise
@@ -234,24 +251,3 @@ async def _planned(cluster: ClusterQueries, letter: Letter, into: str, in_thread
     own = tuple(header for header in line.headers if not header[0].startswith(_PREFIXES))
     partition = letter.origin[1] if letter.origin is not None and target == letter.origin[0] else None
     return Return(letter, target, replace(line, headers=own, partition=partition))
-
-
-async def _record_at(cluster: ClusterQueries, part: Partition, offset: int, in_thread: InThread) -> Record | None:
-    """Returns None if the partition has no committed record there. Raises `ClusterRefusedError`."""
-
-    async def fetch() -> PartitionData | None:
-        leader = (await leaders_of(cluster, [part[0]])).get(part)
-        if leader is None:
-            return None
-        data = (await fetch_of(cluster, {part: Leader(leader)}, {part: offset}, partition_bytes=1))[part]
-        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-            return None
-        must_succeed(f"{part[0]}-{part[1]}", data)
-        return data
-
-    data = await cluster.patiently(fetch, only_reads=True)
-    try:
-        record = None if data is None else await in_thread(lambda: next(visible_records(data, offset), None))
-    except ProtocolError as problem:
-        raise ClusterRefusedError(f"{part[0]}-{part[1]}@{offset} cannot be read: {problem}") from None
-    return record if record is not None and record.offset == offset else None

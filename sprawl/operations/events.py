@@ -19,6 +19,7 @@ from sprawl.operations.configs import describe_settings
 from sprawl.operations.errors import DENIED, NOT_FOUND, USAGE, ClusterRefusedError
 from sprawl.operations.offsets import Partition
 from sprawl.operations.record_reading import Reader, StartPosition, begins
+from sprawl.reading.budget import LARGEST_RECORD
 
 TOPIC: Final = "__sprawl_events"
 _SEARCHED: Final = 10_000
@@ -51,7 +52,7 @@ async def read_events(
         position = await _place(cluster, StartPosition())
     known: dict[str, None] = {}
     """Ids of the latest events. An event is written again if its first write was in doubt."""
-    reader = Reader(cluster, position, committed=True)
+    reader = Reader(cluster, position, committed=True, largest=LARGEST_RECORD)
     async with aclosing(reader.records(follow=follow)) as records:
         async for _, record in records:
             event = parsed_event(bytes(record.value or b"{}"))

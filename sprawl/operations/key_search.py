@@ -1,7 +1,7 @@
-"""Finds the records of one key, the newest first.
+"""Finds the records of one key, the newest first: by offset within a partition, and by time between partitions.
 
-The search begins in the partitions that the usual producers choose for the key, at their ends. It reads only the
-batches whose bytes contain the key. Other partitions follow if these have no such record, or for the key's history.
+Any partition may have the key, because partitions are added, and producers differ. The search begins at the ends of
+those that the usual producers choose. Once it has a record, it reads only as far back as others can be newer.
 """
 
 from __future__ import annotations
@@ -9,41 +9,36 @@ from __future__ import annotations
 import asyncio
 import math
 import zlib
-from collections.abc import Sequence
-from contextlib import suppress
+from collections import Counter, deque
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from heapq import merge
-from itertools import islice
+from itertools import takewhile
 from typing import Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import ClusterRefusedError, NoAnswerError, must_succeed
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, known_offsets, leaders_of
-from sprawl.operations.record_lines import RecordLine
-from sprawl.operations.record_schemas import RecordSchemas
-from sprawl.routing.topic_client import LED_ELSEWHERE, Leader, fetch_of
-from sprawl.runtime.turns import InThread, without_thread
-from sprawl.schemas.errors import SchemaError
-from sprawl.schemas.framing import RecordPart, SchemaName, headers_of
-from sprawl_protocol.batches import headers
+from sprawl.reading.batches import StoredBatches
+from sprawl.reading.budget import ReadBudget, detached, size_of
+from sprawl.reading.left_out import LeftOut
+from sprawl.reading.quota import QuotaUsedUp
+from sprawl.reading.reader import RecordReader, resting
+from sprawl.reading.wanted_key import WantedKey
+from sprawl.routing.topic_client import LED_ELSEWHERE
 from sprawl_protocol.errors import ErrorCode, ProtocolError
-from sprawl_protocol.key_scan import may_have_key
 from sprawl_protocol.keys import partition_of
-from sprawl_protocol.messages import PartitionData
-from sprawl_protocol.primitives import INT32_MAX
-from sprawl_protocol.records import Record, records_of
-from sprawl_protocol.transaction_markers import ReadCommitted
+from sprawl_protocol.records import Record
 
 _FIRST_OFFSETS: Final = 1000
 _MOST_OFFSETS: Final = 64_000
 """Offsets that one step goes back. Each step reads forwards."""
-_FETCH_BYTES: Final = 1024 * 1024
 _WAIT_MS: Final = 500
 _EMPTY_ANSWERS: Final = 60
 """Fetches in a row that may bring nothing while a leader gets the records from the cloud tier."""
 _PARTITIONS_AT_ONCE: Final = 4
-_KEY_VERSIONS: Final = 100
+_MOST_UNREADABLE: Final = 100
 _FNV_OFFSET: Final = 0x811C9DC5
 _FNV_PRIME: Final = 0x01000193
 
@@ -57,130 +52,144 @@ def usual_partitions(key: bytes, count: int) -> list[int]:
     return list(dict.fromkeys((partition_of(key, count), zlib.crc32(key) % count, abs(signed) % count)))
 
 
-async def key_forms(schemas: RecordSchemas | None, topic: str, key: bytes) -> list[bytes]:
-    """Returns the key itself, and its encoding by each version of the topic's key schema that it fits.
-
-    An encoded key contains its schema's id, so each version gives other bytes.
-    """
-    forms = [key]
-    if schemas is not None:
-        for schema_id in await schemas.version_ids(f"{topic}-key", _KEY_VERSIONS):
-            with suppress(SchemaError):
-                line = await schemas.encode(topic, RecordLine(key, None), {RecordPart.KEY: SchemaName(schema_id)})
-                forms.append(line.key or key)
-    return forms
-
-
 @dataclass(slots=True)
 class KeyRecords:
-    records: list[tuple[int, Record]] = field(default_factory=list)
-    """With their partitions, the newest first."""
+    records: list[tuple[int, Record | LeftOut]] = field(default_factory=list)
+    """With their partitions, the newest first. A `LeftOut` has the key, and is too large."""
     has_more: bool = False
-    """The key has older records than the limit allows."""
+    """The key has older records than the limits allow."""
     searched: list[int] = field(default_factory=list)
     unavailable: list[int] = field(default_factory=list)
     """Partitions whose leaders do not answer."""
     unfinished: list[int] = field(default_factory=list)
-    """Partitions that were not searched to their start within the time."""
+    """Partitions that were not searched to their start within the time and the quota."""
+    held_back: list[int] = field(default_factory=list)
+    """Partitions whose newest records were not searched, because they follow the start of an open transaction."""
+    unreadable: list[tuple[int, LeftOut]] = field(default_factory=list)
+    """The first records whose keys are not known, with their partitions."""
+    schema_problem: str = ""
+    """Reason why keys with a schema could not be compared."""
 
 
 class KeySearch:
     def __init__(
         self,
         cluster: ClusterQueries,
-        topic: str,
-        keys: Sequence[bytes],
-        in_thread: InThread = without_thread,
+        reader: RecordReader,
+        key: bytes,
         seconds: float = math.inf,
+        most_bytes: float = math.inf,
     ) -> None:
-        """`keys` are the forms of one key. `seconds` is the time after which the search goes no further back."""
+        """`seconds` is the time after which the search goes no further back. `most_bytes` limits the records."""
         self._cluster = cluster
-        self._topic = topic
-        self._keys = keys
-        self._in_thread = in_thread
+        self._reader = reader
+        self._key = WantedKey(key, reader.codecs)
         self._deadline_ms = cluster.now_ms() + seconds * 1000
+        self._most_bytes = most_bytes
+        self._limit = 1
+        self._wants_history = False
         self._result = KeyRecords()
-        self._matches: dict[int, list[Record]] = {}
-        """By partition, the newest first."""
+        self._matches: dict[int, list[Record | LeftOut]] = {}
+        """By partition, the newest first. All together fit into the answer."""
+        self._full: set[int] = set()
+        """Partitions whose older records have no place in the answer."""
+        self._throttled: QuotaUsedUp | None = None
         self._turns = asyncio.Semaphore(_PARTITIONS_AT_ONCE)
 
     async def newest(self) -> KeyRecords:
-        """Returns the key's newest record, which may be a tombstone. Raises `ClusterRefusedError`."""
-        usual, others = await self._leaders()
-        await self._search(usual, 1)
-        if not any(self._matches.values()):
-            await self._search(others, 1)
-        self._result.records = self._merged(1)
-        return self._result
+        """Returns the key's newest record, which may be a tombstone. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+        return await self._search_all()
 
     async def history(self, limit: int) -> KeyRecords:
-        """Returns the key's newest records in all partitions. Raises `ClusterRefusedError`."""
-        for leaders in await self._leaders():
-            await self._search(leaders, limit + 1)
-        self._result.records = self._merged(limit)
-        self._result.has_more = sum(map(len, self._matches.values())) > limit
-        return self._result
+        """Returns the key's newest records. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+        self._limit = limit
+        self._wants_history = True
+        return await self._search_all()
 
-    def _merged(self, limit: int) -> list[tuple[int, Record]]:
-        """Keeps the order of each partition, and orders partitions by time."""
-        runs = [[(partition, record) for record in records] for partition, records in self._matches.items()]
-        return list(islice(merge(*runs, key=lambda match: -match[1].timestamp), limit))
+    async def _search_all(self) -> KeyRecords:
+        others = await leaders_of(self._cluster, [self._reader.topic])
+        usual = [(self._reader.topic, number) for number in usual_partitions(self._key.typed, len(others))]
+        await self._search({part: others.pop(part) for part in usual})
+        await self._search(others)
+        result = self._result
+        if self._throttled is not None and not result.records:
+            raise self._throttled
+        result.has_more = self._wants_history and bool(self._full)
+        result.schema_problem = self._key.problem
+        for partitions in (result.searched, result.unavailable, result.unfinished, result.held_back):
+            partitions.sort()
+        return result
 
-    async def _leaders(self) -> tuple[dict[Partition, int], dict[Partition, int]]:
-        """Returns the leaders of the key's usual partitions, and those of the others."""
-        others = await leaders_of(self._cluster, [self._topic])
-        numbers = [number for key in self._keys for number in usual_partitions(key, len(others))]
-        parts = [(self._topic, number) for number in dict.fromkeys(numbers)]
-        return {part: others.pop(part) for part in parts}, others
-
-    async def _search(self, leaders: dict[Partition, int], limit: int) -> None:
+    async def _search(self, leaders: dict[Partition, int]) -> None:
         silent = await self._cluster.silent(sorted(set(leaders.values()) - {-1}))
         answering = {part: leader for part, leader in leaders.items() if leader >= 0 and leader not in silent}
         starts = await known_offsets(self._cluster, answering, EARLIEST)
+        written = await known_offsets(self._cluster, answering, LATEST)
         ends = await known_offsets(self._cluster, answering, LATEST, committed=True)
         known = [part for part in leaders if part in starts and part in ends]
         self._result.unavailable += [part[1] for part in leaders if part not in known]
-        searches = [self._search_partition(part, leaders[part], starts[part], ends[part], limit) for part in known]
+        self._result.held_back += [part[1] for part in known if written.get(part, 0) > ends[part]]
+        searches = [self._search_partition(part, leaders[part], starts[part], ends[part]) for part in known]
         for outcome in await asyncio.gather(*searches, return_exceptions=True):
             if outcome is not None:
                 raise outcome
-        for partitions in (self._result.searched, self._result.unavailable, self._result.unfinished):
-            partitions.sort()
 
-    async def _search_partition(self, part: Partition, leader: int, start: int, end: int, limit: int) -> None:
-        matches = self._matches[part[1]] = []
+    async def _search_partition(self, part: Partition, leader: int, start: int, end: int) -> None:
+        partition = part[1]
         step = _FIRST_OFFSETS
         async with self._turns:
-            while end > start and len(matches) < limit:
+            while partition not in self._full and end > (start := await self._first_needed(part, leader, start, end)):
                 if self._cluster.now_ms() > self._deadline_ms:
-                    self._result.unfinished.append(part[1])
+                    self._result.unfinished.append(partition)
                     return
                 begin = max(start, end - step)
                 try:
-                    records, newest_ms = await self._read(part, leader, begin, end, limit)
+                    self._add(partition, await self._read(part, leader, begin, end))
                 except NoAnswerError:
-                    self._result.unavailable.append(part[1])
+                    self._result.unavailable.append(partition)
                     return
-                matches += reversed(records)
-                if limit == 1 and any(other and other[0].timestamp > newest_ms for other in self._matches.values()):
-                    break  # another partition has a newer record of the key than any that is left here
+                except QuotaUsedUp as refusal:
+                    self._throttled = refusal
+                    self._result.unfinished.append(partition)
+                    return
                 end = begin
                 step = min(2 * step, _MOST_OFFSETS)
-        self._result.searched.append(part[1])
+        self._result.searched.append(partition)
 
-    async def _read(self, part: Partition, leader: int, begin: int, end: int, limit: int) -> tuple[list[Record], float]:
-        """Returns the key's last records between two offsets, and the newest time of all records there.
+    async def _first_needed(self, part: Partition, leader: int, start: int, end: int) -> int:
+        """Returns the offset before which no record can be newer than the newest one so far."""
+        if self._wants_history or not self._result.records or end <= start:
+            return start
+        partition, newest = self._result.records[0]
+        if partition == part[1]:
+            return end
+        if newest.timestamp < 0:
+            return start
+        offset = (await known_offsets(self._cluster, {part: leader}, newest.timestamp)).get(part, start)
+        return end if offset < 0 else max(start, offset)
 
-        Raises `NoAnswerError` if the leader has changed or gives no records, and `ClusterRefusedError`."""
+    def _add(self, partition: int, older: _LastRecords) -> None:
+        """Keeps the newest records of all partitions that fit into the answer. Equal times count as in `latest()`."""
+        self._matches.setdefault(partition, []).extend(reversed(older.records))
+        runs = [[(number, record) for record in records] for number, records in self._matches.items()]
+        budget = ReadBudget(self._most_bytes, self._limit)
+        merged = merge(*runs, key=lambda match: (-match[1].timestamp, -match[0]))
+        self._result.records = list(takewhile(lambda match: budget.take(size_of(match[1])), merged))
+        kept = Counter(number for number, _ in self._result.records)
+        for number, records in self._matches.items():
+            if len(records) > kept[number]:
+                del records[kept[number] :]
+                self._full.add(number)
+
+    async def _read(self, part: Partition, leader: int, begin: int, end: int) -> _LastRecords:
+        """Returns the key's last records between two offsets.
+
+        Raises `NoAnswerError` if the leader has changed or gives no records, `ClusterRefusedError`, `QuotaUsedUp`."""
         name = f"{part[0]}-{part[1]}"
-        matches: list[Record] = []
-        times = []
+        last = _LastRecords(self._limit, self._most_bytes)
         empty_answers = 0
         while begin < end:
-            fetched = await fetch_of(
-                self._cluster, {part: Leader(leader)}, {part: begin}, wait_ms=_WAIT_MS, partition_bytes=_FETCH_BYTES
-            )
-            data = fetched[part]
+            data = await self._reader.fetch(self._cluster, part[1], leader, begin, wait_ms=_WAIT_MS)
             if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:  # retention was quicker
                 starts = await known_offsets(self._cluster, {part: leader}, EARLIEST)
                 if starts.get(part, begin) > begin:
@@ -189,36 +198,48 @@ class KeySearch:
             if data.error_code in LED_ELSEWHERE or empty_answers == _EMPTY_ANSWERS:
                 raise NoAnswerError(f"{name}: the leader gives no records")
             must_succeed(f"{name} at offset {begin}", data)
+            batches = self._reader.batches(data, begin, end)
             try:
-                records, following, newest_ms = await self._in_thread(partial(_scan, data, self._keys, begin, end))
+                matches, unreadable = await self._reader.run(partial(self._scan, batches))
             except ProtocolError as problem:
                 raise ClusterRefusedError(f"{name}: a batch behind offset {begin} cannot be read: {problem}") from None
-            matches = [*matches, *records][-limit:]
-            times.append(newest_ms)
-            empty_answers = empty_answers + 1 if following == begin else 0
-            begin = following
-        return matches, max(times) if times and max(times) >= 0 else math.inf
+            for record in matches:
+                last.add(record)
+            room = _MOST_UNREADABLE - len(self._result.unreadable)
+            self._result.unreadable += [(part[1], record) for record in unreadable[:room]]
+            empty_answers = empty_answers + 1 if batches.next_offset == begin else 0
+            begin = batches.next_offset
+        return last
+
+    def _scan(self, batches: StoredBatches) -> tuple[Iterable[Record | LeftOut], list[LeftOut]]:
+        """Returns the last records of the key, and those without a known key. Runs in `RecordReader.run`."""
+        last = _LastRecords(self._limit, self._most_bytes)
+        unreadable = []
+        pieces = (piece for piece in batches.pieces() if isinstance(piece, LeftOut) or self._key.may_be_in(piece))
+        for record in resting(batches.records_of(pieces)):
+            known = record.beginning if isinstance(record, LeftOut) else record
+            if known is None:
+                assert isinstance(record, LeftOut), "all others have a key"
+                unreadable.append(record)
+            elif self._key.is_key_of(known) and (visible := self._reader.masked(known)).key == known.key:
+                last.add(record if isinstance(record, LeftOut) else detached(visible))
+        return last.records, unreadable
 
 
-def _scan(data: PartitionData, keys: Sequence[bytes], begin: int, end: int) -> tuple[Sequence[Record], int, int]:
-    """Returns the committed records of the key, the next offset, and the newest time. Raises `ProtocolError`."""
-    committed = ReadCommitted(data.aborted_transactions)
-    batches = memoryview(data.records or b"")
-    matches: list[Record] = []
-    following = begin
-    newest_ms = -1
-    for position, header in headers(batches):
-        if header.base_offset >= end:
-            return matches, end, newest_ms
-        following = max(following, header.next_offset)
-        newest_ms = max(newest_ms, header.max_timestamp)
-        if committed.sees(batches, position, header) and may_have_key(batches, position, header, keys):
-            records = records_of(batches, position, INT32_MAX)
-            matches += [_copy(record) for record in records if record.key in keys and begin <= record.offset < end]
-    return matches, following, newest_ms
+class _LastRecords:
+    """The last records that fit into an answer, and one more, which shows that the answer is full."""
 
+    def __init__(self, most_records: int, most_bytes: float) -> None:
+        self.records: deque[Record | LeftOut] = deque()
+        self._most_records = most_records
+        self._most_bytes = most_bytes
+        self._bytes = 0
 
-def _copy(record: Record) -> Record:
-    """A record that points into its batch would keep the whole answer in memory."""
-    value = None if record.value is None else bytes(record.value)
-    return Record(record.offset, record.timestamp, bytes(record.key or b""), value, list(headers_of(record)))
+    def add(self, record: Record | LeftOut) -> None:
+        records = self.records
+        records.append(record)
+        self._bytes += size_of(record)
+        while len(records) > 2 and (
+            len(records) > self._most_records + 1 or self._bytes - size_of(records[0]) > self._most_bytes
+        ):
+            self._bytes -= size_of(records.popleft())

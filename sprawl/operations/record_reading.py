@@ -10,21 +10,21 @@ import asyncio
 from asyncio.tasks import sleep
 from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, NoAnswerError, must_succeed
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, offsets_at
+from sprawl.reading.batches import StoredBatches
+from sprawl.reading.budget import ANY_SIZE
+from sprawl.reading.left_out import LeftOut, LeftOutCause
 from sprawl.routing.topic_client import LED_ELSEWHERE, Leader, fetch_of
-from sprawl_protocol.batches import headers
-from sprawl_protocol.compression import MAX_DECOMPRESSED
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
-from sprawl_protocol.primitives import INT32_MAX, INT64_MAX, Buffer
-from sprawl_protocol.records import Record, records_of
-from sprawl_protocol.transaction_markers import ReadCommitted
+from sprawl_protocol.primitives import INT64_MAX
+from sprawl_protocol.records import Record
 
 _WAIT_MS: Final = 500
 _AGAIN_AFTER: Final = 0.2
@@ -70,13 +70,19 @@ async def _begins(
 class Reader:
     """Reads partitions from given offsets on. `position` has the next offset of each."""
 
-    def __init__(self, cluster: ClusterQueries, position: Mapping[Partition, int], *, committed: bool) -> None:
+    def __init__(
+        self, cluster: ClusterQueries, position: Mapping[Partition, int], *, committed: bool, largest: int = ANY_SIZE
+    ) -> None:
+        """`largest`: decompressed bytes of a record."""
         self._cluster = cluster
+        self._largest = largest
         self._committed = committed
         self._ends: dict[Partition, int] = {}
         self._failing_since: float | None = None
         self._stopped = False
         self.position = dict(position)
+        self.held_back: dict[Partition, int] = {}
+        """Number of offsets that were not read, because they follow the start of an open transaction."""
 
     def stop(self) -> None:
         """`records` ends within a moment."""
@@ -141,36 +147,30 @@ class Reader:
             return
         must_succeed(f"{name} at offset {self.position[part]}", data)
         begun, end = self.position[part], self._ends.get(part, INT64_MAX)
+        batches = StoredBatches.fetched(data, begun, end, self._largest)
+        if not self._committed:
+            batches = replace(batches, aborted=None)
         try:
-            # Java's consumer has no other limit, either.
-            for record in visible_records(data, begun, committed=self._committed, limit=INT32_MAX):
-                if record.offset >= end:
-                    break
+            for record in batches.records():
+                if isinstance(record, LeftOut):
+                    raise refusal_for(f"{name}@{record.offset}", record)
                 self.position[part] = record.offset + 1
                 yield record
-            self.position[part] = max(self.position[part], min(next_offset(data.records, begun), end))
+            self.position[part] = max(self.position[part], batches.next_offset)
         except ProtocolError as problem:
             raise ClusterRefusedError(
                 f"{name}: what is stored at {self.position[part]} cannot be read: {problem}"
             ) from None
         stable = data.last_stable_offset
         if self._committed and self.position[part] == begun and 0 <= stable <= begun < self._ends.get(part, 0):
-            self._ends[part] = begun  # the rest belongs to transactions that are still open
+            self.held_back[part] = self._ends[part] - begun
+            self._ends[part] = begun
 
 
-def visible_records(
-    data: PartitionData, begin: int, *, committed: bool = True, limit: int = MAX_DECOMPRESSED
-) -> Iterator[Record]:
-    """Yields the records from an offset on that a consumer sees. `limit` bounds what a batch may decompress to.
-
-    Raises `ProtocolError`."""
-    seen = ReadCommitted(data.aborted_transactions if committed else None)
-    view = memoryview(data.records or b"")
-    for at, header in headers(view):
-        if seen.sees(view, at, header):
-            yield from (record for record in records_of(view, at, limit) if record.offset >= begin)
-
-
-def next_offset(batches: Buffer | None, offset: int) -> int:
-    """Returns the offset after the last batch; `offset` without batches."""
-    return max([offset, *(header.next_offset for _, header in headers(batches or b""))])
+def refusal_for(name: str, record: LeftOut) -> ClusterRefusedError:
+    """Returns the error for an answer that cannot do without the record."""
+    reason = f"{name} cannot be read: {record.problem}. Later records begin at offset {record.next_offset}"
+    is_large = record.cause is LeftOutCause.TOO_LARGE
+    if is_large:
+        reason += "; `sprawl-admin topic consume` reads records of any size"
+    return ClusterRefusedError(reason, code=ErrorCode.MESSAGE_TOO_LARGE if is_large else ErrorCode.NONE, reason=reason)

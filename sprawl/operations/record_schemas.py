@@ -8,13 +8,15 @@ from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from sprawl.operations.dead_letters import schema_topic
 from sprawl.operations.record_lines import Content, LineError, RecordLine
+from sprawl.reading.budget import ANY_SIZE
+from sprawl.reading.reader import RecordReader
+from sprawl.reading.subjects import subject_of
 from sprawl.runtime import Runtime
-from sprawl.schemas.compiled import CompiledSchemas, Decoded, SchemaCodec, SchemaDecoder, SchemaEncoder
-from sprawl.schemas.errors import NotFramed, RegistryError, SchemaError, UnknownSchema
+from sprawl.schemas.compiled import CompiledSchemas, Decoded, SchemaEncoder
+from sprawl.schemas.errors import NotFramed, RegistryError, SchemaError
 from sprawl.schemas.exact_json import bytes_to_json, exact_number
-from sprawl.schemas.framing import RecordPart, SchemaId, SchemaName
+from sprawl.schemas.framing import RecordPart, SchemaName
 from sprawl.schemas.registry import RegistryAddress, Schema, SchemaRegistry
 from sprawl.schemas.schema_fields import SchemaField, messages_of
 from sprawl.schemas.settings import RegistrySettings
@@ -33,40 +35,27 @@ class RecordSchemas:
         """`timeout`: seconds to wait for the registry. `named`: the user has named it, and expects schemas."""
         self._named = named
         self._registry = SchemaRegistry(registry, runtime, timeout)
-        self._schemas = CompiledSchemas(self._registry, runtime)
-        self._decoder = SchemaDecoder(self._schemas, runtime)
-        self._encoder = SchemaEncoder(self._schemas, runtime)
+        self.compiled = CompiledSchemas(self._registry, runtime)
+        self._runtime = runtime
+        self._encoder = SchemaEncoder(self.compiled, runtime)
 
-    async def codec(self, schema: SchemaId, subject: str) -> SchemaCodec | None:
-        """Returns None if the schema cannot be had. `subject`: see `SchemaRegistry.by_id`."""
-        with suppress(SchemaError):
-            return await self._schemas.codec(schema, subject)
-        return None
+    def reader(self, topic: str) -> RecordReader:
+        """Returns the reader of a command, which has no limits."""
+        return RecordReader(topic, self.compiled, in_thread=self._runtime.in_thread, largest=ANY_SIZE)
 
     async def newest(self, subject: str) -> tuple[Schema, dict[str, str]] | None:
         """Returns the schema and those that it refers to, or None if the registry does not have or tell them."""
         with suppress(SchemaError):
             registered = await self._registry.by_subject(subject)
-            return registered, await self._schemas.references(registered)
+            return registered, await self.compiled.references(registered)
         return None
-
-    async def version_ids(self, subject: str, limit: int) -> list[int]:
-        """Returns the schema ids of a subject's last `limit` versions, as far as the registry tells them."""
-        versions = []
-        with suppress(SchemaError):
-            newest = await self._registry.by_subject(subject)
-            versions.append(newest)
-            for version in range((newest.version or 1) - 1, 0, -1)[: limit - 1]:
-                with suppress(UnknownSchema):  # the version was deleted
-                    versions.append(await self._registry.by_subject(subject, version))
-        return [schema.id for schema in versions if schema.id is not None]
 
     async def fields(self, topic: str, name: SchemaName | None) -> Sequence[SchemaField]:
         """Returns the fields of a value by the named schema. Without a name, the topic's newest JSON Schema counts.
 
         Returns none if the schema cannot be had. Encoding by a named schema then fails with the reason.
         """
-        subject = f"{topic}-{RecordPart.VALUE}"
+        subject = subject_of(topic, RecordPart.VALUE)
         wanted = subject if name is None else name.schema
         with suppress(SchemaError):
             if isinstance(wanted, str):
@@ -76,7 +65,7 @@ class RecordSchemas:
             if name is None and schema.kind != "JSON":
                 return ()
             message = "" if name is None else name.message
-            for full_name, fields in messages_of(schema, await self._schemas.references(schema)).items():
+            for full_name, fields in messages_of(schema, await self.compiled.references(schema)).items():
                 if not message or f".{full_name}".endswith(f".{message}"):
                     return fields
         return ()
@@ -86,16 +75,17 @@ class RecordSchemas:
 
         If the user has named no registry, parts without a schema are left out, because they need no explanation.
         """
-        found = {}
-        async for part, data, decoded in self._decoder.parts(schema_topic(topic, record), record):
+        [parts] = await self.reader(topic).contents([record], dict)
+        contents = {}
+        for part, decoded in parts.items():
             if isinstance(decoded, Decoded):
-                found[part] = Content(decoded.value, str(decoded.schema))
+                contents[part] = Content(decoded.value, str(decoded.schema))
             elif self._named or not isinstance(decoded, NotFramed):
-                plain = bytes_to_json(data)
+                plain = bytes_to_json(getattr(record, part))
                 # Most keys are text without a schema, which needs no explanation.
                 expected = part is RecordPart.KEY and isinstance(decoded, NotFramed) and isinstance(plain, str)
-                found[part] = Content(plain, problem="" if expected else str(decoded))
-        return found
+                contents[part] = Content(plain, problem="" if expected else str(decoded))
+        return contents
 
     async def encode(self, topic: str, line: RecordLine, chosen: Mapping[RecordPart, SchemaName]) -> RecordLine:
         """Encodes by the schema that the line names, or else by the chosen one. Raises `SchemaError`."""
@@ -128,7 +118,7 @@ class RecordSchemas:
 def schema_of(text: str, topic: str, part: RecordPart) -> SchemaName:
     """Reads the option that names a schema: an id, a subject, or `topic`, with the name of a message behind `#`."""
     name = SchemaName.parse(text)
-    return replace(name, schema=f"{topic}-{part}") if name.schema == NEWEST else name
+    return replace(name, schema=subject_of(topic, part)) if name.schema == NEWEST else name
 
 
 async def encoded(

@@ -91,6 +91,11 @@ class ClientQuotas:
             self._throttles(_use(key, limit.shared_by, meter, now))
         return wait
 
+    def wait(self, key: QuotaKey, user: str, client_id: str, now: float) -> float:
+        """Returns the rest of the longest wait that `charge` has returned, also if the use has left all windows."""
+        limit = self.limits.of_client(key, user, client_id)
+        return 0.0 if limit is None else self._meter(key, limit).wait(now)
+
     def uses(self, now: float) -> Iterator[QuotaUse]:
         """Yields the use of all quotas that clients had lately."""
         for (key, *shared_by), meter in self._meters.items():

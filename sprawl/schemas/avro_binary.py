@@ -6,6 +6,7 @@ import struct
 from collections.abc import Callable
 from typing import Any, Final
 
+from sprawl.schemas.decoded_size import ITEM_BYTES, LARGEST_DECODED, TooManyValues
 from sprawl.schemas.errors import SchemaError
 
 _LONGEST: Final = 10
@@ -17,13 +18,14 @@ _WITHOUT_BYTES: Final = 1000
 class AvroInput:
     """The bytes of one record, read from the beginning to the end."""
 
-    __slots__ = ("_at", "_data", "_items")
+    __slots__ = ("_at", "_data", "_items", "_room")
 
     def __init__(self, data: bytes) -> None:
         self._data = data
         self._at = 0
         self._items = len(data) + _WITHOUT_BYTES
         """Items of lists that may still come. A few bytes must not become a large list."""
+        self._room = LARGEST_DECODED
 
     @property
     def left(self) -> int:
@@ -43,6 +45,13 @@ class AvroInput:
         self._items -= items
         if self._items < 0:
             raise SchemaError(f"a list of {items:,} items cannot be in {self.left:,} bytes")
+        self.spend(items * ITEM_BYTES)
+
+    def spend(self, size: int) -> None:
+        """Counts the memory of values before they are read. Raises `TooManyValues`."""
+        self._room -= size
+        if self._room < 0:
+            raise TooManyValues
 
     def long(self) -> int:
         """Raises `SchemaError`."""

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Protocol
 
 from sprawl.schemas.avro_binary import READERS, WRITERS, AvroInput, write_long
 from sprawl.schemas.avro_text import JsonText
+from sprawl.schemas.decoded_size import object_size
 from sprawl.schemas.errors import SchemaError
 
 
@@ -120,13 +122,18 @@ class AvroField:
     doc: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class AvroRecord:
     name: str
     fields: Sequence[AvroField] = field(repr=False)
     """The parser fills the list after the record is known by name, because types may contain themselves."""
 
+    @cached_property
+    def _size(self) -> int:
+        return object_size(each.name for each in self.fields)
+
     def read(self, source: AvroInput) -> Any:
+        source.spend(self._size)
         return {each.name: each.type.read(source) for each in self.fields}
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
@@ -157,7 +164,10 @@ class AvroUnion:
             raise SchemaError(f"a union of {len(self.branches)} types has no type number {number}")
         branch = self.branches[number]
         value = branch.read(source)
-        return value if branch.name == "null" or self._plain else {branch.name: value}
+        if branch.name == "null" or self._plain:
+            return value
+        source.spend(object_size([branch.name]))
+        return {branch.name: value}
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
         """A default belongs to the first type that takes it."""

@@ -1,24 +1,19 @@
-"""Decodes and encodes keys and values of records by the schemas of a registry.
+"""Makes codecs from the schemas of a registry, and encodes keys and values. `sprawl/reading` decodes records.
 
-    schemas = CompiledSchemas(SchemaRegistry(settings, runtime), runtime)
-    decoded = await SchemaDecoder(schemas, runtime).decode("orders", RecordPart.VALUE, record.value, record.headers)
-
-`decoded.value` can be written as JSON. `SchemaError` says why a record cannot be decoded; it is shown as it is then.
 The codec of a schema is made once, with the schemas that it refers to.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol
 
 from sprawl.runtime import Runtime
 from sprawl.schemas.errors import RegistryError, SchemaError, needs_extra
-from sprawl.schemas.framing import Framed, Header, RecordPart, SchemaId, SchemaName, frame, headers_of, unframe
+from sprawl.schemas.framing import Framed, Header, RecordPart, SchemaId, SchemaName, frame
 from sprawl.schemas.registry import Schema, SchemaRegistry
-from sprawl_protocol.records import Record
 
 _KEPT: Final = 1000
 _MOST_REFERENCES: Final = 1000
@@ -145,42 +140,9 @@ class SchemaEncoder:
         return Encoded(*frame(part, schema, indexes, data))
 
 
-_LARGE: Final = 16 * 1024
-"""More bytes are decoded in a thread."""
-
-
 @dataclass(frozen=True, slots=True)
 class Decoded:
     value: Any
     """As JSON has it: dates, decimals and UUIDs are text."""
     schema: SchemaName
     """Encodes the same value again."""
-
-
-class SchemaDecoder:
-    def __init__(self, schemas: CompiledSchemas, runtime: Runtime) -> None:
-        self._schemas = schemas
-        self._runtime = runtime
-
-    async def parts(self, topic: str, record: Record) -> AsyncIterator[tuple[RecordPart, bytes, Decoded | SchemaError]]:
-        """Yields the key and the value that there are: as they are stored, and decoded or the reason why not."""
-        headers = headers_of(record)
-        for part, stored in ((RecordPart.KEY, record.key), (RecordPart.VALUE, record.value)):
-            if stored is not None:
-                data = bytes(stored)
-                try:
-                    found: Decoded | SchemaError = await self.decode(topic, part, data, headers)
-                except SchemaError as problem:
-                    found = problem
-                yield part, data, found
-
-    async def decode(self, topic: str, part: RecordPart, data: bytes, headers: Iterable[Header] = ()) -> Decoded:
-        """Raises `NotFramed` if the data name no schema, `RegistryError` if the schema cannot be had, `SchemaError` if
-        the data do not fit it."""
-        framed = unframe(part, data, headers)
-        codec = await self._schemas.codec(framed.schema, f"{topic}-{part}")
-        if len(data) > _LARGE:
-            value, message = await self._runtime.in_thread(partial(codec.decode, framed))
-        else:
-            value, message = codec.decode(framed)
-        return Decoded(value, SchemaName(framed.schema, message))

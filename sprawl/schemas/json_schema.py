@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Any, NoReturn
 
+from sprawl.schemas.decoded_size import check_json_size
 from sprawl.schemas.errors import SchemaError, needs_extra
 from sprawl.schemas.exact_json import COMPACT, exact_number, write_json
 from sprawl.schemas.framing import Framed
@@ -20,6 +21,7 @@ class JsonSchemaCodec:
 
     def decode(self, framed: Framed) -> tuple[Any, str]:
         """Raises `SchemaError`."""
+        check_json_size(framed.data)
         try:
             return json.loads(framed.data, parse_float=exact_number), ""
         except (ValueError, RecursionError) as problem:
@@ -35,6 +37,7 @@ class JsonSchemaCodec:
         return b"", data
 
     def check(self, framed: Framed) -> str:
+        check_json_size(framed.data)
         try:
             value = json.loads(framed.data.decode(), parse_constant=_refuse_constant)
         except UnicodeDecodeError:

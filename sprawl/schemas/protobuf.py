@@ -24,6 +24,7 @@ from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.framing import Framed
 from sprawl.schemas.proto_files import DECIMAL, ProtoFiles, descriptor_in
 from sprawl.schemas.proto_source import parse_proto
+from sprawl.schemas.protobuf_size import ProtobufSizes
 
 _FIRST: Final = (0,)
 """The indexes that are written as a single 0, because most schemas have one message."""
@@ -36,6 +37,7 @@ class ProtobufCodec:
         self._pool, self._file, self._added = files.pool, files.main, files.added
         self.messages: Final = dict(_places((), self._file.message_types_by_name.values()))
         """By their indexes."""
+        self._sizes = ProtobufSizes(list(self.messages.values()))
         self._text = text
 
     def parse(self, framed: Framed) -> Message:
@@ -49,6 +51,7 @@ class ProtobufCodec:
             kind = other
         if kind is None:
             raise SchemaError(f"its Protobuf schema has no message at {list(indexes)}")
+        self._sizes.check(kind, data)
         try:
             return GetMessageClass(kind).FromString(data)
         except DecodeError as problem:

@@ -19,13 +19,16 @@ from sprawl.config.topics import TopicConfig
 from sprawl.partitions.delayed_records import AFTER
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.reading.batches import StoredBatches
+from sprawl.reading.budget import ReadBudget, detached
 from sprawl.routing.common_topic import NodeLane, TopicDependencies
 from sprawl.routing.topic_client import TopicClient
+from sprawl.runtime.turns import InThread, without_thread
 from sprawl.share.record_states import DeadLetters
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import Buffer
-from sprawl_protocol.records import Record, build_batch, headers, records_of
+from sprawl_protocol.records import Record, build_batch
 
 log: Final = logging.getLogger(__name__)
 
@@ -50,6 +53,7 @@ class DeadLetterQueue:
         dependencies: TopicDependencies,
         config: Callable[[], BrokerConfig],
         topic_config: Callable[[MetadataImage, str], TopicConfig],
+        in_thread: InThread = without_thread,
     ) -> None:
         """`config` returns the present settings of the broker. `topic_config` may raise `ApiError`."""
         self.lost = 0
@@ -59,6 +63,7 @@ class DeadLetterQueue:
         self._dependencies = dependencies
         self._cluster = NodeLane(dependencies, "dead letters", _TIMEOUT)
         self._config = config
+        self._in_thread = in_thread
         self._topic_config = topic_config
 
     async def send(self, group_id: str, partition: Partition, letters: DeadLetters) -> None:
@@ -73,7 +78,7 @@ class DeadLetterQueue:
                 end = letters.end
                 if own.get(_COPY, "").lower() == "true":
                     try:
-                        originals, end = await _read(partition, position, letters.end)
+                        originals, end = await _read(partition, position, letters.end, self._in_thread)
                     except ApiError as problem:
                         log.warning("%s: dead letters without key and value: %s", partition, problem.message)
                 part = letters._replace(first=position, end=end)
@@ -151,24 +156,19 @@ class DeadLetterQueue:
         await topic.write(source % len(topic.leaders), build_batch(batch))
 
 
-async def _read(partition: Partition, first: int, end: int) -> tuple[dict[int, Record], int]:
+async def _read(partition: Partition, first: int, end: int, in_thread: InThread) -> tuple[dict[int, Record], int]:
     """Reads records from the log or the cloud tier. Returns them, and the offset up to which it has looked.
 
-    Raises `ApiError`.
+    Leaves out records that cannot be read. Raises `ApiError`.
     """
     first = max(first, partition.log.log_start_offset)
     if first >= end:
         return {}, end  # deleted by retention
     read = await partition.read(first, _COPIED_BYTES, partition.high_watermark, minimum_one=True)
-    originals = {
-        record.offset: record
-        for buffer in read.buffers
-        for position, header in headers(buffer)
-        if not header.is_control and header.base_offset < end
-        for record in records_of(buffer, position)
-        if first <= record.offset < end
-    }
-    return originals, min(max(read.next_offset, first + 1), end)
+    batches = StoredBatches(b"".join(read.buffers), first, end)
+    copies = await in_thread(lambda: list(map(detached, ReadBudget(_COPIED_BYTES).fitting(batches.records()))))
+    originals = {record.offset: record for record in copies if isinstance(record, Record)}
+    return originals, copies[-1].offset + 1 if copies else min(max(read.next_offset, first + 1), end)
 
 
 _BATCH_OVERHEAD: Final = 61

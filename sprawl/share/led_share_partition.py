@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import RecordsWaiter
 from sprawl.runtime import Clock
+from sprawl.runtime.turns import InThread, without_thread
 from sprawl.share.dead_letter_queue import SendLetters
 from sprawl.share.open_delivery import AcquiredRange, FetchedRecords
 from sprawl.share.partition_state import UNKNOWN_OFFSET, SharePartitionKey, StateUpdate, change_batches
@@ -209,13 +210,15 @@ class LedSharePartition:
             records.log_start_moved(log_start)
         return records.next_offset()
 
-    async def waiting(self, most: int) -> list[WaitingRecord]:
+    async def waiting(self, most: int, in_thread: InThread = without_thread) -> list[WaitingRecord]:
         """Returns the oldest records that wait for their keys, or pause. Raises `ApiError`."""
         if self._records is None or self._refusal is not None or not self.records.has_queue:
             return []
 
         records = self.queued()
-        return [] if records is None else await waiting_records(self.partition, records, most, self._now_ms())
+        return (
+            [] if records is None else await waiting_records(self.partition, records, most, self._now_ms(), in_thread)
+        )
 
     def acquire(
         self, member_id: str, fetched: FetchedRecords, *, max_records: int, batch_size: int, exact: bool

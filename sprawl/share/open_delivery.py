@@ -124,6 +124,13 @@ class FetchedRecords:
     def end(self) -> int:
         return self.batch_ends[-1] if self.batch_ends else self.first
 
+    def before(self, end: int) -> FetchedRecords:
+        """Returns these records as if the log had been read only up to `end`."""
+        if end >= self.end:
+            return self
+        spans = [(first, min(behind, end)) for first, behind in self.spans if first < end]
+        return FetchedRecords(self.first, spans, [*(behind for behind in self.batch_ends if behind < end), end])
+
     def end_of_batch(self, end: int) -> int:
         """Returns the end of the batch that holds the record before `end`."""
         place = bisect_left(self.batch_ends, end)

@@ -15,11 +15,15 @@ from array import array
 from asyncio.tasks import sleep
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from sprawl.partitions.partition import READ_COMMITTED
+from sprawl.reading.batches import BatchPiece, pieces_of
+from sprawl.reading.budget import LARGEST_RECORD
+from sprawl.reading.left_out import LeftOut, LeftOutCause
 from sprawl.share.key_order import hashes_of
 from sprawl.share.led_share_partition import LedSharePartition
 from sprawl.share.open_delivery import describe_fetched
@@ -29,8 +33,9 @@ from sprawl.share.record_states import KeyOrderMode
 from sprawl.storage.large_batches import InThread, look_inside
 from sprawl.storage.reading import LogRead
 from sprawl_protocol.batches import HEADER_SIZE, BatchHeader, with_records
+from sprawl_protocol.compression import TooLargeError
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
-from sprawl_protocol.keyed_records import keyed_records
+from sprawl_protocol.keyed_records import KeyedRecords, keyed_records
 from sprawl_protocol.primitives import INT64_MAX, Buffer
 from sprawl_protocol.records import headers
 
@@ -40,6 +45,8 @@ _PIECE_BYTES: Final = 64 * 1024
 _AGAIN_BYTES: Final = 8 * 1024
 _KEPT_BYTES: Final = 2 * 1024 * 1024
 """Size of the batches that are kept for a share partition."""
+_KEPT_RATIO: Final = 16
+"""A batch that expands more is kept only as it is stored."""
 _COMPACTED_SECONDS: Final = 0.5
 _MOST_LAID_OUT: Final = 50_000
 """Records whose places are kept, also without their batches."""
@@ -55,7 +62,7 @@ class OpenBatch:
     header: BatchHeader
     whole: memoryview
     content: memoryview
-    """The decompressed records."""
+    """The decompressed records. Empty for a batch that expands too much to keep them."""
     begins: array[int]
     """The start of each record in the content, and the end of the last one."""
     offsets: array[int] | None
@@ -69,7 +76,7 @@ class OpenBatch:
 
     def with_only(self, offsets: Sequence[int]) -> Buffer:
         """Returns the batch, or one with only these records if they have less than half of its bytes."""
-        if len(offsets) == self.header.record_count:
+        if len(offsets) == self.header.record_count or not self.content:
             return self.whole
         base, begins, content = self.header.base_offset, self.begins, self.content
         if self.offsets is None:
@@ -80,6 +87,12 @@ class OpenBatch:
         if 2 * sum(map(len, parts)) >= self.header.size:
             return self.whole
         return with_records(self.whole, self.header, parts, len(offsets))
+
+    def size_of(self, offset: int) -> int:
+        """Returns the decompressed bytes of a record."""
+        delta = offset - self.header.base_offset
+        place = delta if self.offsets is None else bisect_left(self.offsets, delta)
+        return self.begins[place + 1] - self.begins[place]
 
     def first_from(self, offset: int) -> int:
         """Returns the first record from an offset on, or the end of the batch."""
@@ -169,7 +182,7 @@ class QueueReader:
         records = await self._learned(limits.max_records)
         most_reads = _MOST_READS
         while records is not None and (offsets := records.next_records(limits.max_records)):
-            delivered, reads = await self._gather(records, offsets, limits.max_bytes, most_reads)
+            delivered, reads = await self._gather(records, offsets, limits, most_reads)
             if delivered.size > limits.max_bytes and not limits.minimum_one:
                 break
             offsets = offsets[: delivered.records]
@@ -185,7 +198,7 @@ class QueueReader:
         return Delivered()
 
     async def _gather(
-        self, records: QueuedSharePartition, offsets: Sequence[int], max_bytes: int, most_reads: int
+        self, records: QueuedSharePartition, offsets: Sequence[int], limits: DeliveryLimits, most_reads: int
     ) -> tuple[Delivered, int]:
         """Returns batches with the first of these records, and the number of reads that this took. Raises `ApiError`.
 
@@ -193,7 +206,7 @@ class QueueReader:
         """
         delivered = Delivered()
         reads = 0
-        while delivered.records < len(offsets) and delivered.size < max_bytes:
+        while delivered.records < len(offsets) and delivered.counted < limits.max_bytes:
             at = delivered.records
             batch = self._batch_with(records, offsets[at])
             if batch is None and reads < most_reads:
@@ -208,8 +221,14 @@ class QueueReader:
                 for offset in lost:
                     records.lose_until(offset, batch.first_from(offset))
                 break
+            if limits.is_decompressed:
+                for count, offset in enumerate(wanted, 1):
+                    delivered.decompressed += batch.size_of(offset)
+                    if delivered.decompressed >= limits.max_bytes:
+                        wanted = wanted[:count]
+                        break
             buffer = batch.with_only(wanted)
-            if delivered.size and delivered.size + len(buffer) > max_bytes:
+            if delivered.size and delivered.size + len(buffer) > limits.max_bytes:
                 break
             delivered.buffers.append(buffer)
             delivered.size += len(buffer)
@@ -334,7 +353,11 @@ class QueueReader:
     async def _opened(self, batch: memoryview, header: BatchHeader, order: KeyOrderMode) -> OpenBatch:
         """Finds the records in a batch. Raises `ApiError`."""
         try:
-            return await look_inside(batch, header, partial(_open, batch, header, order), self._in_thread)
+            with suppress(TooLargeError):
+                kept = min(max(_KEPT_RATIO * header.size, _PIECE_BYTES // 2), 2 * _KEPT_BYTES)
+                return await look_inside(batch, header, partial(_open, batch, header, order), self._in_thread, kept)
+            opened: OpenBatch = await self._in_thread(partial(_open, batch, header, order, _NOTHING))
+            return opened
         except ProtocolError as problem:
             message = f"{self._share.partition}: the batch at offset {header.base_offset} is damaged: {problem}"
             raise ApiError(ErrorCode.CORRUPT_MESSAGE, message) from None
@@ -391,13 +414,16 @@ def _lies_in(header: BatchHeader, spans: Sequence[tuple[int, int]]) -> bool:
 
 
 def _open(batch: memoryview, header: BatchHeader, order: KeyOrderMode, content: memoryview) -> OpenBatch:
-    """Finds the records of a batch, which are divided into runs where compaction has removed some."""
-    begins, offsets, keys = array("I"), array("I"), list[int | None]()
-    for some in keyed_records(bytes(content), header.record_count):
-        begins.extend(some.begins[:-1])
-        offsets.extend(some.offsets)
-        keys += hashes_of(some.keys) if order is not KeyOrderMode.OFF else [None] * len(some.keys)
-    begins.append(len(content))
+    """Finds the records of a batch, which are divided into runs where compaction has removed some. Without `content`,
+    the batch is decompressed in pieces. Raises `ProtocolError`."""
+    begins, offsets, keys = array("I", [0]), array("I"), list[int | None]()
+    whole = BatchPiece(header, content, header.record_count, header.next_offset)
+    for piece in [whole] if content else pieces_of(batch, header, LARGEST_RECORD):
+        before = begins[-1]
+        for some in _keyed_records(piece, header):
+            begins.extend([before + begin for begin in some.begins[1:]] if before else some.begins[1:])
+            offsets.extend(some.offsets)
+            keys += hashes_of(some.keys) if order is not KeyOrderMode.OFF else [None] * len(some.keys)
     base = header.base_offset
     if header.record_count == header.last_offset_delta + 1:
         return OpenBatch(header, batch, content, begins, None, [KeyedRun(base, keys)])
@@ -406,3 +432,13 @@ def _open(batch: memoryview, header: BatchHeader, order: KeyOrderMode, content: 
         runs.append(KeyedRun(base + first, keys[at : at + end - first]))
         at += end - first
     return OpenBatch(header, batch, content, begins, offsets, runs)
+
+
+def _keyed_records(piece: BatchPiece | LeftOut, header: BatchHeader) -> Iterable[KeyedRecords]:
+    """A record that is too large has its place, too. Raises `ProtocolError`."""
+    if isinstance(piece, BatchPiece):
+        return keyed_records(bytes(piece.content), piece.count)
+    if piece.cause is LeftOutCause.DAMAGED:
+        raise ProtocolError(piece.problem)
+    key = None if piece.beginning is None or piece.beginning.key is None else bytes(piece.beginning.key)
+    return [KeyedRecords([0, piece.size], [0], [0], [piece.offset - header.base_offset], [key], [])]

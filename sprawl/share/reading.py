@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from sprawl.partitions.partition import READ_COMMITTED
+from sprawl.reading.batches import StoredBatches
+from sprawl.runtime.turns import InThread
 from sprawl.share.led_share_partition import LedSharePartition
 from sprawl.share.open_delivery import AcquiredRange, describe_fetched
 from sprawl_protocol.batches import BatchHeader
@@ -29,6 +32,9 @@ class DeliveryLimits:
     """Never more than `max_records` (KIP-1206)."""
     minimum_one: bool
     """The first batch may exceed `max_bytes`, because it is the first of the response (KIP-74)."""
+    is_decompressed: bool = False
+    """`max_bytes` also limits the decompressed records, because a node decompresses them for a worker over HTTP. A lock
+    counts as a delivery, so that node cannot give records back."""
 
 
 @dataclass(slots=True)
@@ -38,6 +44,13 @@ class Delivered:
     """Whole batches that hold the acquired records."""
     size: int = 0
     records: int = 0
+    decompressed: int = 0
+    """Bytes of the records, if the limits ask for them."""
+
+    @property
+    def counted(self) -> int:
+        """Returns the bytes that count against `max_bytes`."""
+        return max(self.size, self.decompressed)
 
     def as_one(self) -> Buffer:
         return self.buffers[0] if len(self.buffers) == 1 else b"".join(self.buffers)
@@ -59,6 +72,7 @@ async def deliver(
     member_id: str,
     limits: DeliveryLimits,
     reader_may: Callable[[], Awaitable[None]],
+    in_thread: InThread,
     *,
     read_committed: bool,
 ) -> Delivered:
@@ -68,7 +82,7 @@ async def deliver(
     `reader_may` lets producers go first: it is awaited before each read of old records.
     """
     found, partition = Delivered(), share.partition
-    while found.records < limits.max_records and found.size < limits.max_bytes:
+    while found.records < limits.max_records and found.counted < limits.max_bytes:
         offset, until = share.next_offset(), partition.readable_until(READ_COMMITTED if read_committed else 0)
         if offset is None or offset >= until:
             break
@@ -78,12 +92,21 @@ async def deliver(
             await reader_may()
             read = await partition.read(offset, room, until, not found.size, read_committed)
             await share.loaded()  # the leadership may have changed meanwhile
+        batches = [(buffer, *each) for buffer in read.buffers for each in headers(buffer)]
+        fetched = describe_fetched(offset, read.next_offset, [header for _, _, header in batches], read.aborted)
+        decompressed = 0
+        if limits.is_decompressed and any(header.codec_number for _, _, header in batches):
+            stored = StoredBatches(b"".join(read.buffers), offset)
+            end, decompressed = await in_thread(
+                partial(stored.fitting, limits.max_bytes - found.counted, limits.max_records - found.records)
+            )
+            fetched = fetched.before(end)
+            await share.loaded()
         if not partition.replica.may_share_records() or (read.size > limits.max_bytes and not limits.minimum_one):
             break
-        batches = [(buffer, *each) for buffer in read.buffers for each in headers(buffer)]
         acquired = share.acquire(
             member_id,
-            describe_fetched(offset, read.next_offset, [header for _, _, header in batches], read.aborted),
+            fetched,
             max_records=limits.max_records - found.records,
             batch_size=limits.batch_size,
             exact=limits.exact,
@@ -93,6 +116,7 @@ async def deliver(
                 break
             continue  # these offsets have no records for members
         found.acquired += acquired
+        found.decompressed += decompressed
         found.records += sum(each.end - each.first for each in acquired)
         for buffer in _cut(batches, acquired[0].first, acquired[-1].end):
             found.buffers.append(buffer)

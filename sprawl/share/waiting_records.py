@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
-from asyncio.tasks import sleep
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import partial
 from heapq import nsmallest
+from typing import Final
 
 from sprawl.partitions.partition import Partition
+from sprawl.reading.batches import StoredBatches
+from sprawl.reading.left_out import LeftOut
+from sprawl.runtime.turns import InThread
 from sprawl.share.queued_share_partition import QueuedSharePartition
-from sprawl_protocol.records import headers, records_of
+
+_KEY_BYTES: Final = 1024
+"""Bytes of a key that are shown."""
 
 
 class WaitReason(StrEnum):
@@ -53,7 +59,7 @@ class StuckKey:
 
 
 async def waiting_records(
-    partition: Partition, records: QueuedSharePartition, most: int, now_ms: float
+    partition: Partition, records: QueuedSharePartition, most: int, now_ms: float, in_thread: InThread
 ) -> list[WaitingRecord]:
     """Returns the oldest waiting records. Raises `ApiError`."""
     pauses = records.queue.pauses
@@ -78,15 +84,20 @@ async def waiting_records(
                 None if delivery is None else max(now_ms - delivery.began_ms, 0.0) / 1000,
             )
         )
-    return await _with_contents(partition, waiting)
+    return await _with_contents(partition, waiting, in_thread)
 
 
-async def _with_contents(partition: Partition, waiting: Sequence[WaitingRecord]) -> list[WaitingRecord]:
-    """Adds keys and timestamps. Leaves out records that the log has lost."""
+async def _with_contents(
+    partition: Partition, waiting: Sequence[WaitingRecord], in_thread: InThread
+) -> list[WaitingRecord]:
+    """Adds keys and timestamps. Leaves out records that the log has lost. Raises `ApiError`."""
+    offsets = {record.offset for record in waiting}
     contents: dict[int, tuple[bytes | None, int]] = {}
     for record in waiting:
-        if record.offset not in contents:
-            contents.update(await _keys_at(partition, record.offset))
+        if record.offset not in contents and record.offset >= partition.log.log_start_offset:
+            read = await partition.read(record.offset, 1, partition.high_watermark, minimum_one=True)
+            batches = StoredBatches(b"".join(read.buffers), record.offset, max(offsets) + 1)
+            contents.update(await in_thread(partial(_keys_at, batches, offsets)))
     return [
         replace(record, key=contents[record.offset][0], written_ms=contents[record.offset][1])
         for record in waiting
@@ -94,16 +105,12 @@ async def _with_contents(partition: Partition, waiting: Sequence[WaitingRecord])
     ]
 
 
-async def _keys_at(partition: Partition, offset: int) -> dict[int, tuple[bytes | None, int]]:
-    """Returns the keys and timestamps of the records in the batch at this offset. Raises `ApiError`."""
-    await sleep(0)
-    if offset < partition.log.log_start_offset:
-        return {}
-    read = await partition.read(offset, 1, partition.high_watermark, minimum_one=True)
-    return {
-        record.offset: (None if record.key is None else bytes(record.key), record.timestamp)
-        for buffer in read.buffers
-        for position, header in headers(buffer)
-        if not header.is_control
-        for record in records_of(buffer, position)
-    }
+def _keys_at(batches: StoredBatches, offsets: Collection[int]) -> dict[int, tuple[bytes | None, int]]:
+    """Returns the beginnings of the keys, and the timestamps."""
+    contents = {}
+    for record in batches.records():
+        if record.offset in offsets:
+            known = record.beginning if isinstance(record, LeftOut) else record
+            key = None if known is None or known.key is None else bytes(known.key[:_KEY_BYTES])
+            contents[record.offset] = key, record.timestamp
+    return contents

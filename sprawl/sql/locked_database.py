@@ -29,50 +29,52 @@ _LOCK: Final = "SET enable_external_access = false; SET lock_configuration = tru
 _DEFAULT_SCHEMA: Final = "main"
 _LATEST_NAME: Final = re.compile(rf'"{re.escape(LATEST)}"\."([^"]*)"')
 _LATEST_ROWS: Final = """
-    FROM ({rows}) AS "all rows" SEMI JOIN (
-        SELECT arg_max(p, (t, p, o)) AS p, arg_max(o, (t, p, o)) AS o FROM (
-            SELECT kafka.key AS k, kafka.partition AS p, max(kafka.offset) AS o,
-                arg_max(kafka.timestamp, kafka.offset) AS t
-            FROM ({rows}) WHERE kafka.key IS NOT NULL GROUP BY kafka.key, kafka.partition
-        ) GROUP BY k
-    ) AS newest ON "all rows".kafka.partition = newest.p AND "all rows".kafka.offset = newest.o
+    FROM ({rows}) AS "all rows" SEMI JOIN {places} AS newest
+        ON "all rows".kafka.partition = newest.p AND "all rows".kafka.offset = newest.o
     WHERE NOT "all rows".kafka.tombstone
+    UNION ALL FROM ({rows}) WHERE kafka.key IS NULL AND NOT kafka.tombstone
 """
-"""The newest record of each key: by offset within a partition, and by time if the key is in several partitions."""
+"""The newest record of each key. No record replaces one without a key."""
 
 
 def locked_connection(memory_bytes: int) -> duckdb.DuckDBPyConnection:
     """Returns a connection that reaches nothing."""
-    connection = _connection(memory_bytes)
+    connection = open_connection(memory_bytes)
     connection.execute(_LOCK)
     return connection
 
 
-def _connection(memory_bytes: int) -> duckdb.DuckDBPyConnection:
+def open_connection(memory_bytes: int) -> duckdb.DuckDBPyConnection:
     connection = duckdb.connect(config={**_SETTINGS, "memory_limit": f"{memory_bytes}B"})
     connection.execute("SET TimeZone = 'UTC'; SET temp_directory = ''")
     connection.execute("SET python_enable_replacements = false")  # variables are no tables
     return connection
 
 
+def rows_of(table: str, files: Sequence[str]) -> str:
+    """Returns the query for the rows of a table in memory, and those of Parquet files."""
+    paths = ", ".join(map(quoted_text, files))
+    in_files = f" UNION ALL BY NAME FROM read_parquet([{paths}], union_by_name = true)" if files else ""
+    return f"FROM {quoted_name(table)}{in_files}"
+
+
 class LockedDatabase:
     def __init__(self, memory_bytes: int) -> None:
-        self._connection = _connection(memory_bytes)
+        self._connection = open_connection(memory_bytes)
         self._files: list[str] = []
 
-    def add(self, names: Sequence[TableName], files: Sequence[str], rows: pa.Table) -> None:
-        """Adds a table with the rows of Parquet files, and others. Raises `duckdb.Error`."""
-        records = f"records {'.'.join(names[0])}"
+    def add(self, names: Sequence[TableName], files: Sequence[str], rows: pa.Table, newest: pa.Table | None) -> None:
+        """Adds a table with the rows of Parquet files, and others. `newest`: `NewestRecords.places`, if a name needs
+        them. Raises `duckdb.Error`."""
+        records, places = (f"{kind} {'.'.join(names[0])}" for kind in ("records", "newest"))
         self._connection.register(records, rows)
-        content = f"FROM {quoted_name(records)}"
-        if files:
-            content += (
-                f" UNION ALL BY NAME FROM read_parquet([{', '.join(map(quoted_text, files))}], union_by_name = true)"
-            )
-            self._files += files
+        if newest is not None:
+            self._connection.register(places, newest)
+        content = rows_of(records, files)
+        self._files += files
         for name in {tuple(map(str.casefold, name)): name for name in names}.values():  # DuckDB ignores case
             self._create_place(name)
-            view = _LATEST_ROWS.format(rows=content) if name[0] == LATEST else content
+            view = _LATEST_ROWS.format(rows=content, places=quoted_name(places)) if name[0] == LATEST else content
             self._connection.execute(f"CREATE VIEW {'.'.join(map(quoted_name, name))} AS {view}")
 
     def run(self, query: str, *, seconds: float, rows: int, most_bytes: int) -> Result:

@@ -3,93 +3,95 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
-from functools import partial
-from uuid import UUID
+from typing import Final
 
-from sprawl.config.http_settings import MaskedField
-from sprawl.operations.dead_letters import origins_of, schema_topic
-from sprawl.operations.topic_mask import OriginNeeded, TopicMask
-from sprawl.schemas.compiled import compiled
-from sprawl.schemas.errors import SchemaError
-from sprawl.schemas.framing import SchemaId
-from sprawl.schemas.record_matching import LoadedCodecs, SchemaNeeded
-from sprawl.schemas.registry import Schema
-from sprawl.sql.messages import MaskFacts, MaskNeeds, MaskTopic
-from sprawl.tables.conversion import KnownSchema, TakeRecords
-from sprawl.tables.record_columns import RecordColumns, committed_records
-from sprawl.tables.schema_values import framed_value
-from sprawl_protocol.batches import headers
-from sprawl_protocol.messages import AbortedTransaction
+import pyarrow as pa
+
+from sprawl.reading.batches import BatchPiece, StoredBatches
+from sprawl.reading.budget import ReadBudget, detached, size_of
+from sprawl.reading.left_out import LeftOut
+from sprawl.reading.loaded_codecs import LoadedCodecs
+from sprawl.reading.subjects import ORIGIN_HEADERS
+from sprawl.reading.topic_mask import TopicMask
+from sprawl.schemas.errors import NotFramed
+from sprawl.schemas.framing import RecordPart, SchemaId, headers_of, unframe
+from sprawl.sql.messages import MaskTopic
+from sprawl.sql.newest_records import HIDDEN_KEYS
+from sprawl.tables.conversion import TakeRecords
 from sprawl_protocol.records import Record, build_batch
-from sprawl_protocol.transaction_markers import ReadCommitted
+
+_BYTES_AT_ONCE: Final = 8 * 1024 * 1024
+_RECORDS_AT_ONCE: Final = 50_000
 
 
 class MaskedRecords:
-    def __init__(self, request: MaskTopic) -> None:
+    def __init__(self, request: MaskTopic, codecs: LoadedCodecs, *, keeps_keys: bool = False) -> None:
+        """`keeps_keys`: collects `hidden_keys`."""
         self._may_alter = dict(request.may_alter)
-        self._codecs = LoadedCodecs(partial(schema_topic, request.topic))
-        self._mask = TopicMask(request.topic, list(map(MaskedField.parse, request.rules)), self._may_alter.__getitem__)
+        self._codecs = codecs
+        self._keeps_keys = keeps_keys
+        self._mask = TopicMask(request.topic, request.rules, self._may_alter.__getitem__)
         self.has_hidden = False
         self.schemas: set[SchemaId] = set()
         """Schemas of the values that have become JSON without some fields."""
+        self.hidden_keys: list[pa.RecordBatch] = []
+        """The real keys, which tell the records of one key from others. No query may reach them."""
         self._unreadable: set[tuple[int, int]] = set()
-        """Partitions and offsets of batches that cannot be read."""
+        """Partitions and offsets of records and batches that cannot be read."""
 
     @property
     def unreadable(self) -> int:
         return len(self._unreadable)
 
-    def learn(self, facts: MaskFacts) -> None:
-        if facts.may_alter:
-            self._may_alter.update(facts.may_alter)
-            self._mask.judge(frozenset(facts.may_alter))
-        if facts.schema:
-            known = KnownSchema(**facts.schema)
-            codec = compiled(Schema(known.kind, known.text, (), None), known.references) if known.kind else None
-            named = int(known.name) if known.name.isdecimal() else UUID(known.name)
-            self._codecs.by_subject[facts.subject, named] = None if isinstance(codec, SchemaError) else codec
+    def learn(self, may_alter: dict[str, bool]) -> None:
+        self._may_alter.update(may_alter)
+        self._mask.judge(frozenset(may_alter))
 
-    def masked(self, take: TakeRecords) -> TakeRecords | MaskNeeds:
-        """Returns the committed records without the hidden fields; `take` itself if it has none.
+    def masked(self, take: TakeRecords) -> TakeRecords:
+        """Returns the first committed records without the hidden fields, and their `end`; `take` itself if it has none.
 
-        Raises `ProtocolError`."""
-        aborted = [AbortedTransaction(producer_id=producer, first_offset=first) for first, producer in take.aborted]
-        pieces = list(committed_records(take.batches, ReadCommitted(aborted), take.start))
-        if not self._mask.hides_own_fields and not any(map(_has_dead_letters, pieces)):
+        Raises `ProtocolError`, `SchemaNeeded`, `OriginNeeded`."""
+        batches = take.stored(take.batches)
+        if not self._mask.hides_own_fields and not _may_have_dead_letters(batches):
             return take
-        self._unreadable.update((take.partition, piece.offsets[0]) for piece in pieces if piece.problem)
-        try:
-            return replace(take, aborted=[], batches=b"".join(self._batches(pieces)))
-        except OriginNeeded as needed:
-            return MaskNeeds(sorted(needed.origins))
-        except SchemaNeeded as needed:
-            return MaskNeeds(schema=(needed.subject, str(needed.schema)))
-
-    def _batches(self, pieces: Sequence[RecordColumns]) -> Iterator[bytearray]:
-        """Leaves out batches that cannot be read."""
-        run: list[Record] = []
-        for piece in pieces:
-            places = (
-                () if piece.problem else zip(piece.offsets, piece.timestamps, piece.keys, piece.values, strict=True)
-            )
-            for at, (offset, timestamp, key, value) in enumerate(places):
-                if run and offset != run[-1].offset + 1:
-                    yield build_batch(run, base_offset=run[0].offset)
-                    run = []
-                record = Record(offset, timestamp, key, value, [*piece.headers.get(at, ())])
-                run.append(self._mask.masked(record, self._codecs))
-                self.has_hidden = self.has_hidden or run[-1] is not record
-                if run[-1].value is not value and (framed := framed_value(piece, at)):
-                    self.schemas.add(framed.schema)
-        if run:
-            yield build_batch(run, base_offset=run[0].offset)
-
-    @staticmethod
-    def end_of(take: TakeRecords) -> int:
-        """Returns the offset behind the batches, also if their last records are not committed."""
-        return max((header.next_offset for _, header in headers(take.batches)), default=take.start)
+        budget = ReadBudget(_BYTES_AT_ONCE, _RECORDS_AT_ONCE)
+        records = []
+        keys = []
+        end = batches.next_offset
+        for record in batches.records():
+            if isinstance(record, LeftOut):
+                self._unreadable.add((take.partition, record.offset))
+                continue
+            visible = self._mask.masked(record, self._codecs)
+            if not budget.take(size_of(visible)):
+                end = record.offset
+                break
+            self.has_hidden = self.has_hidden or visible is not record
+            if visible.value is not record.value:
+                with suppress(NotFramed):
+                    self.schemas.add(unframe(RecordPart.VALUE, bytes(record.value or b""), headers_of(record)).schema)
+            if self._keeps_keys and visible.key is not record.key:
+                named = [value for name, value in headers_of(record) if name == RecordPart.KEY.header and value]
+                key = bytes(record.key or b"")
+                keys.append({"p": take.partition, "o": record.offset, "k": key, "h": named[-1] if named else b""})
+            records.append(detached(visible))
+        if keys:
+            self.hidden_keys.append(pa.RecordBatch.from_pylist(keys, HIDDEN_KEYS))
+        return replace(take, aborted=[], end=end, batches=b"".join(_batches(records)))
 
 
-def _has_dead_letters(piece: RecordColumns) -> bool:
-    return any(origins_of(Record(0, 0, None, None, list(headers))) for headers in piece.headers.values())
+def _batches(records: Sequence[Record]) -> Iterator[bytearray]:
+    """Yields a batch for each run of offsets."""
+    first = 0
+    for at, record in enumerate(records, 1):
+        if at == len(records) or records[at].offset != record.offset + 1:
+            yield build_batch(records[first:at], base_offset=records[first].offset)
+            first = at
+
+
+def _may_have_dead_letters(batches: StoredBatches) -> bool:
+    """A header has its name behind the name's length, as a record has its key."""
+    names = [name.encode() for name in ORIGIN_HEADERS]
+    return any(isinstance(piece, BatchPiece) and piece.may_have(names) for piece in batches.pieces())

@@ -62,6 +62,7 @@ class OpenTopic:
     """Paths of the Parquet files that have the older records, the oldest first."""
     keys: Sequence[str] = ()
     """As in `TableUse`."""
+    topic: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +72,7 @@ class FindOrigins:
 
 @dataclass(frozen=True, slots=True)
 class FinishTopic:
-    """Ends the records of the topic that was opened last. `RowFacts` answers."""
+    """Ends the records of the topic that was opened last. `RowFacts` answers, or `MaskNeeds` for a key's schema."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +95,10 @@ class RowFacts:
     """Pairs of columns that share the values of one field."""
     left_out: int = 0
     """Rows of files that could not get the columns of newer records within the limits."""
+    without_key: int = 0
+    """Records in `latest()` that have no key."""
+    key_problem: str = ""
+    """Reason why `latest()` may count one key as several."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +114,7 @@ class MaskTopic:
 
 @dataclass(frozen=True, slots=True)
 class MaskNeeds:
-    """Answers `ForTopic`: the records were not taken. Send them again after `MaskFacts`."""
+    """Answers `ForTopic` and `FinishTopic`: nothing was done. Send the message again after `MaskFacts`."""
 
     topics: Sequence[str] = ()
     """Topics whose rights are not known."""
@@ -211,3 +216,7 @@ def unpack(data: bytes) -> QueryMessage:
         fields["table"] = BeginTable(**fields["table"])
     message: QueryMessage = _KINDS[kind](**fields)
     return message
+
+
+def has_latest(names: Sequence[TableName]) -> bool:
+    return any(name[0] == LATEST for name in names)

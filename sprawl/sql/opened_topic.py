@@ -13,10 +13,16 @@ from typing import BinaryIO, Final
 import pyarrow as pa
 from pyarrow import compute, parquet
 
-from sprawl.operations.dead_letters import origins_of
+from sprawl.reading.budget import LARGEST_RECORD
+from sprawl.reading.loaded_codecs import LoadedCodecs
+from sprawl.reading.subjects import origins_of, schema_id_of
+from sprawl.schemas.compiled import SchemaCodec, compiled
+from sprawl.schemas.errors import RegistryError, SchemaError, UnknownSchema
+from sprawl.schemas.registry import Schema
 from sprawl.sql.locked_database import LockedDatabase
 from sprawl.sql.masked_records import MaskedRecords
-from sprawl.sql.messages import MaskFacts, MaskNeeds, MaskTopic, OpenTopic, RowFacts
+from sprawl.sql.messages import MaskFacts, MaskTopic, OpenTopic, RowFacts, has_latest
+from sprawl.sql.newest_records import HIDDEN_KEYS, KeyVersions
 from sprawl.tables import conversion
 from sprawl.tables.arrays import projected
 from sprawl.tables.converter import Converter
@@ -34,12 +40,16 @@ _FIELDS: Final = 100
 
 
 class OpenedTopic:
-    def __init__(self, opened: OpenTopic, file_bytes: int) -> None:
-        """`file_bytes` is the memory for files that get other columns."""
+    def __init__(self, opened: OpenTopic, file_bytes: int, database_bytes: int) -> None:
+        """`file_bytes` is the memory for files that get other columns, and `database_bytes` that for DuckDB."""
         self._opened = opened
         self._file_bytes = file_bytes
         self._collected = CollectedRows()
-        self._converter = Converter(opened.table, self._collected, frozenset(map(bytes.fromhex, opened.keys)))
+        self._converter = Converter(
+            opened.table, self._collected, frozenset(map(bytes.fromhex, opened.keys)), LARGEST_RECORD
+        )
+        self._database_bytes = database_bytes
+        self._codecs = LoadedCodecs(opened.topic)
         self._paths = list(opened.files)
         """The table's files, the oldest first."""
         self._memory_files: list[BinaryIO] = []
@@ -47,34 +57,42 @@ class OpenedTopic:
         self._records = 0
         self._rows: pa.Table | None = None
         """All records, once the topic is finished."""
+        self._facts: RowFacts | None = None
+        self._keys: KeyVersions | None = None
+        """Exists while `finish` waits for the schemas of keys."""
+        self._newest: pa.Table | None = None
 
     @property
     def size(self) -> int:
         """Returns the memory of the records."""
-        return self._converter.held if self._rows is None else int(self._rows.nbytes)
+        keys = 0 if self._mask is None else sum(some.nbytes for some in self._mask.hidden_keys)
+        return keys + (self._converter.held if self._rows is None else int(self._rows.nbytes))
 
     @property
     def is_finished(self) -> bool:
         return self._rows is not None
 
     def mask(self, request: MaskTopic) -> None:
-        self._mask = MaskedRecords(request)
+        self._mask = MaskedRecords(request, self._codecs, keeps_keys=has_latest(self._opened.names))
 
     def learn(self, facts: MaskFacts) -> None:
-        assert self._mask is not None, "the mask has asked for the facts"
-        self._mask.learn(facts)
+        if facts.may_alter:
+            assert self._mask is not None, "the mask has asked for the rights"
+            self._mask.learn(dict(facts.may_alter))
+        if facts.schema:
+            known = conversion.KnownSchema(**facts.schema)
+            self._codecs.add(facts.subject, schema_id_of(known.name), _codec_of(known))
 
-    def answer(self, message: conversion.Message) -> conversion.Message | MaskNeeds:
+    def answer(self, message: conversion.Message) -> conversion.Message:
+        """Raises `SchemaNeeded`, `OriginNeeded`."""
         if not isinstance(message, conversion.TakeRecords):
             return self._converter.answer(message)
         masked = message if self._mask is None else self._mask.masked(message)
-        if isinstance(masked, MaskNeeds):
-            return masked
         taken = self._converter.take(masked)
         self._records += taken.rows
-        if masked is message or taken.missing:
+        if masked is message or masked.end is None or taken.next_offset < masked.stored(masked.batches).next_offset:
             return taken
-        return replace(taken, next_offset=MaskedRecords.end_of(message))
+        return replace(taken, next_offset=masked.end)  # the last offsets may have no visible record
 
     def add_file(self, content: Buffer) -> None:
         """Takes a file that is older than those before it."""
@@ -92,6 +110,20 @@ class OpenedTopic:
         return sorted(origins)
 
     def finish(self) -> RowFacts:
+        """Ends the records. Raises `SchemaNeeded`, `duckdb.Error`."""
+        facts = self._facts = self._facts or self._finish_rows()
+        if not has_latest(self._opened.names):
+            return facts
+        if self._keys is None:
+            hidden = pa.Table.from_batches([] if self._mask is None else self._mask.hidden_keys, HIDDEN_KEYS)
+            self._keys = KeyVersions(self._paths, self._rows, hidden, self._database_bytes)
+        newest = self._keys.newest(self._codecs)
+        self._keys.close()
+        self._keys = None
+        self._newest = newest.places
+        return replace(facts, without_key=newest.without_key, key_problem=newest.problem)
+
+    def _finish_rows(self) -> RowFacts:
         """Decides the columns from all values, and returns the count of everything that does not fit them."""
         rest = Counter(self._opened.table.rest)
         left_out = self._renew_files(rest)
@@ -119,9 +151,11 @@ class OpenedTopic:
         self._rows = _with_columns(self._rows, columns)
 
     def add_to(self, database: LockedDatabase) -> None:
-        database.add(self._opened.names, self._paths, self._rows)
+        database.add(self._opened.names, self._paths, self._rows, self._newest)
 
     def close(self) -> None:
+        if self._keys is not None:
+            self._keys.close()
         for file in self._memory_files:
             file.close()
 
@@ -182,6 +216,12 @@ class OpenedTopic:
         file.write(content)
         file.flush()
         return f"/dev/fd/{file.fileno()}"
+
+
+def _codec_of(known: conversion.KnownSchema) -> SchemaCodec | SchemaError:
+    if known.kind:
+        return compiled(Schema(known.kind, known.text, (), None), known.references)
+    return (UnknownSchema if known.is_unknown else RegistryError)(known.problem)
 
 
 def _with_columns(rows: pa.Table, columns: pa.StructType) -> pa.Table:

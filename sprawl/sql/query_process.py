@@ -8,6 +8,8 @@ from typing import Final
 
 import duckdb
 
+from sprawl.reading.loaded_codecs import SchemaNeeded
+from sprawl.reading.topic_mask import OriginNeeded
 from sprawl.sql.locked_database import LockedDatabase, locked_connection, refusal_of
 from sprawl.sql.memory_share import MemoryGuard, memory_share, record_bytes
 from sprawl.sql.messages import (
@@ -69,6 +71,10 @@ class QueryProcess:
             request = unpack(message)
             seconds = request.seconds if isinstance(request, RunQuery) else 0
             return b"".join(pack(self._answer(request)))
+        except SchemaNeeded as needed:
+            return b"".join(pack(MaskNeeds(schema=(needed.subject, str(needed.schema)))))
+        except OriginNeeded as needed:
+            return b"".join(pack(MaskNeeds(sorted(needed.origins))))
         except (duckdb.Error, MemoryError) as problem:
             refusal = refusal_of(problem, seconds, self._memory_bytes)
         except Exception as bug:
@@ -86,7 +92,7 @@ class QueryProcess:
             case OpenTopic():
                 if self._topics and not self._topics[-1].is_finished:
                     self._topics.pop().close()
-                self._topics.append(OpenedTopic(request, self._record_bytes))
+                self._topics.append(OpenedTopic(request, self._record_bytes, self._database_bytes))
                 self._is_sample = not request.names
             case AddFile():
                 self._topics[-1].add_file(request.content)
@@ -98,8 +104,6 @@ class QueryProcess:
                 self._topics[-1].learn(request)
             case ForTopic():
                 answer = self._topics[-1].answer(conversion.unpack(bytes(request.message)))
-                if isinstance(answer, MaskNeeds):
-                    return answer
                 size = sum(topic.size for topic in self._topics)
                 return TopicSize(size, self._record_bytes, b"".join(conversion.pack(answer)))
             case FinishTopic():

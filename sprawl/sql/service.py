@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from sprawl.reading.quota import ReadQuota
 from sprawl.runtime import Runtime
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.sql.conversation import Conversation, QueryError
@@ -59,18 +60,22 @@ class SqlService:
         self._schemas = schemas
         self._processes = QueryProcesses(runtime)
 
-    async def answer(self, query: str, access: TopicAccess, most_rows: int, most_records: int | None) -> QueryAnswer:
-        """Raises `QueryError`, and what `access` raises."""
+    async def answer(
+        self, query: str, access: TopicAccess, most_rows: int, most_records: int | None, quota: ReadQuota
+    ) -> QueryAnswer:
+        """Raises `QueryError`, `QuotaUsedUp`, and what `access` raises."""
         began = self._runtime.clock.monotonic()
         if asks_for_topics(query):
             query = list_of_topics(access.names())
+        await quota.admit()  # other queries need the process meanwhile
         async with self._processes.one() as process:
             schemas = self._schemas()
             file_bytes = record_bytes(self._processes.memory_bytes)
             sources = QuerySources(
-                self._cluster, self._runtime.clock, schemas, await self._tables(), most_records, file_bytes
+                self._cluster, self._runtime.clock, schemas, await self._tables(), most_records, file_bytes, quota
             )
             rows, topics = await run_query(query, sources, process, access, most_rows)
+        quota.charge_answer(len(rows.rows))
         return QueryAnswer(rows, topics, self._runtime.clock.monotonic() - began)
 
     async def stop(self) -> None:

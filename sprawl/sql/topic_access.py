@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
-from sprawl.config.http_settings import MaskedField
 from sprawl.config.topics import TopicConfig
 
 
@@ -33,8 +32,3 @@ class TopicAccess(Protocol):
         ...
 
     def may_alter(self, topic: str) -> bool: ...
-
-
-def hides_fields(rules: Iterable[str], topic: str, may_alter: bool) -> bool:
-    """Returns True if rules of `sprawl.masked.fields` hide fields of this topic."""
-    return not may_alter and any(MaskedField.parse(rule).is_in(topic) for rule in rules)

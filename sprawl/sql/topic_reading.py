@@ -8,15 +8,20 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from sprawl.config.tables import column_types
 from sprawl.config.topics import TopicConfig
 from sprawl.operations.key_search import usual_partitions
+from sprawl.reading.quota import ReadQuota
+from sprawl.reading.subjects import subject_of
+from sprawl.reading.topic_mask import TopicMask
 from sprawl.runtime import Clock
 from sprawl.schemas.compiled import CompiledSchemas
-from sprawl.schemas.errors import RegistryError
+from sprawl.schemas.errors import RegistryError, SchemaError
+from sprawl.schemas.framing import RecordPart, unframe
 from sprawl.sql.conversation import Conversation
 from sprawl.sql.messages import (
     AddFile,
@@ -28,14 +33,26 @@ from sprawl.sql.messages import (
     MaskNeeds,
     MaskTopic,
     OpenTopic,
+    QueryMessage,
     RowFacts,
     TableName,
     TopicSize,
+    has_latest,
 )
-from sprawl.sql.topic_access import TopicAccess, hides_fields
+from sprawl.sql.topic_access import TopicAccess
 from sprawl.sql.topic_records import TopicRecords
 from sprawl.sql.topic_report import QueriedTopic
-from sprawl.tables.conversion import BeginTable, DataFile, Message, TableMode, TakenRecords, TakeRecords, pack, unpack
+from sprawl.tables.conversion import (
+    BeginTable,
+    DataFile,
+    KnownSchema,
+    Message,
+    TableMode,
+    TakenRecords,
+    TakeRecords,
+    pack,
+    unpack,
+)
 from sprawl.tables.known_schemas import SchemaVersions, known_schema
 from sprawl.tables.node_requests import NodeRequests
 from sprawl.tables.query_source import table_content
@@ -72,6 +89,7 @@ class QuerySources:
     """The user's limit for the records that are read directly from a topic."""
     most_file_bytes: int
     """Limit of the files that are read from a bucket."""
+    quota: ReadQuota | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,8 +114,9 @@ class TopicReading:
         self._topic = topic
         self._masks = access.masks()
         cluster = sources.cluster
-        find_in_file = None if self._masks else cluster.find_in_file
-        self._records = TopicRecords(cluster, topic, sources.clock.wall_ms(), find_in_file)
+        is_metered = sources.quota is not None and sources.quota.is_limited
+        find_in_file = None if self._masks or is_metered else cluster.find_in_file
+        self._records = TopicRecords(cluster, topic, sources.clock.wall_ms(), find_in_file, sources.quota)
         self._versions = SchemaVersions(sources.schemas, topic)
         self._telling_schemas = asyncio.Lock()
         self._report = QueriedTopic(topic)
@@ -110,12 +129,15 @@ class TopicReading:
     async def read(self, config: TopicConfig, wanted: WantedRecords) -> QueriedTopic:
         """Raises `QueryError`, `ApiError`, `RegistryError`."""
         records = self._records
+        if wanted.keys and has_latest(wanted.names) and await self._have_schemas(wanted.keys):
+            wanted = replace(wanted, keys=())  # the newest record of a key may have other bytes
         await records.open(await self._open(config, wanted), wanted.since_ms)
         if wanted.keys:
             await self._read_keys(wanted.keys)
         else:
             await self._read_newest()
-        rows = await self._process.ask(FinishTopic(), RowFacts)
+        rows = await self._say(FinishTopic(), needs_schemas=False)
+        assert isinstance(rows, RowFacts), "the process answers the end of a topic"
         report = self._report
         report.rows = replace(rows, invalid=rows.invalid + self._invalid_in_table)
         report.table_rows = None if report.table_rows is None else report.table_rows - rows.left_out
@@ -123,6 +145,7 @@ class TopicReading:
         report.has_key_schema = await self._misses_encoded_keys(wanted.keys)
         report.left_out += records.left + rows.left_out
         report.since_ms = records.since_ms if records.left else wanted.since_ms
+        report.held_back = records.held_back
         report.missing_partitions = sorted(records.missing)
         report.registry_problem = self._versions.problem
         return report
@@ -150,8 +173,19 @@ class TopicReading:
     async def _misses_encoded_keys(self, keys: Sequence[str]) -> bool:
         if self._report.records or all(key.startswith(_ENCODED_KEY) for key in keys):
             return False
+        return await self._has_key_subject()
+
+    async def _have_schemas(self, keys: Sequence[str]) -> bool:
+        for key in keys:
+            with suppress(SchemaError):
+                schema = unframe(RecordPart.KEY, bytes.fromhex(key), ()).schema
+                await self._sources.schemas.source(schema, subject_of(self._topic, RecordPart.KEY))
+                return True
+        return await self._has_key_subject()
+
+    async def _has_key_subject(self) -> bool:
         try:
-            await self._sources.schemas.newest(f"{self._topic}-key", at_present=True)
+            await self._sources.schemas.newest(subject_of(self._topic, RecordPart.KEY), at_present=True)
         except RegistryError:  # no key schema is known
             return False
         return True
@@ -159,11 +193,11 @@ class TopicReading:
     async def _open(self, config: TopicConfig, wanted: WantedRecords) -> Mapping[int, int]:
         """Returns the offsets at which the files of the topic's table end."""
         may_alter = bool(self._masks) and self._access.may_alter(self._topic)
-        is_hidden = hides_fields(self._masks, self._topic, may_alter)
+        is_hidden = self._hides_fields(self._topic)
         has_table = config.sprawl_table_mode != "off"
         mode = config.sprawl_table_mode if has_table and not is_hidden else TableMode.AUTO  # hidden values are JSON
         begin = BeginTable(NEW_TABLE.columns, NEW_TABLE.last_id, mode, True, column_types(config.sprawl_table_columns))
-        opened = OpenTopic(wanted.names, begin, keys=wanted.keys)
+        opened = OpenTopic(wanted.names, begin, keys=wanted.keys, topic=self._topic)
         positions = None
         if has_table and is_hidden:
             self._report.unread_table = _HIDDEN_FIELDS
@@ -174,7 +208,9 @@ class TopicReading:
         if self._masks:
             await self._process.ask(MaskTopic(self._topic, self._masks, {self._topic: may_alter}), Done)
         if mode == TableMode.VALUE_SCHEMA_LATEST:
-            self._schema = await self._sources.schemas.newest(f"{self._topic}-value", at_present=True)
+            self._schema = await self._sources.schemas.newest(
+                subject_of(self._topic, RecordPart.VALUE), at_present=True
+            )
         return positions or {}
 
     async def _open_table(
@@ -229,7 +265,10 @@ class TopicReading:
 
     async def _has_hidden_dead_letters(self) -> bool:
         origins = await self._process.ask(FindOrigins(), MaskNeeds)
-        return any(hides_fields(self._masks, topic, self._access.may_alter(topic)) for topic in origins.topics)
+        return any(map(self._hides_fields, origins.topics))
+
+    def _hides_fields(self, topic: str) -> bool:
+        return TopicMask(topic, self._masks, self._access.may_alter).hides_own_fields
 
     def _next_count(self, wanted: int) -> int:
         """Returns the number of older records that have a place, too."""
@@ -261,16 +300,26 @@ class TopicReading:
         return answer
 
     async def _tell(self, message: Message) -> Message:
-        """Repeats the message until the process knows all that it needs to hide fields."""
-        packed = ForTopic(b"".join(pack(message)))
-        while isinstance(answer := await self._process.say(packed), MaskNeeds):
-            subject, name = answer.schema
-            facts = MaskFacts({topic: self._access.may_alter(topic) for topic in answer.topics})
-            if name:
-                schema = await known_schema(self._sources.schemas, name, subject)
-                facts = MaskFacts(subject=subject, schema=asdict(schema))
-            await self._process.ask(facts, Done)
+        answer = await self._say(ForTopic(b"".join(pack(message))))
         assert isinstance(answer, TopicSize), "the process answers messages for a topic"
         self._bytes = answer.bytes
         self._most_bytes = answer.most
         return unpack(bytes(answer.answer))
+
+    async def _say(self, message: QueryMessage, *, needs_schemas: bool = True) -> QueryMessage:
+        """Repeats the message until the process knows all rights and schemas that it asks for.
+
+        Raises `RegistryError` if it `needs_schemas`."""
+        while isinstance(answer := await self._process.say(message), MaskNeeds):
+            subject, name = answer.schema
+            facts = MaskFacts({topic: self._access.may_alter(topic) for topic in answer.topics})
+            if name:
+                try:
+                    schema = await known_schema(self._sources.schemas, name, subject)
+                except RegistryError as problem:
+                    if needs_schemas:
+                        raise
+                    schema = KnownSchema(name, problem=str(problem))
+                facts = MaskFacts(subject=subject, schema=asdict(schema))
+            await self._process.ask(facts, Done)
+        return answer

@@ -10,11 +10,13 @@ import asyncio
 from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from contextlib import nullcontext
 from functools import partial
 from math import ceil
 from typing import Final, TypeVar
 from uuid import UUID
 
+from sprawl.reading.quota import ReadQuota
 from sprawl.routing.topic_client import Leader
 from sprawl.tables.table_metadata import Position, Positions
 from sprawl.tables.topic_reader import Fetched, FindInFile, GroupRequests, LostRecords, TopicReader
@@ -38,7 +40,15 @@ _STEPS: Final = 40
 
 
 class TopicRecords:
-    def __init__(self, cluster: GroupRequests, topic: str, now_ms: int, find_in_file: FindInFile | None = None) -> None:
+    def __init__(
+        self,
+        cluster: GroupRequests,
+        topic: str,
+        now_ms: int,
+        find_in_file: FindInFile | None = None,
+        quota: ReadQuota | None = None,
+    ) -> None:
+        self._quota = quota
         self._cluster = cluster
         self._topic = topic
         self._now_ms = now_ms
@@ -54,6 +64,8 @@ class TopicRecords:
         self.missing: set[int] = set()
         """Partitions without an answer."""
         self.partitions = 0
+        self.held_back = 0
+        """Offsets behind the start of open transactions, which no query reads."""
 
     async def open(self, known: Mapping[int, int], since_ms: int | None = None) -> None:
         """Finds the partitions and their ends. Records before the offsets in `known`, or before a time, are not needed.
@@ -70,21 +82,24 @@ class TopicRecords:
         await asyncio.gather(*(self._open(group, known, since_ms) for group in self._groups))
 
     def _reader(self, partitions: Iterable[int]) -> TopicReader:
-        return TopicReader(_SomePartitions(self._cluster, partitions), self._topic, _TURN_BYTES, self._find_in_file)
+        room = _TURN_BYTES if self._quota is None else self._quota.most_bytes(_TURN_BYTES)
+        return TopicReader(_SomePartitions(self._cluster, partitions), self._topic, room, self._find_in_file)
 
     async def _open(self, group: _Group, known: Mapping[int, int], since_ms: int | None) -> None:
-        async def find() -> tuple[dict[int, Position], dict[int, int], dict[int, int]]:
+        async def find() -> tuple[dict[int, Position], dict[int, int], dict[int, int], dict[int, int]]:
             await group.reader.open()
             times = {} if since_ms is None else await group.reader.since(since_ms)
-            return await group.reader.starts({}), await group.reader.ends(), times
+            written = await group.reader.high_watermarks()
+            return await group.reader.starts({}), await group.reader.ends(), times, written
 
         offsets = await self._asked(group, find)
         if offsets is not None:
-            starts, ends, times = offsets
+            starts, ends, times, written = offsets
             for partition, end in ends.items():
                 later = end if times.get(partition, 0) < 0 else times.get(partition, 0)
                 self._starts[partition] = min(max(starts[partition].offset, known.get(partition, 0), later), end)
                 self._begins[partition] = end
+                self.held_back += max(written[partition] - end, 0)
 
     @property
     def left(self) -> int:
@@ -116,7 +131,10 @@ class TopicRecords:
 
     async def _read_back_to(self, begins: dict[int, int], take: TakeBatches) -> None:
         ends, self._begins = dict(self._begins), begins
-        await asyncio.gather(*(self._read(group, ends, take) for group in self._groups))
+        reads = (self._read(group, ends, take) for group in self._groups)
+        for outcome in await asyncio.gather(*reads, return_exceptions=True):  # none may outlive the query
+            if outcome is not None:
+                raise outcome
 
     async def _back(self, count: int) -> dict[int, int]:
         """Returns the offsets at which `count` older records begin."""
@@ -168,7 +186,7 @@ class TopicRecords:
         partitions = [partition for partition in group.partitions if partition in self._begins]
         positions = {partition: Position(self._begins[partition], -1) for partition in partitions}
         while positions := {partition: at for partition, at in positions.items() if at.offset < ends[partition]}:
-            fetched = await self._asked(group, partial(group.fetch, positions))
+            fetched = await self._fetch(group, positions)
             for records in fetched or ():
                 offset = records.start  # retention has deleted the records before it
                 if records.file is not None or records.batches:
@@ -178,6 +196,14 @@ class TopicRecords:
                 positions[records.partition] = Position(offset, -1)
             if fetched is None:
                 return
+
+    async def _fetch(self, group: _Group, positions: Positions) -> list[Fetched] | None:
+        """Raises `QuotaUsedUp`."""
+        async with nullcontext() if self._quota is None else self._quota.turn():
+            fetched = await self._asked(group, partial(group.fetch, positions))
+            if self._quota is not None:
+                self._quota.charge_fetch(sum(len(records.batches) for records in fetched or ()))
+        return fetched
 
     async def _asked(self, group: _Group, ask: Callable[[], Awaitable[T]]) -> T | None:
         """Returns None if the leader gives no answer. Its partitions are missing then."""

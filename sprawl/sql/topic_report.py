@@ -28,6 +28,8 @@ class QueriedTopic:
     since_ms: int | None = None
     """Time since which all records were read; None if there are no older ones, or if it is not known."""
     missing_partitions: Sequence[int] = ()
+    held_back: int = 0
+    """Number of offsets behind the start of open transactions."""
     unread_table: str = ""
     """Reason why the topic's table was not read, which may have rows that the topic has lost."""
     drops_invalid: bool = False
@@ -54,7 +56,7 @@ class QueriedTopic:
             extent = f"{_counted(self.table_rows, 'row')} of its table and {_counted(self.records, 'newer record')}"
         elif self.left_out:
             extent = f"the newest {_counted(self.records, 'record')}"
-        elif self.missing_partitions or self.unread_table:
+        elif self.missing_partitions or self.unread_table or self.held_back:
             extent = f"only {_counted(self.records, 'record')}"
         else:
             extent = f"all {_counted(self.records, 'record')}"
@@ -70,6 +72,8 @@ class QueriedTopic:
             yield f"partitions {partitions} are missing, because their leaders do not answer"
         if self.left_out:
             yield f"{_counted(self.left_out, 'older one')} {'was' if self.left_out == 1 else 'were'} left out"
+        if self.held_back:
+            yield f"up to {_counted(self.held_back, 'newer record')} behind an open transaction cannot be read yet"
         if self.has_key_schema:
             yield "keys with a schema are encoded bytes, which equal no text: `topic get` finds them"
         if self.unread_table:
@@ -88,6 +92,10 @@ class QueriedTopic:
                 f"NULL in all columns: {_counted(rows.without_fields, 'record')} with neither a JSON object nor a "
                 "known schema (see kafka.value)"
             )
+        if rows.without_key:
+            yield f"latest() keeps all {_counted(rows.without_key, 'record')} without a key"
+        if rows.key_problem:
+            yield f"latest() may count one key as several: {rows.key_problem}"
         if rows.has_hidden_fields:
             yield "fields that you may not see are hidden"
         if rows.has_unresolved_versions:

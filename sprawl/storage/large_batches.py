@@ -10,7 +10,7 @@ from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final, NamedTuple, TypeVar
 
-from sprawl_protocol.compression import TooLargeError
+from sprawl_protocol.compression import MAX_DECOMPRESSED, TooLargeError
 from sprawl_protocol.contents import FEW_RECORDS, read_contents
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import BatchHeader, content_of
@@ -35,7 +35,11 @@ def cost_of(header: BatchHeader) -> int:
 
 
 async def look_inside(
-    batch: memoryview, header: BatchHeader, look: Callable[[memoryview], T], in_thread: InThread
+    batch: memoryview,
+    header: BatchHeader,
+    look: Callable[[memoryview], T],
+    in_thread: InThread,
+    limit: int = MAX_DECOMPRESSED,
 ) -> T:
     """Calls `look` with the batch's decompressed records. Raises as `content_of`, and what `look` raises."""
     if header.record_count <= FEW_RECORDS:
@@ -47,7 +51,7 @@ async def look_inside(
             if header.codec_number and len(content) > _LONG:
                 await sleep(0)
             return look(content)
-    found: T = await in_thread(lambda: look(content_of(batch, 0, header)))
+    found: T = await in_thread(lambda: look(content_of(batch, 0, header, limit)))
     return found
 
 

@@ -12,9 +12,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, get_args
 
+from sprawl.reading.batches import StoredBatches
+from sprawl.reading.budget import LARGEST_RECORD
 from sprawl.storage.batches_in_file import BatchesInFile
 from sprawl.tables.table_columns import Column
-from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.messages import AbortedTransaction
+from sprawl_protocol.primitives import INT64_MAX, Buffer
 
 
 class TableMode(enum.StrEnum):
@@ -66,6 +69,11 @@ class TakeRecords:
     batches: Buffer
     file: BatchesInFile | None = None
     """Place of the batches if `batches` is empty."""
+
+    def stored(self, batches: Buffer, largest: int = LARGEST_RECORD) -> StoredBatches:
+        """Returns the wanted part of `self.batches`, or of those in the file."""
+        aborted = [AbortedTransaction(producer_id=producer, first_offset=first) for first, producer in self.aborted]
+        return StoredBatches(batches, self.start, INT64_MAX if self.end is None else self.end, aborted, largest)
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,8 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import compute
 
+from sprawl.reading.batches import StoredBatches
+from sprawl.reading.budget import ReadBudget
 from sprawl.runtime.real.directories import write_atomic
 from sprawl.storage.batches_in_file import BatchesInFile
 from sprawl.tables.conversion import (
@@ -54,8 +56,7 @@ from sprawl.tables.table_columns import INVALID_RECORDS, KAFKA, SCHEMA, TableSch
 from sprawl.tables.time_units import Path, TimeUnits
 from sprawl.tables.values import ConvertedValues, ValueColumns
 from sprawl_protocol.batches import headers
-from sprawl_protocol.messages import AbortedTransaction
-from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.compression import MAX_DECOMPRESSED
 from sprawl_protocol.transaction_markers import ReadCommitted
 
 _KAFKA_TYPE: Final = arrow_schema(INVALID_RECORDS).field(KAFKA).type
@@ -67,7 +68,8 @@ process needs 700 MB."""
 _MICROSECONDS: Final = 1000
 _LATEST_MS: Final = (1 << 63) // _MICROSECONDS
 """Times beyond it have no place in a table."""
-_LAST_OFFSET: Final = (1 << 63) - 1
+_TAKEN_BYTES: Final = 64 * 1024 * 1024
+"""Decompressed records of one message. The writer sends the others again, after files if the memory is full."""
 
 
 class Converters:
@@ -101,9 +103,17 @@ class Converters:
 
 
 class Converter:
-    def __init__(self, begin: BeginTable, rows: CollectedRows | None = None, keys: Collection[bytes] = ()) -> None:
-        """`rows` takes the rows in place of files. With `keys`, records with other keys are left out."""
+    def __init__(
+        self,
+        begin: BeginTable,
+        rows: CollectedRows | None = None,
+        keys: Collection[bytes] = (),
+        largest: int = MAX_DECOMPRESSED,
+    ) -> None:
+        """`rows` takes the rows in place of files. With `keys`, records with other keys are left out. Records
+        with more than `largest` bytes are invalid."""
         self._keys = keys
+        self._largest = largest
         types = {column_name(name): parse_type(kind) for name, kind in begin.types.items()}
         begun = TableSchema(tuple(begin.columns), begin.last_id)
         self._schema = with_types(begun, types)
@@ -202,47 +212,45 @@ class Converter:
         self._settled_rows = self._table_rows
 
     def take(self, take: TakeRecords) -> TakenRecords:
-        """Takes fewer records if it cannot read, or lacks a schema for, those behind them. Raises `ProtocolError`."""
-        aborted = [AbortedTransaction(producer_id=producer, first_offset=first) for first, producer in take.aborted]
-        committed = ReadCommitted(aborted)
+        """Takes fewer records if it lacks the memory or a schema for those behind them. Raises `ProtocolError`."""
+        committed = ReadCommitted(take.stored(b"").aborted)
+        budget = ReadBudget(min(_TAKEN_BYTES, self._largest))
         taken = TakenRecords(take.start, -1, 0)
-        for batches in [take.batches] if take.file is None else BatchesInFile(*take.file).read():
-            more = self._take_batches(replace(take, start=taken.next_offset), batches, committed)
+        for content in [take.batches] if take.file is None else BatchesInFile(*take.file).read():
+            batches = replace(take, start=taken.next_offset).stored(content, self._largest)
+            more = self._take_batches(take, batches, committed, budget)
             if more.missing:
                 if taken.next_offset == take.start:
                     return more
                 break
-            taken = replace(more, rows=taken.rows + more.rows)
+            if more.next_offset > taken.next_offset:
+                taken = replace(more, rows=taken.rows + more.rows)
+            if more.next_offset < batches.next_offset:
+                break
         return replace(taken, is_damaged=take.file is not None and taken.next_offset == take.start)
 
-    def _take_batches(self, take: TakeRecords, batches: Buffer, committed: ReadCommitted) -> TakenRecords:
+    def _take_batches(
+        self, take: TakeRecords, batches: StoredBatches, committed: ReadCommitted, budget: ReadBudget
+    ) -> TakenRecords:
         rows = 0
-        pieces: Iterable[RecordColumns] = committed_records(batches, committed, take.start, self._keys)
+        end = batches.next_offset
         if self._values.schema != take.schema:
             self._convert_waiting()
             self._values.schema = take.schema
-        if self._values.has_registry:
-            pieces = list(pieces)
-            missing = {
-                name
-                for records in pieces
-                if not records.problem
-                for name in self._values.schemas.missing(records, take.schema)
-            }
-            if missing:
-                return TakenRecords(take.start, -1, 0, missing=sorted(missing))
-        end = _LAST_OFFSET if take.end is None else take.end
-        for records in pieces:
+        for records in committed_records(batches, committed, self._keys):
+            may_name_schemas = self._values.has_registry and not records.problem
+            missing = self._values.schemas.missing(records, take.schema) if may_name_schemas else ()
+            if missing and not rows:
+                return TakenRecords(batches.start, -1, 0, missing=sorted(missing))
+            if missing or not budget.take(records.size):
+                end = records.offsets[0]
+                break
             self.size += records.size
-            if records.problem:
-                if records.offsets[0] < end:
-                    rows += 1
-                    self._convert_waiting()
-                    self._add(take.partition, records, self._invalid_value(records.problem))
-                continue
-            if take.end is not None:
-                records, _ = records.split(bisect_left(records.offsets, end))
             rows += len(records)
+            if records.problem:
+                self._convert_waiting()
+                self._add(take.partition, records, self._invalid_value(records.problem))
+                continue
             for offset in take.fatal:
                 at = bisect_left(records.offsets, offset)
                 if records.offsets[at : at + 1] == [offset]:
@@ -252,11 +260,8 @@ class Converter:
                     self._convert_waiting()
                     self._add(take.partition, fatal, self._invalid_value("it ends the process that converts records"))
             self._collect(take.partition, records)
-        next_offset, epoch = take.start, -1
-        for _, header in headers(batches):
-            if header.base_offset < end:
-                next_offset, epoch = max(next_offset, header.next_offset), header.partition_leader_epoch
-        return TakenRecords(min(next_offset, end), epoch, rows)
+        epochs = [header.partition_leader_epoch for _, header in headers(batches.batches) if header.base_offset < end]
+        return TakenRecords(end, epochs[-1] if epochs else -1, rows)
 
     def _collect(self, partition: int, records: RecordColumns) -> None:
         waiting = self._waiting.setdefault(partition, records)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from uuid import UUID
 
+from sprawl.reading.subjects import likeliest_subject, schema_id_of, subject_of
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.schemas.errors import RegistryError, SchemaError, UnknownSchema
+from sprawl.schemas.framing import RecordPart
 from sprawl.tables.conversion import KnownSchema
 from sprawl.tables.table_columns import Column, readers_of
 
@@ -18,7 +19,7 @@ class SchemaVersions:
     def __init__(self, schemas: CompiledSchemas, topic: str) -> None:
         self._schemas = schemas
         self._topic = topic
-        self._subject = f"{topic}-value"
+        self._subject = subject_of(topic, RecordPart.VALUE)
         self._sent: dict[str, KnownSchema] = {}
         self.problem = ""
         """Reason why the newest versions are not known; empty if they are."""
@@ -64,8 +65,7 @@ class SchemaVersions:
 
     async def _other_subject(self, name: str) -> str:
         """Producers may name subjects after the topic and the record's type, or after the type alone."""
-        subjects = await self._schemas.subjects(int(name), self._subject)
-        return min(subjects, key=lambda subject: (not subject.startswith(f"{self._topic}-"), subject), default="")
+        return likeliest_subject(self._topic, await self._schemas.subjects(int(name), self._subject))
 
 
 async def known_schema(schemas: CompiledSchemas, name: str, subject: str) -> KnownSchema:
@@ -74,8 +74,7 @@ async def known_schema(schemas: CompiledSchemas, name: str, subject: str) -> Kno
     Raises `RegistryError` unless the registry says that it does not have the schema.
     """
     try:
-        number = int(name) if name.isdecimal() else UUID(name)
-        schema, references = await schemas.source(number, subject)
+        schema, references = await schemas.source(schema_id_of(name), subject)
     except RegistryError as problem:
         if isinstance(problem, UnknownSchema):
             return KnownSchema(name, problem=str(problem), is_unknown=True)

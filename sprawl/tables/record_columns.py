@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
+from sprawl.reading.batches import BatchPiece, StoredBatches, damaged
+from sprawl.reading.left_out import LeftOut
 from sprawl_protocol.batches import BatchHeader, headers
 from sprawl_protocol.contents_in_columns import Column, UnusualError, column_of, read_piece
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.key_scan import may_have_key
-from sprawl_protocol.primitives import INT32_MAX, Buffer
-from sprawl_protocol.records import content_of, read_record_headers, records_of
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.records import read_record_headers
 from sprawl_protocol.transaction_markers import ReadCommitted
 
 RecordHeaders = list[tuple[str, bytes | None]]
@@ -35,7 +37,7 @@ class RecordColumns:
     size: int = 0
     """Bytes of the batches that they came from, without compression."""
     problem: str = ""
-    """Reason why a batch cannot be read. Its bytes are the only value then."""
+    """Reason why a record or a batch cannot be read. The stored batch is the only value then."""
 
     def __len__(self) -> int:
         return len(self.values)
@@ -83,63 +85,80 @@ class RecordColumns:
 
 
 def committed_records(
-    batches: Buffer, committed: ReadCommitted, start: int, keys: Collection[bytes] = ()
+    batches: StoredBatches, committed: ReadCommitted, keys: Collection[bytes] = ()
 ) -> Iterator[RecordColumns]:
-    """Yields the records from the offset `start` on, some thousand at a time. With `keys`, only those with these keys.
+    """Yields the records, some thousand at a time. With `keys`, only those with these keys.
 
-    Brokers do not look into compressed batches, so some may be damaged. Raises `ProtocolError` for broken headers.
+    Raises `ProtocolError` for broken headers.
     """
     records = RecordColumns()
-    view = memoryview(batches)
-    for at, header in headers(view):
-        if committed.sees(view, at, header) and header.next_offset > start:
-            following = max(start, header.base_offset)
+    following = batches.start
+    for piece in batches.pieces(committed):
+        if piece.next_offset <= following:  # the rest of a damaged batch
+            continue
+        left_out = piece if isinstance(piece, LeftOut) else None
+        if isinstance(piece, BatchPiece) and (not keys or piece.may_have(keys)):
+            following = max(following, piece.header.base_offset)
             try:
-                if keys and not may_have_key(view, at, header, keys):
-                    continue
-                for piece in _pieces(view, at, header, start):
-                    records.extend(piece.with_keys(keys) if keys else piece)
-                    if len(piece):
-                        following = piece.offsets[-1] + 1
+                for some in _columns(piece, following, batches.end):
+                    following = some.offsets[-1] + 1
+                    records.extend(some.with_keys(keys) if keys else some)
                     if records.is_full:
                         yield records
                         records = RecordColumns()
             except (ProtocolError, MemoryError) as problem:
-                if len(records):
-                    yield records
-                    records = RecordColumns()
-                reason = f"its batch, up to offset {header.next_offset - 1}, cannot be read: {problem!r}"
-                data = bytes(view[at : at + header.size])
-                yield RecordColumns([following], [header.max_timestamp], [None], [data], size=len(data), problem=reason)
+                left_out = damaged(piece.header, following, problem)
+        if left_out is not None and left_out.offset < batches.end:
+            if len(records):
+                yield records
+                records = RecordColumns()
+            following = left_out.next_offset
+            yield _unreadable(batches.batches, left_out)
     if len(records):
         yield records
 
 
-def _pieces(batches: memoryview, at: int, header: BatchHeader, start: int) -> Iterator[RecordColumns]:
-    """Yields the records of one batch. What columns cannot read is left to the loop, which is slower."""
-    if header.base_offset >= start and header.record_count > _FEW:
-        content = bytes(content_of(batches, at, header, INT32_MAX))
-        place, left = 0, header.record_count
+def _unreadable(batches: Buffer, record: LeftOut) -> RecordColumns:
+    at, header = next((at, header) for at, header in headers(batches) if header.next_offset > record.offset)
+    data = bytes(batches[at : at + header.size])
+    key = None if record.beginning is None else _bytes(record.beginning.key)
+    return RecordColumns([record.offset], [record.timestamp], [key], [data], size=len(data), problem=record.problem)
+
+
+def _columns(piece: BatchPiece, start: int, end: int) -> Iterator[RecordColumns]:
+    """Yields the piece's records from `start` up to `end`. Raises `ProtocolError`."""
+    for records in _all_columns(piece):
+        if records.offsets and records.offsets[0] < start:
+            _, records = records.split(bisect_left(records.offsets, start))
+        if records.offsets and records.offsets[-1] >= end:
+            records, _ = records.split(bisect_left(records.offsets, end))
+        if records.offsets:
+            start = records.offsets[-1] + 1
+            yield records
+
+
+def _all_columns(piece: BatchPiece) -> Iterator[RecordColumns]:
+    """What columns cannot read is left to the loop, which is slower, and begins with the first record again."""
+    if piece.count > _FEW:
+        content = bytes(piece.content)
+        place, left = 0, piece.count
         try:
             while left:
-                place, piece = _read_piece(content, place, left, header)
-                left -= len(piece)
-                start = piece.offsets[-1] + 1
-                yield piece
+                place, some = _read_piece(content, place, left, piece.header)
+                left -= len(some)
+                yield some
             if place == len(content):
                 return
         except UnusualError:
             pass
-    records = RecordColumns()
-    for record in records_of(batches, at, INT32_MAX):
-        if record.offset >= start:
-            if record.headers:
-                records.headers[len(records)] = [(name, _bytes(value)) for name, value in record.headers]
-            records.offsets.append(record.offset)
-            records.timestamps.append(record.timestamp)
-            records.keys.append(_bytes(record.key))
-            records.values.append(_bytes(record.value))
-    records.size = header.size
+    records = RecordColumns(size=len(piece.content))
+    for record in piece.records():
+        if record.headers:
+            records.headers[len(records)] = [(name, _bytes(value)) for name, value in record.headers]
+        records.offsets.append(record.offset)
+        records.timestamps.append(record.timestamp)
+        records.keys.append(_bytes(record.key))
+        records.values.append(_bytes(record.value))
     yield records
 
 

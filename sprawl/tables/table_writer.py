@@ -16,10 +16,12 @@ from typing import Final, Protocol, TypeVar
 
 from sprawl.config.tables import column_types
 from sprawl.objects.errors import StoreError
+from sprawl.reading.subjects import subject_of
 from sprawl.runtime import Buffer, Runtime
 from sprawl.runtime.pauses import Backoff, set_within
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.schemas.errors import RegistryError
+from sprawl.schemas.framing import RecordPart
 from sprawl.tables.commit_schedule import CommitSchedule, UnwrittenBatch, has_reached
 from sprawl.tables.conversion import (
     BeginTable,
@@ -153,7 +155,7 @@ class TableWriter:
 
     @property
     def _subject(self) -> str:
-        return f"{self._reader.topic}-value"
+        return subject_of(self._reader.topic, RecordPart.VALUE)
 
     @property
     def target_seconds(self) -> float:

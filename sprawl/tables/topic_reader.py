@@ -128,6 +128,10 @@ class TopicReader:
         """Returns the offsets behind the last committed records."""
         return await self._offsets(LATEST)
 
+    async def high_watermarks(self) -> dict[int, int]:
+        """Returns the offsets behind all records, also those behind the start of an open transaction."""
+        return await self._client.offsets(LATEST)
+
     async def since(self, timestamp: int) -> dict[int, int]:
         """Returns the offset of the first record that is as new as `timestamp`; -1 without one."""
         return await self._offsets(timestamp)

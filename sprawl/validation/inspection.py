@@ -7,12 +7,18 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from sprawl.config.validation import SchemaRule, SubjectStrategy
+from sprawl.reading.left_out import LeftOut
+from sprawl.reading.subjects import subject_of
 from sprawl.schemas.compiled import SchemaCodec
+from sprawl.schemas.decoded_size import TooManyValues
 from sprawl.schemas.errors import NotFramed, SchemaError, SlowPattern
 from sprawl.schemas.framing import Framed, RecordPart, SchemaId, headers_of, unframe
+from sprawl.validation.refusals import MISFIT
 from sprawl_protocol.records import Record
 
 _LONGEST_REASON: Final = 500
+_MOST_FAULTS: Final = 100_000
+"""Wrong records, and unknown ids, after which an inspection ends. A small batch may have millions."""
 
 
 class SchemaUse(NamedTuple):
@@ -24,13 +30,7 @@ class SchemaUse(NamedTuple):
     """None: plain JSON, for which the subject's newest schema counts."""
 
     def subject(self, record_name: str = "<record name>") -> str:
-        match self.rule.strategy:
-            case SubjectStrategy.TOPIC:
-                return f"{self.topic}-{self.rule.part}"
-            case SubjectStrategy.RECORD:
-                return record_name
-            case SubjectStrategy.TOPIC_RECORD:
-                return f"{self.topic}-{record_name}"
+        return subject_of(self.topic, self.rule.part, self.rule.strategy, record_name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class RecordFault(NamedTuple):
     part: str
     subject: str
     reason: str
-    """Has no values of the record, because these may be masked."""
+    """May have names of fields and keys of maps from the record: see `without_content`."""
 
     @property
     def message(self) -> str:
@@ -71,7 +71,9 @@ class Inspection:
 
 
 def inspect_records(
-    records: Iterable[Record], rules: Iterable[tuple[str, SchemaRule]], verdicts: Mapping[SchemaUse, SchemaVerdict]
+    records: Iterable[Record | LeftOut],
+    rules: Iterable[tuple[str, SchemaRule]],
+    verdicts: Mapping[SchemaUse, SchemaVerdict],
 ) -> Inspection:
     """`rules` come with the names of their topics. Ends at a slow pattern, because each record could take as long."""
     inspection = Inspection()
@@ -80,16 +82,24 @@ def inspect_records(
             if fault := _fault_of(record, topic, rule, verdicts, inspection):
                 inspection.faults.append(RecordFault(index, rule.part, *fault))
                 break
-        if inspection.is_slow:
+        if inspection.is_slow or len(inspection.faults) + len(inspection.in_doubt) >= _MOST_FAULTS:
             break
     return inspection
 
 
 def _fault_of(
-    record: Record, topic: str, rule: SchemaRule, verdicts: Mapping[SchemaUse, SchemaVerdict], inspection: Inspection
+    item: Record | LeftOut,
+    topic: str,
+    rule: SchemaRule,
+    verdicts: Mapping[SchemaUse, SchemaVerdict],
+    inspection: Inspection,
 ) -> tuple[str, str] | None:
     """Returns the subject and the reason."""
     part = RecordPart(rule.part)
+    record = item.beginning if isinstance(item, LeftOut) else item
+    if record is None or (isinstance(item, LeftOut) and rule.checks_content and part is RecordPart.VALUE):
+        assert isinstance(item, LeftOut), "all other records are whole"
+        return SchemaUse(topic, rule, None).subject(), f"its content cannot be checked: {item.problem}"
     stored = record.key if part is RecordPart.KEY else record.value
     if stored is None:
         return None
@@ -117,8 +127,10 @@ def _content_problem(framed: Framed, verdict: SchemaVerdict, inspection: Inspect
     except SlowPattern as problem:
         inspection.is_slow = True
         return str(problem)
+    except TooManyValues as problem:
+        return f"its content cannot be checked: {problem}"
     except SchemaError as problem:
-        return f"it does not fit its schema: {problem}"
+        return f"{MISFIT}: {problem}"
     if verdict.messages is not None and message not in verdict.messages:
         return f"it is a {message}, whose subject does not have schema {framed.schema}"
     return ""

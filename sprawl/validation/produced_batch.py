@@ -14,8 +14,6 @@ class ProducedBatch:
     topic: str
     data: memoryview
     header: BatchHeader
-    largest: int
-    """Limit of its decompressed size."""
     rules: Sequence[tuple[str, SchemaRule]]
     """Rules with the names of their topics."""
 

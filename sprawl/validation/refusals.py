@@ -10,6 +10,14 @@ _REASONS_OF_TOPIC: Final = 20
 _MOST_TOPICS: Final = 1000
 _MOST_COUNTERS: Final = 1000
 _OTHER: Final = ("other", "other")
+MISFIT: Final = "it does not fit its schema"
+"""The words of a reason behind which it may quote the record."""
+
+
+def without_content(reason: str) -> str:
+    """Returns a reason for the log, and for users who may not see all of the record. Names of fields and keys of maps
+    are content, too."""
+    return "".join(reason.partition(MISFIT)[:2])
 
 
 @dataclass(frozen=True, slots=True)

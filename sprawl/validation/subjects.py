@@ -16,6 +16,7 @@ from uuid import UUID
 import h11
 
 from sprawl.config.validation import SubjectStrategy
+from sprawl.reading.subjects import subject_of
 from sprawl.schemas.compiled import CompiledSchemas, SchemaCodec
 from sprawl.schemas.errors import RegistryError, SchemaError, UnknownSchema
 from sprawl.schemas.framing import SchemaId
@@ -53,7 +54,7 @@ class SubjectLookup:
         return SchemaVerdict(subject, codec=await self._schemas.codec(newest, subject))
 
     async def _on_id(self, use: SchemaUse, schema: SchemaId) -> SchemaVerdict:
-        usual_subject = f"{use.topic}-{use.rule.part}"
+        usual_subject = subject_of(use.topic, use.rule.part)
         subjects = await self._subjects_of(schema, usual_subject)
         if not subjects:
             return SchemaVerdict(use.subject(), f"the registry has no schema {schema}, or it is deleted")

@@ -11,23 +11,25 @@ from __future__ import annotations
 import logging
 from asyncio.tasks import sleep
 from collections import ChainMap
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
+from sprawl.reading.batches import BatchPiece, pieces_of
+from sprawl.reading.budget import LARGEST_RECORD
+from sprawl.reading.left_out import LeftOut, LeftOutCause
 from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Runtime
 from sprawl.schemas.errors import RegistryError
 from sprawl.validation.inspection import Inspection, RecordFault, SchemaUse, SchemaVerdict, inspect_records
 from sprawl.validation.leading_ids import leading_ids
 from sprawl.validation.produced_batch import ProducedBatch
-from sprawl.validation.refusals import SchemaRefusal, SchemaRefusals
+from sprawl.validation.refusals import SchemaRefusal, SchemaRefusals, without_content
 from sprawl.validation.subjects import SubjectLookup
 from sprawl.wire.dispatch import RequestContext
-from sprawl_protocol.compression import TooLargeError
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.produced import RecordsRefused
-from sprawl_protocol.records import content_of, records_of
+from sprawl_protocol.records import Record, content_of
 
 log = logging.getLogger(__name__)
 
@@ -62,17 +64,17 @@ class SchemaValidator:
         if self._unbroken_work > _RECORDS_AT_ONCE or header.size > _BYTES_AT_ONCE or batch.needs_contents:
             return False
         try:
-            content = content_of(batch.data, 0, header, min(batch.largest, _COMPRESSED_AT_ONCE))
+            content = content_of(batch.data, 0, header, _COMPRESSED_AT_ONCE)
         except ProtocolError:  # larger, or damaged
             self._unbroken_work += _RECORDS_AT_ONCE
             return False
         if header.codec_number:
             self._unbroken_work += len(content) * _RECORDS_AT_ONCE // (2 * _COMPRESSED_AT_ONCE)
-        return self._has_known_ids(batch, content)
+        return self._has_known_ids(batch, content, header.record_count)
 
-    def _has_known_ids(self, batch: ProducedBatch, content: memoryview) -> bool:
+    def _has_known_ids(self, batch: ProducedBatch, content: memoryview, count: int) -> bool:
         for topic, rule in batch.rules:
-            ids = leading_ids(content, batch.header.record_count, of_keys=rule.part == "key")
+            ids = leading_ids(content, count, of_keys=rule.part == "key")
             if ids is None:
                 return False
             for schema in ids:
@@ -107,13 +109,12 @@ class SchemaValidator:
     def _inspect(self, batch: ProducedBatch, verdicts: Mapping[SchemaUse, SchemaVerdict]) -> Inspection:
         """Runs in a thread. Raises `ApiError`."""
         try:
-            if not batch.needs_contents and self._has_known_ids(
-                batch, content_of(batch.data, 0, batch.header, batch.largest)
+            if not batch.needs_contents and all(
+                isinstance(piece, BatchPiece) and self._has_known_ids(batch, piece.content, piece.count)
+                for piece in _pieces(batch)
             ):
                 return Inspection()
-            return inspect_records(records_of(batch.data, 0, batch.largest), batch.rules, verdicts)
-        except TooLargeError as problem:
-            raise ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{problem}: send smaller batches") from None
+            return inspect_records(_records(batch), batch.rules, verdicts)
         except ProtocolError as problem:
             raise ApiError(ErrorCode.INVALID_RECORD, f"the batch's content is not valid: {problem}") from None
 
@@ -145,7 +146,7 @@ class SchemaValidator:
             topic,
             SchemaRefusal(client.client_id, principal, client.client_host, first.subject, reason, len(faults), now_ms),
         )
-        self._warn(topic, client, first.message)
+        self._warn(topic, client, without_content(first.message))
         reasons = {fault.batch_index: fault.message for fault in faults[:_MOST_REASONS]}
         return RecordsRefused(
             ErrorCode.INVALID_RECORD, first.message, tuple(fault.batch_index for fault in faults), reasons
@@ -172,3 +173,18 @@ class SchemaValidator:
                     self._accepted.pop(use, None)
         except RegistryError as problem:
             log.warning("accepted schema ids stay valid, because they cannot be checked again: %s", problem)
+
+
+def _pieces(batch: ProducedBatch) -> Iterator[BatchPiece | LeftOut]:
+    return pieces_of(batch.data, batch.header, LARGEST_RECORD)
+
+
+def _records(batch: ProducedBatch) -> Iterator[Record | LeftOut]:
+    """Raises `ProtocolError`."""
+    for piece in _pieces(batch):
+        if isinstance(piece, BatchPiece):
+            yield from piece.records()
+        elif piece.cause is LeftOutCause.DAMAGED:
+            raise ProtocolError(piece.problem)
+        else:
+            yield piece

@@ -292,7 +292,7 @@ def test_an_empty_separator_is_wrong_usage() -> None:
 
 
 def test_aborted_transactions_are_left_out_until_asked_for() -> None:
-    from sprawl.operations.record_reading import visible_records
+    from sprawl.reading.batches import StoredBatches
 
     def batch(text: bytes, base: int, *, producer: int = NO_PRODUCER_ID, control: bool = False) -> bytes:
         record = Record(0, 1, b"\x00\x00\x00\x00" if control else None, text)
@@ -319,7 +319,12 @@ def test_aborted_transactions_are_left_out_until_asked_for() -> None:
     data = PartitionData(records=log, aborted_transactions=[AbortedTransaction(producer_id=5, first_offset=1)])
 
     def read(*, committed: bool) -> list[bytes]:
-        return [bytes(record.value or b"") for record in visible_records(data, 0, committed=committed)]
+        return [
+            bytes(record.value or b"")
+            for record in StoredBatches(
+                data.records, aborted=data.aborted_transactions if committed else None
+            ).records()
+        ]
 
     assert read(committed=True) == [b"kept", b"other", b"later"]
     assert read(committed=False) == [b"kept", b"gone", b"other", b"later"]

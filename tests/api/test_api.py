@@ -12,7 +12,6 @@ from openapi_spec_validator import validate
 from sprawl import __version__
 from sprawl.admin.session import Session, Target
 from sprawl.api.front import HttpFront
-from sprawl.api.records import page_of
 from sprawl.api.service import ApiService
 from sprawl.operations import record_writing
 from sprawl.operations.doctor import CHECKS, NOT_QUICK
@@ -21,7 +20,6 @@ from sprawl.operations.groups import list_members
 from sprawl.reporting.alerts import Readings
 from sprawl.reporting.http import HttpRequest
 from sprawl.security.access import Principal
-from sprawl_protocol.compression import Codec
 from sprawl_protocol.keys import murmur2
 from sprawl_protocol.messages import (
     AlterShareGroupOffsetsRequest,
@@ -33,7 +31,6 @@ from sprawl_protocol.messages import (
     JoinGroupRequest,
     JoinGroupRequestProtocol,
     JoinGroupResponse,
-    PartitionData,
     ShareFetchRequest,
     ShareFetchResponse,
     StreamsGroupHeartbeatRequest,
@@ -43,7 +40,6 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.messages.share_groups import ShareFetchRequestFetchPartition, ShareFetchRequestFetchTopic
 from sprawl_protocol.messages.streams_groups import Subtopology, Topology
-from sprawl_protocol.records import Record, build_batch
 from tests.api.asked import asked
 
 
@@ -149,12 +145,6 @@ async def test_records_are_read_as_they_were_given(tmp_path: Path) -> None:
         late = {"records": [{"value": "x", "timestamp": 2**63}]}
         assert (await api.ask("POST", "/v1/topics/orders/records", late))[0] == 400
         assert not (await api.get("/v1/topics/orders/partitions/0/records?offset=latest"))["records"]
-
-
-def test_records_that_compress_well_are_read_some_at_a_time() -> None:
-    data = PartitionData(records=build_batch([Record(0, 5, None, b"a" * 900_000)] * 30, compression=Codec.ZSTD))
-    assert [each.offset for each in page_of(data, 0, 1000)] == [0]
-    assert [each.offset for each in page_of(data, 29, 1000)] == [29]
 
 
 async def test_records_go_where_their_keys_belong(tmp_path: Path) -> None:

@@ -10,11 +10,12 @@ from pathlib import Path
 import pytest
 
 from sprawl.api.declarations import Caller
-from sprawl.api.decoded_records import RecordDecoder
+from sprawl.api.decoded_records import DecodedTexts, settings_of
 from sprawl.config.definitions import ConfigError
+from sprawl.operations.record_schemas import RecordSchemas
+from sprawl.reading.record_matching import RecordMatcher
 from sprawl.runtime import Runtime
 from sprawl.schemas.record_filter import RecordFilter
-from sprawl.schemas.record_matching import LoadedCodecs, RecordMatcher, SchemaNeeded
 from sprawl.security.access import Principal
 from sprawl_protocol.records import Record
 from tests.api.asked import RESTRICTED, asked
@@ -23,17 +24,21 @@ from tests.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
 TOWN = {"type": "record", "name": "Town", "fields": [{"name": "people", "type": "long"}]}
 
 
+def schemas_of(runtime: Runtime) -> RecordSchemas:
+    return RecordSchemas(settings_of(ADDRESS), runtime, 3.0)
+
+
 def test_values_are_decoded_with_all_digits() -> None:
     async def story(runtime: Runtime) -> None:
         framed, unknown = b"\0\0\0\0\x07\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01", b"\0\0\0\0\x09x"
         records = [Record(0, 1, b"plain", framed), Record(1, 1, None, unknown), Record(2, 1, None, None)]
-        decoded, problem, nothing = await RecordDecoder(ADDRESS, runtime).decode("towns", records)
+        decoded, problem, nothing = await DecodedTexts().of(schemas_of(runtime).reader("towns"), records)
         assert decoded == {"value": {"json": '{"people": 9223372036854775807}', "schema": "7"}}
         assert "schema 9" in problem["value"]["problem"]
         assert nothing == {}
         for wrong in ("nowhere", ","):
             with pytest.raises(ConfigError, match=r"sprawl\.schema\.registry\.url"):
-                RecordDecoder(wrong, runtime)
+                settings_of(wrong)
 
     play(SimulatedRegistry({"/schemas/ids/7": {"schema": json.dumps(TOWN)}}), story)
 
@@ -44,11 +49,11 @@ def test_a_silent_registry_delays_one_answer_only() -> None:
 
     async def story(runtime: Runtime) -> None:
         records = [Record(0, 1, None, b"\0\0\0\0\x07x")]
-        decoder, clock = RecordDecoder(ADDRESS, runtime), runtime.clock
+        schemas, clock = schemas_of(runtime), runtime.clock
         began = clock.monotonic()
-        await decoder.decode("towns", records)
+        await DecodedTexts().of(schemas.reader("towns"), records)
         waited = clock.monotonic() - began
-        (again,) = await decoder.decode("towns", records)
+        (again,) = await DecodedTexts().of(schemas.reader("towns"), records)
         assert clock.monotonic() - began == waited
         assert "schema registry" in again["value"]["problem"]
 
@@ -77,17 +82,12 @@ async def test_values_are_encoded_by_the_schema_that_they_name(tmp_path: Path) -
 
 def test_encoded_records_are_matched_by_their_fields() -> None:
     async def story(runtime: Runtime) -> None:
-        wanted, decoder = RecordFilter.parse("value.people > 5"), RecordDecoder(ADDRESS, runtime)
-        matcher = RecordMatcher(LoadedCodecs(lambda _: "towns"), wanted=wanted)
+        wanted, reader = RecordFilter.parse("value.people > 5"), schemas_of(runtime).reader("towns")
+        matcher = RecordMatcher(reader.codecs, wanted=wanted)
         many, few, unknown = (
             Record(0, 1, None, data) for data in (b"\0\0\0\0\x07\x0c", b"\0\0\0\0\x07\x02", b"\0" * 9)
         )
-        for record in (many, unknown):
-            with pytest.raises(SchemaNeeded) as needed:
-                matcher.matches(record)
-            schema, subject = needed.value.schema, needed.value.subject
-            matcher.codecs.by_subject[subject, schema] = await decoder.schemas.codec(schema, subject)
-        assert [matcher.matches(each) for each in (many, few, unknown)] == [True, False, False]
+        assert await reader.run(lambda: list(map(matcher.match, (many, few, unknown)))) == [many, None, None]
 
     play(SimulatedRegistry({"/schemas/ids/7": {"schema": json.dumps(TOWN)}}), story)
 

@@ -31,7 +31,7 @@ async def test_the_newest_record_comes_from_the_partition_of_the_key(
         assert [(record["partition"], record["value"]) for record in answer["records"]] == [
             (partition_of("a/ö".encode(), 8), "3")
         ]
-        assert len(answer["searched"]) <= 3
+        assert answer["searched"] == list(range(8))
         assert await values(api, "/v1/topics/customers/keys/YS%2FDtg==?encoding=base64&history=true") == [3, 2, 1]
         assert (await api.get("/v1/topics/customers/keys/a%2F%C3%B6?history=true&limit=2"))["more"]
         answer = await api.get("/v1/topics/customers/keys/nobody")
@@ -61,9 +61,9 @@ async def test_hidden_keys_cannot_be_guessed_and_hidden_fields_stay_hidden(tmp_p
 
 
 async def test_a_search_by_key_reads_no_batches_without_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    read, partitions = record_search.visible_records, set()
+    read, partitions = record_search.RecordMatcher.match, set()
     monkeypatch.setattr(
-        record_search, "visible_records", lambda data, low: partitions.add(data.partition_index) or read(data, low)
+        record_search.RecordMatcher, "match", lambda self, record, at: partitions.add(at) or read(self, record, at)
     )
     async with asked(tmp_path) as api:
         await api.world.create("customers", partitions=3)

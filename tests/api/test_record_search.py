@@ -11,9 +11,11 @@ import pytest
 
 from sprawl.api import record_search
 from sprawl.api.asking import ClusterClient
-from sprawl.api.record_search import SearchedPartition, SearchOrder, behind, is_short, slice_of, take
-from sprawl.api.records import page_of, read_partition
-from sprawl.schemas.record_matching import LoadedCodecs, RecordMatcher
+from sprawl.api.record_search import SearchedPartition, SearchOrder, behind, slice_of, take
+from sprawl.api.records import read_partition
+from sprawl.reading.batches import StoredBatches
+from sprawl.reading.reader import RecordReader
+from sprawl.reading.record_matching import RecordMatcher
 from sprawl_protocol.batches import headers, stamp
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.messages import AbortedTransaction, PartitionData
@@ -21,7 +23,7 @@ from sprawl_protocol.records import Record, build_batch
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tests.api.asked import RESTRICTED, Asked, asked
 
-CODECS = LoadedCodecs(lambda _: "t")
+READER = RecordReader("t")
 MASKED = {**RESTRICTED, "sprawl_masked_fields": "customers:value.card"}
 
 
@@ -52,18 +54,21 @@ def test_a_match_waits_for_partitions_that_may_have_earlier_ones() -> None:
 
 def test_a_slice_tells_how_far_it_came() -> None:
     data = PartitionData(records=build_batch(records(list(range(10)))))
-    found = slice_of(data, 2, 8, 3, RecordMatcher(CODECS))
+    found = slice_of(READER, READER.batches(data, 2, 8), 0, 3, RecordMatcher(None))
     assert ([each.offset for each in found.matches], found.next_offset) == ([2, 3, 4], 5)
-    found = slice_of(data, 2, 8, 100, RecordMatcher(CODECS, "v7"))
+    found = slice_of(READER, READER.batches(data, 2, 8), 0, 100, RecordMatcher(None, "v7"))
     assert ([each.offset for each in found.matches], found.scanned, found.next_offset) == ([7], 6, 8)
-    assert slice_of(PartitionData(records=None), 2, 8, 100, RecordMatcher(CODECS)).next_offset == 2
+    assert (
+        slice_of(READER, READER.batches(PartitionData(records=None), 2, 8), 0, 100, RecordMatcher(None)).next_offset
+        == 2
+    )
 
 
 def test_only_short_batches_are_searched_on_event_loop() -> None:
-    assert is_short(build_batch(records([1, 2])))
+    assert StoredBatches(build_batch(records([1, 2]))).is_short
     many = build_batch([Record(at, 1, None, b"equal") for at in range(5000)], compression=Codec.GZIP)
     assert len(many) < 16_384
-    assert not is_short(many)
+    assert not StoredBatches(many).is_short
 
 
 def test_records_of_aborted_transactions_are_left_out() -> None:
@@ -73,7 +78,7 @@ def test_records_of_aborted_transactions_are_left_out() -> None:
     later = build_batch([Record(3, 9, None, b"kept")], base_offset=3)
     left_out = [AbortedTransaction(producer_id=7, first_offset=0)]
     data = PartitionData(records=b"".join(map(bytes, (aborted, marker, later))), aborted_transactions=left_out)
-    assert [each.offset for each in page_of(data, 0, 10)] == [3]
+    assert [each.offset for each in READER.batches(data, 0).records()] == [3]
 
 
 async def pages(api: Asked, topic: str, **wanted: Any) -> list[list[dict[str, Any]]]:

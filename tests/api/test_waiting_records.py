@@ -5,14 +5,18 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from sprawl.api.decoded_records import RecordMasks
+from sprawl.api.decoded_records import RequestReaders
 from sprawl.api.groups import GroupRoutes
 
 
 async def test_keys_that_the_caller_may_not_see_are_hidden() -> None:
     services: Any = SimpleNamespace(
         image=lambda: None,
-        settings=SimpleNamespace(broker=lambda _: SimpleNamespace(sprawl_masked_fields=("patients:key",))),
+        settings=SimpleNamespace(
+            broker=lambda _: SimpleNamespace(
+                sprawl_masked_fields=("patients:key",), sprawl_schema_registry_url="http://127.0.0.1:1"
+            )
+        ),
         metadata=SimpleNamespace(
             authorizer=SimpleNamespace(authorize=lambda caller, operation, _, quiet: caller == "admin")
         ),
@@ -25,8 +29,8 @@ async def test_keys_that_the_caller_may_not_see_are_hidden() -> None:
         async def _members(self, call: Any) -> Any:
             return SimpleNamespace(type="share")
 
-    anything: Any = None
-    cluster: Any = SimpleNamespace(waiting=waiting, masks=RecordMasks(services, anything, anything))
+    anything: Any = SimpleNamespace(network=None)
+    cluster: Any = SimpleNamespace(waiting=waiting, readers=RequestReaders(services, anything))
 
     async def keys(caller: str) -> list[str | None]:
         call: Any = SimpleNamespace(caller=caller, path={"group": "g"}, query={"limit": 9}, silent=set())

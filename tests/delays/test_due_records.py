@@ -12,13 +12,12 @@ import pytest
 
 from sprawl.api.delays import summed
 from sprawl.delays.copy_producer import CopyProducer
-from sprawl.operations.record_reading import visible_records
+from sprawl.reading.batches import StoredBatches
 from sprawl.reporting.conditions import delivery_late
 from sprawl.wire.client import ClientError
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
-    PartitionData,
     PartitionProduceData,
     ProduceRequest,
     ProduceResponse,
@@ -145,7 +144,7 @@ async def uncommitted(api: Asked) -> list[Record]:
     """Returns the records of the target as a consumer with Java's default isolation gets them."""
     partition = api.world.built[0].records.partitions.find("orders", 0)
     read = await partition.read(0, 1 << 20, partition.high_watermark, minimum_one=True)
-    return list(visible_records(PartitionData(records=b"".join(read.buffers)), 0, committed=False))
+    return list(StoredBatches(b"".join(read.buffers)).records())
 
 
 async def alter_target(api: Asked, settings: dict[str, str]) -> None:

@@ -9,12 +9,14 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.reading.reader import RecordReader
 from sprawl.runtime import Runtime
-from sprawl.schemas.compiled import CompiledSchemas, SchemaDecoder, SchemaEncoder
+from sprawl.schemas.compiled import CompiledSchemas, SchemaEncoder
 from sprawl.schemas.errors import NotFramed, RegistryError, SchemaError
 from sprawl.schemas.framing import RecordPart, SchemaName
 from sprawl.schemas.registry import SchemaRegistry
 from sprawl.schemas.settings import registry_settings
+from sprawl_protocol.records import Record
 from tests.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
 
 GUID = UUID("6f1c2f0e-7f0a-4f0e-9d3a-0a1b2c3d4e5f")
@@ -33,12 +35,23 @@ ANSWERS = {
 }
 
 
+class PartReader:
+    def __init__(self, schemas: CompiledSchemas) -> None:
+        self._schemas = schemas
+
+    async def decode(self, topic, part, data, headers=()):
+        record = Record(0, 0, None, None, list(headers))
+        setattr(record, part, data)
+        reader = RecordReader(topic, self._schemas)
+        return await reader.run(lambda: reader.codecs.decode(record, part))
+
+
 class Codecs:
     def __init__(self, runtime: Runtime, **settings: str) -> None:
         found = registry_settings({"schema.registry.url": ADDRESS} | settings)
         assert found is not None
         schemas = CompiledSchemas(SchemaRegistry(found, runtime), runtime)
-        self.decoder = SchemaDecoder(schemas, runtime)
+        self.decoder = PartReader(schemas)
         self.encoder = SchemaEncoder(schemas, runtime)
 
 

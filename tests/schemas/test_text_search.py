@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sprawl.schemas.record_matching import LoadedCodecs, RecordMatcher
+from sprawl.reading.record_matching import RecordMatcher
 from sprawl.schemas.text_search import TextSearch
 from sprawl_protocol.records import Record
 
@@ -34,7 +34,7 @@ from sprawl_protocol.records import Record
 )
 def test_a_search_finds_each_spelling(text: str, data: bytes, expected: bool) -> None:
     record = Record(offset=0, timestamp=0, key=None, value=data, headers=())
-    assert RecordMatcher(LoadedCodecs(lambda _: "orders"), text).matches(record) is expected
+    assert (RecordMatcher(None, text).match(record) is record) is expected
 
 
 @given(st.text(min_size=1), st.booleans())

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
+from sprawl.reading.loaded_codecs import LoadedCodecs
+from sprawl.reading.topic_mask import OriginNeeded
 from sprawl.sql.masked_records import MaskedRecords
-from sprawl.sql.messages import MaskFacts, MaskNeeds, MaskTopic
+from sprawl.sql.messages import MaskTopic
 from sprawl.tables.conversion import TakeRecords
 from sprawl_protocol.records import Record, build_batch, records_of
 
@@ -14,9 +18,11 @@ def test_dead_letters_of_a_topic_with_hidden_fields() -> None:
         [Record(0, 1, None, b'{"card": 41}', origin), Record(1, 1, None, b'{"card": 42}')], base_offset=7
     )
     take = TakeRecords(0, 7, [], None, [], None, letter)
-    masked = MaskedRecords(MaskTopic("letters", ["customers:value.card"], {"letters": True}))
-    assert masked.masked(take) == MaskNeeds(["customers"])
-    masked.learn(MaskFacts({"customers": False}))
+    masked = MaskedRecords(MaskTopic("letters", ["customers:value.card"], {"letters": True}), LoadedCodecs("letters"))
+    with pytest.raises(OriginNeeded) as needed:
+        masked.masked(take)
+    assert needed.value.origins == {"customers"}
+    masked.learn({"customers": False})
     found = masked.masked(take)
     assert isinstance(found, TakeRecords)
     hidden, plain = records_of(found.batches, 0)

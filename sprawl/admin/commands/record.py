@@ -40,10 +40,10 @@ from sprawl.operations.record_schemas import RecordSchemas, encoded, schema_of
 from sprawl.operations.record_writing import NoPartitionError, Writer, Written
 from sprawl.operations.table_records import TableRecords
 from sprawl.operations.topic_registry import schemas_of
+from sprawl.reading.record_fields import FieldsOfRecord
 from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.framing import Header, RecordPart
 from sprawl.schemas.record_filter import FilterError, RecordFilter
-from sprawl.schemas.record_matching import FieldsOfRecord
 from sprawl_protocol.compression import Codec
 
 if TYPE_CHECKING:
@@ -324,6 +324,8 @@ def topic_consume(
                 shown += 1
                 if shown == count:
                     return
+        for (name, number), offsets in sorted(reader.held_back.items()):
+            _warn(f"{name}-{number}: {offsets:,} offsets behind an open transaction are not shown; use --uncommitted")
 
     try:
         run(target(bootstrap, timeout), work, once=True)
@@ -369,9 +371,19 @@ def _fitting(condition: str | None) -> Callable[[Record, int, Mapping[RecordPart
     except FilterError as problem:
         fail(f"--filter: {problem}.", USAGE)
 
+    reported: set[str] = set()
+
     def fits(record: Record, partition: int, contents: Mapping[RecordPart, Content]) -> bool:
         decoded = {str(part): content.json for part, content in contents.items() if content.schema}
-        return wanted.matches(FieldsOfRecord(record, partition, decoded))
+        fields = FieldsOfRecord(record, partition, decoded)
+        is_wanted = wanted.matches(fields)
+        if not is_wanted:
+            problems = {**fields.problems, **{part: content.problem for part, content in contents.items()}}
+            for part, problem in problems.items():
+                if problem and problem not in reported and len(reported) < _PROBLEMS:
+                    reported.add(problem)
+                    _warn(f"--filter does not know the fields of the {part} at {partition}@{record.offset}: {problem}")
+        return is_wanted
 
     return fits
 

@@ -26,7 +26,7 @@ from sprawl.admin.options import (
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import age_text, lasted, utc
-from sprawl.operations.dead_letters import letters_at, plan_redrive, read_letters, redrive
+from sprawl.operations.dead_letters import LetterSource, plan_redrive, read_letters, redrive
 from sprawl.operations.errors import PARTIAL, USAGE
 from sprawl.operations.listings import list_topics
 from sprawl.operations.partitions import set_replicas
@@ -344,10 +344,10 @@ def topic_redrive(
 
     async def work(session: Session) -> tuple[list[dict[str, Any]], int]:
         if wanted:
-            letters = await letters_at(session, topic, wanted)
+            letters = await LetterSource(session).letters_at(topic, wanted)
         else:
             letters = await read_letters(session, topic, StartPosition(offset=first), partition)
-        returns = await plan_redrive(session, letters, into)
+        returns = await plan_redrive(LetterSource(session), letters, into)
         done = await redrive(session, returns) if yes else 0
         return [each.row() for each in returns], done
 

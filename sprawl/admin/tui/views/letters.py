@@ -9,7 +9,7 @@ from sprawl.admin.times import local
 from sprawl.admin.tui.listing import Row, having, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Plan, View, ViewContent
 from sprawl.admin.tui.views.messages import MessageView, Shape, line_of
-from sprawl.operations.dead_letters import Letter, Return, plan_redrive, read_letters, redrive
+from sprawl.operations.dead_letters import Letter, LetterSource, Return, plan_redrive, read_letters, redrive
 from sprawl.operations.record_reading import StartPosition
 
 _LAST: Final = 200
@@ -51,7 +51,7 @@ class LettersView(View):
         ]
         if not chosen:
             raise ValueError(f"no letter here has {answer!r}")
-        returns = await plan_redrive(access.session, chosen)
+        returns = await plan_redrive(LetterSource(access.session), chosen)
         able = [each for each in returns if each.line is not None]
         if not able:
             raise ValueError(returns[0].problem)

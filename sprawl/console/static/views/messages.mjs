@@ -150,9 +150,11 @@ function NewestOfKey({ topic, name, row }) {
     const timer = setTimeout(() => setTyped(name), TYPING_MS);
     return () => clearTimeout(timer);
   }, [name]);
-  const [record] = useLive(typed === name && path`/v1/topics/${topic.name}/keys/${name}`, 0).data?.records ?? [];
+  const { data } = useLive(typed === name && path`/v1/topics/${topic.name}/keys/${name}`, 0);
+  const [record] = data?.records ?? [];
+  const unsure = record && (data.schema_problem || [data.unavailable, data.unfinished, data.held_back, data.left_out].some((gaps) => gaps?.length));
   return record
-    ? html`<${Panel} title="Newest message with this key" note=${record.value === null && "It deletes the key."}>
+    ? html`<${Panel} title="Newest message with this key" note=${unsure ? "Not all messages could be searched, so a newer one may exist." : record.value === null && "It deletes the key."}>
         <ul class="records" aria-label="Newest message">${row(record, true)}</ul>
       <//>`
     : null;
@@ -179,6 +181,12 @@ function partitionsOf(chosen, total) {
   if (chosen !== "") return [Number(chosen)];
   return Array.from({ length: Math.min(total, PARTITIONS) }, (_, index) => index);
 }
+
+/** Returns what all answers so far have left out. */
+const withGaps = (before, answer) => ({
+  unread: [...(before.unread ?? []), ...(answer.left_out ?? [])].slice(0, MOST),
+  heldBack: answer.held_back,
+});
 
 /** Runs searches one after the other, until a page is full, nothing is left, or `stop` is called. */
 function useMessages(topic, wanted) {
@@ -209,6 +217,7 @@ function useMessages(topic, wanted) {
           busy: !ended && !full,
           finished: answer.finished,
           unavailable: answer.unavailable,
+          ...withGaps(before, answer),
           error: null,
         }));
         if (ended || full) return;
@@ -244,6 +253,10 @@ function useMessages(topic, wanted) {
     const { order, partitions, ...rest } = wanted;
     const answer = await search({ ...rest, order: "oldest", positions: here.ends, limit: 500 }, here.control);
     here.ends = answer.positions;
+    if (answer.left_out?.length || answer.held_back?.length !== here.heldBack) {
+      here.heldBack = answer.held_back?.length;
+      setState((before) => ({ ...before, ...withGaps(before, answer) }));
+    }
     let rows = answer.records.reverse();
     let skipped = 0;
     if (answer.left > 0 && !wanted.filter && !wanted.contains) {
@@ -401,6 +414,13 @@ export function Messages({ topic, may }) {
       ${found.unavailable.slice(0, 10).join(", ")}${found.unavailable.length > 10 && "…"}, whose leader does not answer. The${" "}
       <a href="#/">overview</a> says what to do. <button class="small" onClick=${found.again}>Search again</button>
     </p>`}
+    ${found.unread?.length > 0 &&
+    html`<p class="stale" role="status">
+      Incomplete: ${plural(found.unread.length, "message")} could not be read. Partition ${found.unread[0].partition}, offset${" "}
+      ${count(found.unread[0].offset)}: ${visible(found.unread[0].problem)}.
+    </p>`}
+    ${found.heldBack?.length > 0 &&
+    html`<p class="muted" role="status">Messages behind an open transaction appear once it ends.</p>`}
     ${found.skipped > 0 &&
     html`<p class="muted" role="status">Messages arrive faster than this page reads them. ${plural(found.skipped, "message")} left out.</p>`}
     ${gone && html`<p class="stale">Offset ${count(Number(offset))} of partition ${query.partition} has no message any more. The next ones are shown.</p>`}

@@ -8,9 +8,10 @@ import pytest
 
 from sprawl.config.definitions import parses
 from sprawl.config.http_settings import MaskedField
+from sprawl.reading.field_mask import HIDDEN, FieldMask
+from sprawl.reading.loaded_codecs import LoadedCodecs, SchemaNeeded
 from sprawl.schemas.avro import AvroCodec
-from sprawl.schemas.field_mask import HIDDEN, FieldMask
-from sprawl.schemas.record_matching import LoadedCodecs, SchemaNeeded
+from sprawl.schemas.errors import UnknownSchema
 from sprawl_protocol.records import Record
 
 CARD = {
@@ -21,7 +22,10 @@ CARD = {
 
 
 def codecs(*known: AvroCodec | None) -> LoadedCodecs:
-    return LoadedCodecs(lambda _: "customers", dict(zip([("customers-value", 7)], known, strict=False)))
+    loaded = LoadedCodecs("customers")
+    for codec in known:
+        loaded.add("customers-value", 7, codec or UnknownSchema("schema 7"))
+    return loaded
 
 
 def mask_of(*rules: str) -> FieldMask:

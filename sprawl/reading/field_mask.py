@@ -5,20 +5,26 @@ A record whose fields cannot be told apart, because it is no JSON and has no kno
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from sprawl.config.http_settings import MaskedField
+from sprawl.reading.loaded_codecs import LoadedCodecs
+from sprawl.reading.record_fields import FieldsOfRecord
 from sprawl.schemas.exact_json import write_json
 from sprawl.schemas.framing import RecordPart
-from sprawl.schemas.record_matching import FieldsOfRecord, LoadedCodecs
 from sprawl_protocol.records import Record
 
 HIDDEN: Final = "•••"
 
 
+@dataclass(slots=True)
 class MaskedRecord(Record):
     """A copy without the fields that its reader may not see."""
+
+    problems: Mapping[RecordPart, str] = field(default_factory=dict)
+    """Parts that are hidden as a whole only because they could not be decoded, with the reasons."""
 
 
 class FieldMask:
@@ -33,9 +39,10 @@ class FieldMask:
         headers = [(name, HIDDEN.encode() if self._hides_header(name) else value) for name, value in record.headers]
         for part, hidden in self._by_part.items():
             if hidden and parts[part] is not None:
-                parts[part] = _text(fields.field(part), hidden).encode(errors="replace")
+                text = HIDDEN if () in hidden else _text(fields.field(part), hidden)
+                parts[part] = text.encode(errors="replace")
                 headers = [each for each in headers if each[0] != part.header]
-        return MaskedRecord(record.offset, record.timestamp, parts["key"], parts["value"], headers)
+        return MaskedRecord(record.offset, record.timestamp, parts["key"], parts["value"], headers, fields.problems)
 
     def _hides_header(self, name: str) -> bool:
         return any(not steps or ".".join(steps) == name for steps in self._headers)
@@ -43,7 +50,7 @@ class FieldMask:
 
 def _text(value: Any, hidden: Sequence[Sequence[str]]) -> str:
     is_bytes = isinstance(value, dict) and set(value) == {"base64"}
-    if not isinstance(value, (dict, list)) or is_bytes or () in hidden:
+    if not isinstance(value, (dict, list)) or is_bytes:
         return HIDDEN
     try:
         for steps in hidden:

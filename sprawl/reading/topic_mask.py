@@ -10,12 +10,23 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from sprawl.config.http_settings import MaskedField
-from sprawl.operations.dead_letters import QUOTING, origins_of
-from sprawl.schemas.field_mask import FieldMask
-from sprawl.schemas.record_matching import LoadedCodecs
+from sprawl.reading.field_mask import FieldMask
+from sprawl.reading.loaded_codecs import LoadedCodecs
+from sprawl.reading.subjects import origins_of
 from sprawl_protocol.records import Record
 
-_QUOTES: Final = tuple(MaskedField("*", "headers", (name,)) for name in QUOTING)
+_QUOTING: Final = (
+    "__connect.errors.exception.message",
+    "__connect.errors.exception.stacktrace",
+    "__streams.errors.message",
+    "__streams.errors.stacktrace",
+    "kafka_dlt-exception-message",
+    "kafka_dlt-exception-stacktrace",
+    "kafka_dlt-key-exception-message",
+    "kafka_dlt-key-exception-stacktrace",
+)
+"""Headers of dead letters with texts of exceptions, which often quote the record."""
+_QUOTES: Final = tuple(MaskedField("*", "headers", (name,)) for name in _QUOTING)
 
 
 class OriginNeeded(Exception):
@@ -30,9 +41,10 @@ class OriginNeeded(Exception):
 class TopicMask:
     """Hides fields in the records of one topic. `masked` may run in a thread, but only the event loop knows rights."""
 
-    def __init__(self, name: str, rules: Sequence[MaskedField], may_alter: Callable[[str], bool]) -> None:
+    def __init__(self, name: str, rules: Sequence[str], may_alter: Callable[[str], bool]) -> None:
+        """`rules` are those of `sprawl.masked.fields`."""
         self._name = name
-        self._rules = rules
+        self._rules = list(map(MaskedField.parse, rules))
         self._may_alter = may_alter
         self._by_origins: dict[frozenset[str], FieldMask | None] = {}
         self.judge(frozenset())
@@ -41,6 +53,11 @@ class TopicMask:
     def hides_own_fields(self) -> bool:
         """Returns False if only dead letters of other topics can lose fields."""
         return self._by_origins[frozenset()] is not None
+
+    @property
+    def hides_keys(self) -> bool:
+        """Returns True if the user may not see all of the topic's own keys."""
+        return self.hides_own_fields and any(rule.part == "key" and rule.is_in(self._name) for rule in self._rules)
 
     def masked(self, record: Record, codecs: LoadedCodecs | None) -> Record:
         """Returns the record itself if nothing of it is hidden. Raises `SchemaNeeded`, `OriginNeeded`."""
