@@ -8,7 +8,7 @@ import msgspec
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, Parameter, route
 from sprawl.api.shapes import array, boolean, integer, nullable, obj, text
-from sprawl.links.verify.findings import FindingKind, LinkFinding, LinkVerification, MoveStep
+from sprawl.links.verify.findings import FindingKind, LinkAspect, LinkFinding, LinkOutcome, LinkVerification, MoveStep
 from sprawl.node.links_feature import ORDERS, PROGRESS, VERIFY
 from sprawl.operations.links import (
     obstacles_of,
@@ -67,6 +67,7 @@ LINK_FINDING = obj(
         "text": text(),
         "remedy": text(),
         "topics": array(text(), "The topics that are concerned; empty: all may be."),
+        "aspect": nullable("string", "The key of `outcomes` that it concerns; null: all, or it is a note."),
         "matters": boolean("True: clients can lose records, or behave differently after a move. False: a note."),
         "stops": array(text(enum=[step.value for step in MoveStep]), "Steps that are not safe now."),
     }
@@ -82,6 +83,8 @@ RECORD_RANGE = obj(
 VERIFICATION = obj(
     {
         "findings": array(LINK_FINDING),
+        "outcomes": obj({aspect.value: text(enum=[outcome.value for outcome in LinkOutcome]) for aspect in LinkAspect}),
+        "resumed_offsets": integer("Offsets that `unread` leaves out, because an interrupted run has compared them."),
         "topics": integer("Number of topics that were compared."),
         "groups": integer("Number of groups that were compared."),
         "equal_records": integer("Number of records that were compared and are equal."),
@@ -103,6 +106,9 @@ LINK = obj(
             **array(LINK_FINDING, "As `verify` has found lately; null: not verified yet."),
             "type": ["array", "null"],
         },
+        "all_compared_at": nullable(
+            "integer", "End of the last comparison of all records; null: there was none, or records differ."
+        ),
         "next_step": obj(
             {
                 "text": text(),
@@ -180,10 +186,12 @@ _VERIFY: Final = obj(
     {
         "topics": array(text(), "Empty or absent: everything that the source has."),
         "accept_gaps": boolean("True: forget the records that the source deleted before they were copied."),
+        "accept": array(text(), "Subjects of findings whose remedy allows to accept them; `*` is any text."),
     },
 )
 _REFRESH: Final = obj(
-    {"topics": array(text(), minItems=1)}, {**_ONLY_PLAN, "force": boolean("True: also topics whose home is here.")}
+    {"topics": array(text(), minItems=1)},
+    {**_ONLY_PLAN, "force": boolean("True: also topics whose home is here, and the last copies of records.")},
 )
 
 
@@ -215,7 +223,9 @@ class LinkRoutes(HttpRoutes):
             verification = None
         link = await self._order(call, "describe", link_name=name)
         nodes, silent = await self._cluster.every_node(call.caller, PROGRESS, link_name=name)
-        return with_progress(link, nodes, silent, None if verification is None else verification.findings)
+        if verification is None:
+            return with_progress(link, nodes, silent)
+        return with_progress(link, nodes, silent, verification.findings, verification.all_compared_ms)
 
     @route("POST", "/v1/links/{link}/verify", VERIFICATION, body=_VERIFY)
     async def verify_link(self, call: ApiCall) -> Any:
@@ -226,7 +236,7 @@ class LinkRoutes(HttpRoutes):
     @route("POST", "/v1/links/{link}/compare", VERIFICATION, body=obj({"ranges": array(RECORD_RANGE, maxItems=1000)}))
     async def compare_records(self, call: ApiCall) -> Any:
         """Compare the records of both clusters for a few seconds. Repeat it with the ranges that are left."""
-        return verification_report(await self._verification(call, "compare", **call.body))
+        return verification_report(await self._verification(call, "compare", **call.body), only_records=True)
 
     @route("DELETE", "/v1/links/{link}", query=(_FORCE,), problems=(409,))
     async def delete_link(self, call: ApiCall) -> None:

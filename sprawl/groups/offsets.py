@@ -24,6 +24,8 @@ class OffsetOrigin(IntEnum):
     CLIENT = 0
     LINK = 1
     TRANSACTION = 2
+    SENT = 3
+    """A client, and a link has seen the same offset at its source since."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -53,6 +53,8 @@ class OffsetCommitValue(StoredRecord, versions="0-4", flexible="4+"):
     topic_id: UUID = field(uuid, "4+", default=UNKNOWN_TOPIC_ID, tagged="4+", tag=0, ignorable=True)
     copied: bool = field(boolean, "4+", default=False, tagged="4+", tag=100, ignorable=True)
     """Sprawl's own field, which other readers skip: a link has written the offset."""
+    sent: bool = field(boolean, "4+", default=False, tagged="4+", tag=101, ignorable=True)
+    """Sprawl's own field, too: a link has seen a client's offset at its source."""
 
 
 class SavedOffsetKey(StoredRecord, versions="1000", flexible="none"):
@@ -183,6 +185,7 @@ def _encode_offset(committed: CommittedOffset) -> bytes:
         expire_timestamp=-1 if committed.expires_ms is None else committed.expires_ms,
         topic_id=committed.topic_id,
         copied=committed.origin is OffsetOrigin.LINK,
+        sent=committed.origin is OffsetOrigin.SENT,
     )
     return value.stored(_OFFSET_VALUE_WRITTEN if committed.expires_ms is None else _OFFSET_VALUE_WITH_EXPIRY)
 
@@ -196,7 +199,7 @@ def _decode_offset(value: bytes) -> CommittedOffset:
         committed_ms=stored.commit_timestamp,
         expires_ms=None if stored.expire_timestamp < 0 else stored.expire_timestamp,
         topic_id=stored.topic_id,
-        origin=OffsetOrigin.LINK if stored.copied else OffsetOrigin.CLIENT,
+        origin=OffsetOrigin.LINK if stored.copied else OffsetOrigin.SENT if stored.sent else OffsetOrigin.CLIENT,
     )
 
 

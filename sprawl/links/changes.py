@@ -13,7 +13,7 @@ from uuid import UUID
 from sprawl.config.delays import target_of
 from sprawl.config.topics import TOPIC_DEFINITIONS
 from sprawl.links.epoch_shift import EpochShift
-from sprawl.links.facts import remember_earlier_topics
+from sprawl.links.facts import remember_earlier_topics, remember_retention, taken_retention
 from sprawl.links.producer_ids import RANGE, first_producer_id, has_older_ids
 from sprawl.links.settings import LinkSettings, check_link_name
 from sprawl.quorum.deleted_topics import find_kept
@@ -25,6 +25,7 @@ from sprawl.quorum.mirrors import (
     FOLLOWED,
     LINK,
     PROMOTED,
+    RETENTION,
     STOP_REASONS,
     LinkedTopic,
     MirrorState,
@@ -118,6 +119,9 @@ def promote_topic(
         records.append(_setting(ConfigKind.TOPIC, topic, BEGUN, None))
     if follows_retention(own):
         records += [_setting(ConfigKind.TOPIC, topic, name, value) for name, value in retention.items()]
+        records += [] if lost else [remember_retention(mirror.link, image.topics[topic].id, retention)]
+    else:  # an archive keeps what it has
+        records += [_setting(ConfigKind.TOPIC, topic, name, "-1") for name in RETENTION if name not in own]
     present = image.topics[topic]
     least = {(present.id, partition.index): partition.leader_epoch + 1 for partition in present.partitions}
     return records + raise_epochs(image, least)
@@ -143,12 +147,22 @@ def return_topic(image: MetadataImage, topic: str, link: str, source_epochs: Seq
     ]
     return [
         *_store(image, topic, LinkedTopic(MirrorState.FOLLOWING, link)),
+        *_follow_retention_again(image, topic, link),
         _setting(ConfigKind.TOPIC, topic, EPOCHS, EpochShift.written(shifts)),
         *(
             PartitionChangeRecord(topic_id=present.id, partition_id=partition.index, leader_epoch=shift.here)
             for partition, shift in zip(present.partitions, shifts, strict=True)
         ),
     ]
+
+
+def _follow_retention_again(image: MetadataImage, topic: str, link: str) -> list[MetadataRecord]:
+    """Removes the retention that the promotion took over, unless an operator has changed it since."""
+    topic_id = image.topics[topic].id
+    taken = taken_retention(image, link, topic_id)
+    is_unchanged = taken.items() <= image.config(ConfigKind.TOPIC, topic).items()
+    removed: list[MetadataRecord] = [_setting(ConfigKind.TOPIC, topic, name, None) for name in taken if is_unchanged]
+    return [*removed, remember_retention(link, topic_id, None)] if taken else []
 
 
 def delete_link(image: MetadataImage, name: str) -> list[MetadataRecord]:

@@ -1,4 +1,5 @@
-"""Stores what a link has learned: its source's identity, records that expired uncopied, and topics older than a move.
+"""Stores what a link has learned: its source's identity, records that expired uncopied, topics older than a move, and
+the retention that promotions took over. `verify/results.py` adds the results of verifications.
 
 Pure. Facts are JSON values in the metadata, apart from the link's settings, because version 0.1 refuses a link with a
 setting that it does not know.
@@ -6,8 +7,8 @@ setting that it does not know.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, TypeVar
 from uuid import UUID
 
 import msgspec
@@ -16,11 +17,13 @@ from sprawl.config.definitions import split_list
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.records import ConfigRecord, MetadataRecord
 
+T = TypeVar("T")
 _KIND: Final = ConfigKind.BROKER_LOGGER
 """The one kind of resource that version 0.1 stores and never reads. Levels of loggers are not in the metadata."""
 _SOURCE: Final = "source"
 _GAP: Final = "gap "
 _EARLIER: Final = "earlier topics "
+_RETENTION: Final = "retention "
 _IDS_PER_FACT: Final = 500
 """Keeps a fact below 32,767 bytes, the longest string of the protocol."""
 
@@ -44,48 +47,43 @@ class MirrorGap(msgspec.Struct, frozen=True):
 
 def source_identity(image: MetadataImage, link: str) -> SourceIdentity | None:
     """Returns None if the source has not answered at the link's present addresses yet."""
-    stored = image.config(_KIND, link).get(_SOURCE)
-    if stored is None:
-        return None
-    identity = msgspec.json.decode(stored, type=SourceIdentity)
-    return identity if identity.bootstrap_servers == _bootstrap_servers(image, link) else None
+    identity = read_fact(image, link, _SOURCE, SourceIdentity)
+    return identity if identity is not None and identity.bootstrap_servers == _bootstrap_servers(image, link) else None
 
 
 def remember_source(image: MetadataImage, link: str, identity: SourceIdentity) -> list[MetadataRecord]:
     """Stores nothing if the link has got other addresses meanwhile, or was deleted."""
-    return [_record(link, _SOURCE, identity)] if identity.bootstrap_servers == _bootstrap_servers(image, link) else []
+    return (
+        [fact_record(link, _SOURCE, identity)] if identity.bootstrap_servers == _bootstrap_servers(image, link) else []
+    )
 
 
 def forget_source(image: MetadataImage, link: str) -> list[MetadataRecord]:
-    return [_record(link, _SOURCE, None)] if _SOURCE in image.config(_KIND, link) else []
+    return [fact_record(link, _SOURCE, None)] if _SOURCE in image.config(_KIND, link) else []
 
 
 def gaps_of(image: MetadataImage, link: str) -> list[MirrorGap]:
     """Returns the gaps that no operator has accepted, in topics that still exist."""
-    stored = [value for name, value in sorted(image.config(_KIND, link).items()) if name.startswith(_GAP)]
-    gaps = [msgspec.json.decode(value, type=MirrorGap) for value in stored]
-    return [gap for gap in gaps if gap.topic_id in image.topics_by_id]
+    return [gap for gap in read_facts(image, link, _GAP, MirrorGap).values() if gap.topic_id in image.topics_by_id]
 
 
 def remember_gap(image: MetadataImage, link: str, gap: MirrorGap) -> list[MetadataRecord]:
     """Joins the gap with an earlier gap of its partition."""
     name = f"{_GAP}{gap.topic_id} {gap.partition}"
-    if stored := image.config(_KIND, link).get(name):
-        earlier = msgspec.json.decode(stored, type=MirrorGap)
+    if earlier := read_fact(image, link, name, MirrorGap):
         gap = MirrorGap(gap.topic_id, gap.partition, min(earlier.first, gap.first), max(earlier.last, gap.last))
-    return [_record(link, name, gap)]
+    return [fact_record(link, name, gap)]
 
 
 def forget_gaps(image: MetadataImage, link: str, topics: Iterable[str] | None = None) -> list[MetadataRecord]:
     """Forgets the gaps of these topics, or of all topics."""
     prefixes = (_GAP,) if topics is None else tuple(f"{_GAP}{image.topics[topic].id}" for topic in topics)
-    return [_record(link, name, None) for name in image.config(_KIND, link) if name.startswith(prefixes)]
+    return forget_facts(image, link, prefixes)
 
 
 def earlier_topics(image: MetadataImage, link: str) -> set[UUID]:
     """Returns the ids of the topics that this cluster had of its own before the link's first promotion."""
-    stored = [value for name, value in image.config(_KIND, link).items() if name.startswith(_EARLIER)]
-    return {topic_id for value in stored for topic_id in msgspec.json.decode(value, type=list[UUID])}
+    return {topic_id for ids in read_facts(image, link, _EARLIER, list[UUID]).values() for topic_id in ids}
 
 
 def remember_earlier_topics(image: MetadataImage, link: str, topic_ids: Sequence[UUID]) -> list[MetadataRecord]:
@@ -95,17 +93,38 @@ def remember_earlier_topics(image: MetadataImage, link: str, topic_ids: Sequence
     }
     for first in range(0, len(topic_ids), _IDS_PER_FACT):
         facts[f"{_EARLIER}{first}"] = tuple(topic_ids[first : first + _IDS_PER_FACT])
-    return [_record(link, name, ids) for name, ids in facts.items()]
+    return [fact_record(link, name, ids) for name, ids in facts.items()]
 
 
-def forget_facts(image: MetadataImage, link: str) -> list[MetadataRecord]:
-    return forget_source(image, link) + forget_gaps(image, link) + remember_earlier_topics(image, link, ())
+def taken_retention(image: MetadataImage, link: str, topic_id: UUID) -> dict[str, str]:
+    """Returns the settings that a topic got from its source at the promotion."""
+    return read_fact(image, link, f"{_RETENTION}{topic_id}", dict[str, str]) or {}
+
+
+def remember_retention(link: str, topic_id: UUID, retention: Mapping[str, str] | None) -> MetadataRecord:
+    return fact_record(link, f"{_RETENTION}{topic_id}", retention)
+
+
+def read_fact(image: MetadataImage, link: str, name: str, kind: type[T]) -> T | None:
+    stored = image.config(_KIND, link).get(name)
+    return None if stored is None else msgspec.json.decode(stored, type=kind)
+
+
+def read_facts(image: MetadataImage, link: str, prefix: str, kind: type[T]) -> dict[str, T]:
+    """Returns the facts whose names begin with `prefix`, by name."""
+    stored = sorted(pair for pair in image.config(_KIND, link).items() if pair[0].startswith(prefix))
+    return {name: msgspec.json.decode(value, type=kind) for name, value in stored}
+
+
+def forget_facts(image: MetadataImage, link: str, prefixes: tuple[str, ...] = ("",)) -> list[MetadataRecord]:
+    return [fact_record(link, name, None) for name in image.config(_KIND, link) if name.startswith(prefixes)]
 
 
 def _bootstrap_servers(image: MetadataImage, link: str) -> tuple[str, ...]:
     return tuple(split_list(image.config(ConfigKind.LINK, link).get("bootstrap.servers", "")))
 
 
-def _record(link: str, name: str, fact: msgspec.Struct | tuple[UUID, ...] | None) -> ConfigRecord:
+def fact_record(link: str, name: str, fact: object) -> ConfigRecord:
+    """None forgets the fact."""
     value = None if fact is None else msgspec.json.encode(fact).decode()
     return ConfigRecord(resource_type=_KIND, resource_name=link, name=name, value=value)

@@ -36,7 +36,7 @@ from sprawl.links.mirror_steps import (
 from sprawl.links.old_formats import converted, has_old_format
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
-from sprawl.links.staleness import why_stale
+from sprawl.links.staleness import LOST_SUCCESSORS, why_stale
 from sprawl.partitions.fetch_requests import FetchPace, FetchPlace, FetchRequests
 from sprawl.partitions.fetcher import append_fetched, begin_with_batch, fill_gap
 from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
@@ -338,6 +338,8 @@ class MirrorFetcher:
         log_ = partition.log
         offset = max(min(offset, log_.log_end_offset), log_.log_start_offset)
         lost = f"records from offset {offset} to {log_.log_end_offset - 1} are removed"
+        if partition.config.compacts and not partition.config.sprawl_link_stale and offset < log_.log_end_offset:
+            await self._events.stale(partition, LOST_SUCCESSORS)
         await self._events.new_epoch(partition)
         await partition.replica.truncate_to(offset)
         self._events.note("mirror-truncated", str(partition), f"{lost}, because the source has lost them")

@@ -27,9 +27,11 @@ from sprawl.links.group_offsets import (
     Ends,
     GroupHere,
     SourceOffsets,
+    deleted_at_source,
     first_unfinished,
     offsets_seen,
     offsets_to_copy,
+    offsets_to_mark,
     offsets_to_send,
     setbacks,
     share_start,
@@ -46,9 +48,10 @@ from sprawl.links.source_groups import (
     list_groups,
     read_positions,
     read_record_states,
+    topics_seen_by,
     write_positions,
 )
-from sprawl.links.verify.findings import FindingKind, LinkFinding
+from sprawl.links.verify.findings import FindingKind, LinkFinding, RecordRange
 from sprawl.links.verify.groups import ComparedGroup, group_findings, refusal_finding
 from sprawl.links.verify.topics import promoted_at
 from sprawl.quorum.image import ConfigKind, MetadataImage
@@ -116,8 +119,12 @@ class _FollowedGroup:
     """Partitions whose start offset has changed at the source since the last exchange."""
     share_copies: dict[TopicNamePartition, int] = field(default_factory=dict)
     """The start offsets that the link has set here."""
+    share_found: dict[TopicNamePartition, int] = field(default_factory=dict)
+    """The start offsets here at the first look. They may be older than a change at the source, and do not go back."""
     setbacks: dict[TopicNamePartition, int] = field(default_factory=dict)
     """The group's own offsets here that the link has replaced with lower ones."""
+    sendings: int = 0
+    """Number of times that positions went to the source."""
     failure: LinkFinding | None = None
 
 
@@ -157,10 +164,11 @@ class GroupFollower:
             if failure is not None:
                 raise ClientError(str(failure))
 
-    async def verify(self) -> tuple[int, list[LinkFinding]]:
+    async def verify(self, only_there: Iterable[RecordRange]) -> tuple[int, list[LinkFinding]]:
         """Exchanges the positions now, and then compares them. Returns the number of groups, and their findings.
 
-        Raises `ApiError`, `ClientError`."""
+        `only_there`: the oldest records of partitions that only the source has. Raises `ApiError`, `ClientError`."""
+        lacking = {TopicNamePartition(offsets.topic, offsets.partition): offsets for offsets in only_there}
         async with self._looking:
             await self._exchange_all()
             findings = list(self._left_out)
@@ -168,7 +176,7 @@ class GroupFollower:
                 try:
                     findings += [followed.failure] if followed.failure else []
                     if followed.failure is None or followed.failure.kind is FindingKind.WAY_BACK_BROKEN:
-                        findings += group_findings(await self._compared(followed))
+                        findings += group_findings(await self._compared(followed, lacking))
                 except ApiError as refusal:
                     findings.append(_unchecked(followed.group.name, refusal.message))
             return sum(followed.is_listed for followed in self._groups.values()), findings
@@ -193,6 +201,7 @@ class GroupFollower:
         followed = self._groups.setdefault(name, _FollowedGroup(SourceGroup(name, coordinator)))
         followed.group = replace(followed.group, coordinator=coordinator)
         self._written = None
+        sendings = followed.sendings
         is_known = bool(followed.group.kind)  # a look may learn the kind while the source is asked
         positions = await self._stable_positions(followed)
         if not is_known and (isinstance(positions, ErrorCode) or not positions):
@@ -212,6 +221,8 @@ class GroupFollower:
             if all(position.offset <= ends.get((at.topic, at.partition), -1) for at, position in positions.items()):
                 break
             await sleep(_WAIT)
+        if followed.sendings != sendings:  # the positions are older than those that a look has sent meanwhile
+            positions = {**positions, **followed.latest}
         self._read_again.add(name)
         await self._exchange(followed, positions, sends=False)
         if followed.awaited_topics:
@@ -286,8 +297,7 @@ class GroupFollower:
         uncoordinated = [name for name, node in coordinators.items() if node is None or node < 0]
         self._left_out = [_unchecked(name, "no node coordinates it here now") for name in uncoordinated]
         groups = [listed[name] for name, node in coordinators.items() if node == self._services.node_id]
-        if self._source.settings.writes == FORWARD:
-            groups += await self._unlisted(listed)
+        groups += await self._unlisted(listed)
         known = {name: self._groups[name] for name in self._read_again if name in self._groups}
         for group in groups:
             followed = known[group.name] = self._groups.get(group.name) or _FollowedGroup(group)
@@ -297,7 +307,10 @@ class GroupFollower:
         return [known[group.name] for group in groups]
 
     async def _unlisted(self, listed: Collection[str]) -> list[SourceGroup]:
-        """Returns groups that read the link's topics here, and that the source does not list. Raises `ClientError`."""
+        """Returns groups that the source does not list, and whose positions here were copied or may go back.
+
+        Raises `ClientError`."""
+        forwards = self._source.settings.writes == FORWARD
         groups = []
         async for listing in in_turns(self._services.coordinator.each_group()[0]):
             name = listing.group_id
@@ -305,11 +318,14 @@ class GroupFollower:
                 group = SourceGroup(name, -1, listing.group_type)
                 positions: SourceOffsets = {}
                 try:
-                    if positions := await self._positions_here(_FollowedGroup(group)):
+                    positions = await self._positions_here(self._groups.get(name) or _FollowedGroup(group))
+                    if positions and (forwards or deleted_at_source({}, positions)):
                         groups.append(replace(group, coordinator=await coordinator_of(self._source, name)))
                 except ApiError as refusal:
                     self._left_out.append(
-                        _not_sent(name, refusal.code, positions) if positions else _unchecked(name, str(refusal))
+                        _not_sent(name, refusal.code, positions)
+                        if positions and forwards
+                        else _unchecked(name, str(refusal))
                     )
         return groups
 
@@ -329,9 +345,12 @@ class GroupFollower:
             return None
         own = await self._positions_here(followed)
         ends = followed.ends = await self._ends({*at_source, *own})
+        await self._follow_deletions(followed, own)
         own = await self._positions_here(followed)  # a client may have committed meanwhile
+        at_source = followed.latest  # a look may have sent positions meanwhile
         here = self._group_here(followed, own)
         copied = offsets_to_copy(at_source, before, here, ends)
+        copied = {at: wanted for at, wanted in copied.items() if not self._is_held_at_promotion(at, wanted, own)}
         if followed.group.kind == SHARE:
             copied = without_setbacks(copied, own, followed.share_moved)
         if copied:
@@ -344,7 +363,44 @@ class GroupFollower:
         if back and (refusal := await self._send(followed, back)):
             return refusal
         followed.here = copied if before is None else {**here_before, **offsets_seen(own | copied, here_before, ends)}
+        if followed.group.kind != SHARE and not here.members and offsets_to_mark(followed.latest, own | copied):
+            await self._mark_as_sent(followed)
         return None
+
+    def _is_held_at_promotion(self, at: TopicNamePartition, wanted: CommittedOffset, own: SourceOffsets) -> bool:
+        """Returns True if an offset that `_as_here` has lowered would set a group back."""
+        is_lowered = self._source.settings.writes != FORWARD and wanted.offset == self._promoted_at(at)
+        return is_lowered and at in own and own[at].offset > wanted.offset
+
+    async def _mark_as_sent(self, followed: _FollowedGroup) -> None:
+        """Raises `ApiError`."""
+        await self._services.coordinator.offsets(followed.group.name, stable=True)  # waits for commits on their way
+        if marked := offsets_to_mark(followed.latest, await self._positions_here(followed)):
+            await self._commit_here(followed, marked)
+
+    async def _follow_deletions(self, followed: _FollowedGroup, own: SourceOffsets) -> None:
+        """Deletes copied positions in mirrors that the source has deleted, unless the group has ever read here.
+
+        Positions also vanish with their topic, or with the right to see it. These stay, because the copy of the topic
+        does. Raises `ApiError`, `ClientError`."""
+        name = followed.group.name
+        gone = [at for at in deleted_at_source(followed.latest, own) if self._promoted_at(at) is None]
+        if not gone or self._has_had_members(name):
+            return
+        seen = await topics_seen_by(self._source, followed.group.coordinator, sorted({at.topic for at in gone}))
+        own = await self._positions_here(followed)
+        image = self._services.image()
+        gone = [
+            at for at in deleted_at_source(followed.latest, own) if at in gone and image.topics[at.topic].id in seen
+        ]
+        if not gone or self._has_had_members(name):
+            return
+        if followed.group.kind == SHARE:
+            topics = frozenset(image.topics[at.topic].id for at in gone)
+            topics -= {image.topics[at.topic].id for at in own if at in followed.latest}
+            await self._services.coordinator.delete_share_offsets(name, topics)
+        else:
+            await self._services.coordinator.delete_offsets(name, gone)
 
     async def _send(self, followed: _FollowedGroup, positions: SourceOffsets) -> LinkFinding | None:
         """Sets positions at the source, unless the group has members there. Raises `ClientError`."""
@@ -352,11 +408,14 @@ class GroupFollower:
         taken = {at: positions[at] for at, error in results.items() if not error}
         followed.at_source = {**(followed.at_source or {}), **taken}
         followed.latest = {**followed.latest, **taken}
+        followed.sendings += bool(taken)
         followed.changed_at = None if taken else followed.changed_at  # it reads here by now
         refused = {at: error for at, error in results.items() if error and error not in _HAS_MEMBERS}
         return _not_sent(followed.group.name, next(iter(refused.values())), refused) if refused else None
 
-    async def _compared(self, followed: _FollowedGroup) -> ComparedGroup:
+    async def _compared(
+        self, followed: _FollowedGroup, only_there: Mapping[TopicNamePartition, RecordRange]
+    ) -> ComparedGroup:
         """Raises `ApiError`."""
         changed_at = followed.changed_at
         return ComparedGroup(
@@ -368,6 +427,7 @@ class GroupFollower:
             self._promoted_at,
             changed_at is not None and self._services.clock.monotonic() - changed_at < _ACTIVE_SECONDS,
             followed.setbacks,
+            only_there,
         )
 
     # -- positions at the source ------------------------------------------------------------------------------------
@@ -461,7 +521,8 @@ class GroupFollower:
         return {at: own for at, own in offsets if self._has(image, at.topic) and own.is_of(image.topics[at.topic].id)}
 
     async def _start_offsets_here(self, followed: _FollowedGroup) -> dict[TopicNamePartition, CommittedOffset]:
-        """Share groups do not store who set a start offset. After a restart, one below the source's counts as a copy.
+        """Share groups do not store who set a start offset. After a restart, it counts as a copy if it is below the
+        source's, or if the group has never had members here.
 
         Raises `ApiError`."""
         name = followed.group.name
@@ -482,9 +543,13 @@ class GroupFollower:
             if state.finished_records > 0:
                 key = SharePartitionKey(name, topic_id, index)
                 start = first_unfinished(start, (await states.read(key, state.leader_epoch)).batches)
-            if followed.at_source is None and at in followed.latest and start <= followed.latest[at].offset:
-                followed.share_copies[at] = start
-            origin = OffsetOrigin.LINK if followed.share_copies.get(at) == start else OffsetOrigin.CLIENT
+            if followed.at_source is None:
+                followed.share_found[at] = start
+                if not self._has_had_members(name) or (at in followed.latest and start <= followed.latest[at].offset):
+                    followed.share_copies[at] = start
+            origin = OffsetOrigin.SENT if followed.share_found.get(at) == start else OffsetOrigin.CLIENT
+            if followed.share_copies.get(at) == start:
+                origin = OffsetOrigin.LINK
             if start >= 0:
                 now_ms = self._services.clock.agreed_ms()
                 positions[at] = CommittedOffset(start, -1, "", now_ms, topic_id=topic_id, origin=origin)
@@ -516,6 +581,14 @@ class GroupFollower:
             if refusal.code not in _HAS_MEMBERS:
                 raise
             log.debug("group %s has members here now, and keeps its positions: %s", name, refusal)
+
+    def _has_had_members(self, name: str) -> bool:
+        """Raises `ApiError`."""
+        listing = self._services.coordinator.listing_of(name)
+        if listing is not None and listing.group_type == SHARE:
+            state = self._services.coordinator.share_group(name).state
+            return bool(state.members) or state.target_epoch > 0
+        return listing is not None and bool(listing.protocol_type)
 
     def _members_here(self, name: str) -> int:
         """Raises `ApiError`."""

@@ -3,6 +3,9 @@
 Pure. A position that the link has copied follows the source. A position that a consumer or an operator has committed
 here is the group's own: only what the group commits at the source after that is taken over, while it has no members
 here. So a group may change sides in both directions, and offsets that were set on purpose stay.
+
+Only the group's own positions go back, and each of them only once: as soon as the source has it, it is marked as sent,
+and follows the source like a copy. So no restart undoes a reset at the source, or creates a deleted group again.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ source."""
 SourceOffsets = Mapping[TopicNamePartition, CommittedOffset]
 Ends = Mapping[tuple[str, int], int]
 """Offsets below which both clusters have the same records. An offset above would make consumers skip records."""
+_KNOWN_AT_SOURCE: Final = (OffsetOrigin.LINK, OffsetOrigin.SENT)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +61,8 @@ def _replaces(
     at: TopicNamePartition, at_source: SourceOffsets, before: SourceOffsets | None, present: CommittedOffset
 ) -> bool:
     """An offset that the link sees for the first time may be old, such as that of a topic that was hidden."""
+    if present.origin in _KNOWN_AT_SOURCE and present.offset != at_source[at].offset:
+        return True
     if before is not None and at not in before:
         return at_source[at].offset >= present.offset
     return _is_new(at, at_source, before)
@@ -66,7 +72,23 @@ def _is_own(present: CommittedOffset, at_source: CommittedOffset, end: int) -> b
     """An offset above the end is not kept, because the source has lost its records, unless a transaction wrote it."""
     if present.origin is OffsetOrigin.CLIENT:
         return present.offset != at_source.offset and present.offset <= end
-    return present.origin is OffsetOrigin.TRANSACTION
+    return present.origin is OffsetOrigin.TRANSACTION or (present.origin is OffsetOrigin.SENT and present.offset <= end)
+
+
+def offsets_to_mark(at_source: SourceOffsets, here: SourceOffsets) -> dict[TopicNamePartition, CommittedOffset]:
+    """Returns the group's own offsets that the source has, too, with the mark that keeps them from going back again."""
+    return {
+        at: replace(own, origin=OffsetOrigin.SENT)
+        for at, own in here.items()
+        if own.origin is OffsetOrigin.CLIENT and at in at_source and at_source[at].offset == own.offset
+    }
+
+
+def deleted_at_source(at_source: SourceOffsets, here: SourceOffsets) -> list[TopicNamePartition]:
+    """Returns the copied positions that the source no longer has; none if the group has committed here."""
+    if any(own.origin is not OffsetOrigin.LINK for own in here.values()):
+        return []
+    return [at for at in here if at not in at_source]
 
 
 def setbacks(
@@ -106,7 +128,7 @@ def offsets_to_send(
     sent = {}
     for at, own in here.items():
         end = _end_at(ends, at)
-        if before is None or end < 0 or _is_new(at, at_source, before):
+        if own.origin in _KNOWN_AT_SOURCE or before is None or end < 0 or _is_new(at, at_source, before):
             continue
         there = at_source.get(at)
         offset = min(own.offset, end)

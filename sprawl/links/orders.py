@@ -22,6 +22,7 @@ from sprawl.links.service import LinkService
 from sprawl.links.settings import FORWARD, LinkSettings, check_link_name, in_usual_case, with_start_time
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import missing_rights, survey
+from sprawl.links.verify.results import forget_results, mark_differing
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.features import LINKS
 from sprawl.quorum.image import ConfigKind
@@ -180,7 +181,7 @@ class LinkOrders:
         await self._controller.commit(
             lambda ground: (
                 changes.create_link(ground.image, name, self._secrets.seal(settings))
-                + facts.forget_source(ground.image, name)
+                + facts.forget_facts(ground.image, name)
             )
         )
         return self._describe_now(name)
@@ -189,7 +190,11 @@ class LinkOrders:
         name = str(fields["link_name"])
         description = self._describe_now(name)
         await self._controller.commit(
-            lambda ground: changes.delete_link(ground.image, name) + facts.forget_facts(ground.image, name)
+            lambda ground: (
+                changes.delete_link(ground.image, name)
+                + mark_differing(ground.image, name)
+                + facts.forget_facts(ground.image, name)
+            )
         )
         return description
 
@@ -233,7 +238,9 @@ class LinkOrders:
             refuse_any({row["topic"]: row["problem"] for row in rows}, "deleted")
             await self._controller.commit(
                 lambda ground: (
-                    changes.refresh_topics(ground.image, image, topics) + facts.forget_gaps(ground.image, name, topics)
+                    changes.refresh_topics(ground.image, image, topics)
+                    + facts.forget_gaps(ground.image, name, topics)
+                    + forget_results(ground.image, name, topics)
                 )
             )
         return rows

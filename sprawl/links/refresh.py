@@ -1,19 +1,24 @@
 """Checks topics that are to be deleted here and copied anew.
 
-Besides mirrors, these may be topics that both clusters took records for after a failover: one cluster gives up its own.
+A mirror may be the last copy of records that its source has deleted. Only --force deletes such a copy, unless the
+source has other records in their place. After a failover, both clusters may have taken records for a topic that is no
+mirror: one cluster gives up its own.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from sprawl.links.changes import is_followed, linked_topic
 from sprawl.links.homes.failover import ends_of
 from sprawl.links.source import SourceCluster
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.mirrors import LINK, PROMOTED, LinkedTopic, MirrorState
-from sprawl.routing.topic_client import BrokerRequests
+from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.quorum.mirrors import LINK, PROMOTED, LinkedTopic, MirrorState, follows_retention
+from sprawl.routing.topic_client import EARLIEST, BrokerRequests, Leader, check, error_code, offsets_of
 from sprawl_protocol.errors import ApiError, ErrorCode
+
+_KEEPING: Final = "`link failover` keeps the records in an ordinary topic"
 
 
 async def plan_refresh(
@@ -24,13 +29,41 @@ async def plan_refresh(
     for topic in topics:
         here = linked_topic(image, topic)
         if here.is_mirror and here.link == link:
-            rows.append({"topic": topic, "problem": "", "note": here.stop_reason or here.stale})
+            loss, is_avoidable = await _last_copy(image, topic, source, nodes)
+            problem = f"{loss}: {_KEEPING}, and --force deletes them" if is_avoidable and not force else ""
+            note = "; ".join(filter(None, (here.stop_reason or here.stale, "" if problem else loss)))
+            rows.append({"topic": topic, "problem": problem, "note": note})
         else:
             there = await _state_there(image, topic, source)
             ends = (await ends_of(image, [topic], nodes))[topic]
             problem = why_it_stays(here, there, force=force)
             rows.append({"topic": topic, "problem": problem, "note": own_records(here, there, ends)})
     return rows
+
+
+async def _last_copy(
+    image: MetadataImage, topic: str, source: SourceCluster, nodes: BrokerRequests
+) -> tuple[str, bool]:
+    """Names the records that only this mirror has, and tells if that refuses a refresh.
+
+    Raises `ApiError`, `ClientError`."""
+    here = image.topics[topic]
+    (there,) = (await source.metadata([topic])).topics
+    if there.error_code:
+        return f"this may be the last copy, because the source answers {error_code(there.error_code).name}", True
+    if there.topic_id != here.id:
+        return "this deletes the last copy of the former topic's records; `link failover` keeps it", False
+    if linked_topic(image, topic).state is MirrorState.DIVERGED:
+        return "this deletes the records that the source has lost; `link failover` keeps them", False
+    if follows_retention(image.config(ConfigKind.TOPIC, topic)):
+        return "", False
+    starts = await offsets_of(nodes, {(topic, part.index): Leader(part.leader) for part in here.partitions}, EARLIEST)
+    leaders = {(topic, part.partition_index): Leader(part.leader_id) for part in there.partitions}
+    source_starts = await offsets_of(source, leaders, EARLIEST)
+    for answer in (*starts.values(), *source_starts.values()):
+        check(answer.error_code, f"a leader of {topic} does not tell its first offset")
+    older = sum(max(source_starts[place].offset - starts[place].offset, 0) for place in starts.keys() & leaders.keys())
+    return (f"only this archive still has the oldest {older:,} records", True) if older else ("", False)
 
 
 async def _state_there(image: MetadataImage, topic: str, source: SourceCluster) -> LinkedTopic:

@@ -38,7 +38,7 @@ from sprawl.links.secrets import LinkSecrets
 from sprawl.links.settings import FORWARD, LinkSettings
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import Survey, until_room
-from sprawl.links.verify.findings import NodeFindings
+from sprawl.links.verify.findings import NodeFindings, RecordRange
 from sprawl.links.verify.topics import way_back_findings
 from sprawl.links.watcher import LinkWatcher
 from sprawl.links.writes.back_writer import BackWriter, WrittenPartition
@@ -402,13 +402,15 @@ class LinkService:
             if written.stopped
         }
 
-    async def findings(self, name: str) -> NodeFindings:
+    async def findings(self, name: str, only_there: Sequence[RecordRange]) -> NodeFindings:
         """Returns this node's part of `link verify`. Raises `ApiError`, `ClientError`."""
         link = self._links.get(name)
         if link is None:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "the link does not run on this node")
-        groups, findings = await link.groups.verify()
-        return NodeFindings(findings + way_back_findings((await self.progress(name))["written_back"]), groups)
+        groups, findings = await link.groups.verify(only_there)
+        return NodeFindings(
+            findings + way_back_findings((await self.progress(name))["written_back"]), groups, knows_starts=True
+        )
 
     async def progress(self, name: str) -> dict[str, Any]:
         """Returns the partitions that this node follows through a link, and the groups that it coordinates."""

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
+from uuid import UUID
 
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
@@ -30,6 +31,9 @@ from sprawl_protocol.messages import (
     FindCoordinatorResponse,
     ListGroupsRequest,
     ListGroupsResponse,
+    MetadataRequest,
+    MetadataRequestTopic,
+    MetadataResponse,
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
@@ -102,6 +106,14 @@ async def coordinator_of(source: SourceCluster, group: str) -> int:
     coordinator = answer.coordinators[0] if answer.coordinators else answer
     check(coordinator.error_code, f"the source does not tell the coordinator of group {group}")
     return coordinator.node_id
+
+
+async def topics_seen_by(source: SourceCluster, coordinator: int, topics: Iterable[str]) -> set[UUID]:
+    """Returns the ids of those topics that a broker shows to the link's user. Raises `ClientError`."""
+    wanted = [MetadataRequestTopic(name=topic) for topic in topics]
+    request = MetadataRequest(topics=wanted, allow_auto_topic_creation=False)
+    answer = await source.ask(request, MetadataResponse, coordinator)
+    return {topic.topic_id for topic in answer.topics if not topic.error_code}
 
 
 async def read_positions(

@@ -1,4 +1,4 @@
-"""Finds mirrors of compacted topics that may have missed deletions.
+"""Finds mirrors of compacted topics that may have missed deletions, or lost keys.
 
 The source removes a tombstone `delete.retention.ms` after it has removed the key's earlier records. A mirror that
 copied such a record before, and comes too late for the tombstone, keeps the key for ever.
@@ -6,8 +6,13 @@ copied such a record before, and comes too late for the tombstone, keeps the key
 
 from __future__ import annotations
 
+from typing import Final
+
 from sprawl.partitions.partition import Partition
 from sprawl_protocol.batches import headers
+
+LOST_SUCCESSORS: Final = "it may lack keys, because the source has lost records that had replaced older ones here"
+"""Reason after a truncation. Each replica compacts by itself, so the leader cannot tell that none has."""
 
 
 async def why_stale(partition: Partition, records: memoryview, current_ms: int, now_ms: int) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
@@ -15,7 +15,7 @@ import msgspec
 from sprawl.config.identity import secret_in
 from sprawl.handlers.forwarder import ask_controller
 from sprawl.links.homes.messages import LeaderQuestion, ListWrittenEnds, WrittenEnd, parse
-from sprawl.links.verify.findings import NodeFindings
+from sprawl.links.verify.findings import NodeFindings, RecordRange
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
@@ -221,18 +221,19 @@ class LinksFeature(NodeFeature):
     async def _tell_findings(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
         """Raises `ApiError`, `ClientError`."""
         check_access(self._metadata.authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
-        return msgspec.to_builtins(await self._findings_of(str(fields["link_name"]), self._node.identity.node_id))
+        only_there = parse(fields.get("only_there", []), list[RecordRange])
+        findings = await self._findings_of(str(fields["link_name"]), self._node.identity.node_id, only_there)
+        return msgspec.to_builtins(findings)
 
-    async def _findings_of(self, link: str, node: int) -> NodeFindings:
+    async def _findings_of(self, link: str, node: int, only_there: Sequence[RecordRange]) -> NodeFindings:
         """Raises `ApiError`, `ClientError`."""
         if node != self._node.identity.node_id:
-            answer = await self._node.ask_node(
-                node, _NODE_FINDINGS, {"link_name": link}, _PROMOTION_SECONDS, _NODE_FINDINGS
-            )
+            fields = {"link_name": link, "only_there": msgspec.to_builtins(only_there)}
+            answer = await self._node.ask_node(node, _NODE_FINDINGS, fields, _PROMOTION_SECONDS, _NODE_FINDINGS)
             return parse(answer, NodeFindings)
         if self.service is None:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "no link runs here yet")
-        return await self.service.findings(link)
+        return await self.service.findings(link, only_there)
 
     async def _report_gap(self, gap: MirrorGap) -> None:
         """Raises `ApiError`, `ClientError`."""

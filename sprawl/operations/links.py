@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from shlex import join, quote
-from typing import Any, Final
+from collections.abc import Collection, Mapping, Sequence
+from shlex import quote
+from typing import Any
 
 import msgspec
 
-from sprawl.links.verify.findings import FindingKind, LinkFinding, LinkVerification, MoveStep, some_names
-from sprawl.quorum.mirrors import STOP_REASONS, MirrorState
-
-_CURRENT_SECONDS: Final = 5
+from sprawl.links.verify.findings import FindingKind, LinkAspect, LinkFinding, LinkVerification, MoveStep, outcomes_of
+from sprawl.operations.link_advice import LinkSituation, MirrorProgress, concerned_topics, first_of, next_step, stopping
 
 
 def with_progress(
@@ -20,6 +18,7 @@ def with_progress(
     nodes: Sequence[Mapping[str, Any]] = (),
     silent: Sequence[int] = (),
     findings: Sequence[LinkFinding] | None = None,
+    all_compared_ms: int | None = None,
 ) -> dict[str, Any]:
     """Returns a link with the lag of each topic, and the sides on which its groups read.
 
@@ -28,20 +27,40 @@ def with_progress(
     parts = _by_topic(nodes)
     groups = [{"group": group["group"], "reads": _side(group)} for node in nodes for group in node["groups"]]
     problems = (link.get("acl_problem"), *(node.get("group_problem") for node in nodes))
-    description = {
+    warnings = [
+        *dict.fromkeys(problem for problem in problems if problem and problem != link["problem"]),
+        *(f"node {node} does not answer" for node in silent),
+    ]
+    mirrors = [_mirror(link, name, parts[name], whole=not silent) for name in sorted(link["topics"])]
+    situation = LinkSituation(
+        is_paused=link["settings"].get("paused") == "true",
+        forwards=link["settings"].get("writes") == "forward",
+        has_problem=bool(link["problem"]),
+        has_warnings=bool(warnings),
+        has_promoted=bool(link["promoted"]),
+        mirrors=mirrors,
+        groups_at_source=[group["group"] for group in groups if group["reads"] in ("source", "both")],
+        findings=findings,
+        has_compared_records=all_compared_ms is not None,
+    )
+    step = next_step(situation)
+    return {
         **{name: link[name] for name in ("name", "settings", "source_id", "looked_at", "problem", "promoted")},
-        "warnings": [
-            *dict.fromkeys(problem for problem in problems if problem and problem != link["problem"]),
-            *(f"node {node} does not answer" for node in silent),
-        ],
-        "topics": [_mirror(link, name, parts[name], whole=not silent) for name in sorted(link["topics"])],
+        "warnings": warnings,
+        "topics": msgspec.to_builtins(mirrors),
         "written_back": _written_back(link, [partition for node in nodes for partition in node["written_back"]]),
         "left_out": [{"topic": name, "reason": reason} for name, reason in sorted(link["left_out"].items())],
         "groups": sorted(groups, key=lambda group: group["group"]),
         "without_login": link.get("without_login", []),
         "findings": None if findings is None else [finding_row(finding) for finding in findings],
+        "all_compared_at": all_compared_ms,
+        "next_step": {
+            "text": step.text,
+            "action": step.action.value,
+            "topics": list(step.topics),
+            "command": step.command(link["name"], len(mirrors)),
+        },
     }
-    return {**description, "next_step": next_step(description, findings)}
 
 
 def _by_topic(nodes: Sequence[Mapping[str, Any]]) -> Mapping[str, Sequence[Mapping[str, Any]]]:
@@ -52,97 +71,27 @@ def _by_topic(nodes: Sequence[Mapping[str, Any]]) -> Mapping[str, Sequence[Mappi
     return parts
 
 
-def _mirror(link: Mapping[str, Any], name: str, parts: Sequence[Mapping[str, Any]], *, whole: bool) -> dict[str, Any]:
+def _mirror(link: Mapping[str, Any], name: str, parts: Sequence[Mapping[str, Any]], *, whole: bool) -> MirrorProgress:
     stopped = link["topics"][name]
     parts = () if stopped else parts
     known = whole and bool(parts)
     current = known and not any(part["source_end"] is None or part["problem"] for part in parts)
     counted = current and all(part["direct"] is not None for part in parts)
     problems = (link["stale"].get(name), *(part["problem"] for part in parts), link["refusals"].get(name))
-    return {
-        "topic": name,
-        "partitions": len(parts),
-        "lag": _lag(parts) if current else None,
-        "lag_seconds": round(max(part["seconds"] for part in parts), 1) if known else None,
-        "direct_per_second": round(sum(part["direct"] for part in parts), 2) if counted else None,
-        "stale": name in link["stale"],
-        "stopped": stopped,
-        "problem": next(filter(None, problems), ""),
-    }
+    return MirrorProgress(
+        topic=name,
+        partitions=len(parts),
+        lag=_lag(parts) if current else None,
+        lag_seconds=round(max(part["seconds"] for part in parts), 1) if known else None,
+        direct_per_second=round(sum(part["direct"] for part in parts), 2) if counted else None,
+        stale=name in link["stale"],
+        stopped=stopped,
+        problem=next(filter(None, problems), ""),
+    )
 
 
 def _lag(parts: Sequence[Mapping[str, Any]]) -> int:
     return sum(max(part["source_end"] - part["end"], 0) for part in parts if part["source_end"] is not None)
-
-
-def next_step(link: Mapping[str, Any], findings: Sequence[LinkFinding] | None) -> dict[str, Any]:
-    """Returns what an operator does next on the way to this cluster: a text, and a command if one does it."""
-
-    def step(text: str, action: str = "", topics: Sequence[str] = ()) -> dict[str, Any]:
-        words = ["alter", link["name"], "--set", "writes=forward"] if action == "forward" else [action, link["name"]]
-        everything = action == "promote" and len(topics) == len(link["topics"])
-        words += ["--all"] if everything else ["--topics", ",".join(topics)] if topics else []
-        command = f"sprawl-admin link {join(words)}" if action else ""
-        return {"text": text, "action": action, "topics": list(topics), "command": command}
-
-    def topics(holds: Callable[[Mapping[str, Any]], object]) -> list[str]:
-        return [topic["topic"] for topic in link["topics"] if holds(topic)]
-
-    def resolve(obstacles: Sequence[LinkFinding]) -> dict[str, Any]:
-        return step(f"Resolve this first: {_first_of(obstacles)}.", "verify")
-
-    following = topics(lambda topic: not topic["stopped"])
-    if link["settings"].get("paused") == "true":
-        return step("Resume the link.", "resume")
-    if link["problem"] and (following or not link["promoted"]):
-        lost = " If the source is lost for good, use `link failover`." if following else ""
-        return step(f"Remove the cause of the problem; the link continues by itself.{lost}")
-    if stale := topics(lambda topic: topic["stale"] and not topic["stopped"]):
-        return step("Copy stale topics anew.", "refresh", stale)
-    if findings is None:
-        return step("Wait until the link is verified, or verify it now.", "verify")
-    before_move = stopping(findings, MoveStep.MOVE_CLIENTS)
-    if following and link["settings"].get("writes") != "forward":
-        text = "Move consumers at any time. To move producers, let the link pass their records on."
-        return resolve(before_move) if before_move else step(text, "forward")
-    if quiet := topics(lambda topic: topic["direct_per_second"] == 0 and topic["lag_seconds"] < _CURRENT_SECONDS):
-        obstacles = [*before_move, *stopping(findings, MoveStep.PROMOTE)]
-        blocked = _concerned(obstacles, quiet)
-        text = "Promote the topics to which no producer writes at the source."
-        ready = [topic for topic in quiet if topic not in blocked]
-        return step(text, "promote", ready) if ready else resolve(obstacles)
-    if before_move and not link["problem"]:
-        return resolve(before_move)
-    if written := topics(lambda topic: topic["direct_per_second"]):
-        return step(f"Move the producers of {some_names(written)} to this cluster, and wait a minute.")
-    if following or not (link["promoted"] or link["topics"]):
-        return step("Wait until the topics are here.")
-    there = [group["group"] for group in link["groups"] if group["reads"] in ("source", "both")]
-    if there and not link["problem"]:
-        return step(f"Move the consumers of {some_names(there)} to this cluster.")
-    if link["warnings"] and not link["problem"]:
-        return step("See the warnings: consumers may still read at the source.")
-    if topics(lambda topic: topic["stopped"] != STOP_REASONS[MirrorState.EXCLUDED]) or not link["promoted"]:
-        return step("Use `link refresh` or `link failover` for the topics that no longer follow.")
-    if obstacles := stopping(findings, MoveStep.DELETE):
-        return resolve(obstacles)
-    if link["problem"]:
-        return step("The source does not answer, so nothing is verified. If you have turned it off, use `link delete`.")
-    return step("Delete the link once you need no way back. Then turn the source off.", "delete")
-
-
-def stopping(findings: Iterable[LinkFinding], step: MoveStep) -> list[LinkFinding]:
-    return [finding for finding in findings if step in finding.weight.stops]
-
-
-def _concerned(findings: Sequence[LinkFinding], topics: Collection[str]) -> set[str]:
-    if any(not finding.topics for finding in findings):
-        return set(topics)
-    return {topic for finding in findings for topic in finding.topics}.intersection(topics)
-
-
-def _first_of(findings: Sequence[LinkFinding]) -> str:
-    return str(findings[0]).rstrip(".") + (f" (and {len(findings) - 1} more)" if len(findings) > 1 else "")
 
 
 def obstacles_of(verification: LinkVerification, step: MoveStep, topics: Collection[str] = ()) -> list[LinkFinding]:
@@ -152,11 +101,15 @@ def obstacles_of(verification: LinkVerification, step: MoveStep, topics: Collect
     changed = verification.mirrors if step is MoveStep.PROMOTE else verification.promoted
     chosen = set(changed).intersection(topics or changed)
     findings = stopping(verification.findings, step) if chosen else []
-    return findings if step is MoveStep.DELETE else [finding for finding in findings if _concerned([finding], chosen)]
+    return (
+        findings
+        if step is MoveStep.DELETE
+        else [finding for finding in findings if concerned_topics([finding], chosen)]
+    )
 
 
 def refusal_of(obstacles: Sequence[LinkFinding], outcome: str) -> str:
-    return f"{outcome}. {_first_of(obstacles)}. `link verify` lists all findings, and --force overrides them."
+    return f"{outcome}. {first_of(obstacles)}. `link verify` lists all findings, and --force overrides them."
 
 
 def with_findings(
@@ -173,8 +126,8 @@ def with_findings(
     ]
     notes = _for_rows([finding for finding in warnings if finding not in obstacles], rows)
     names = {row["topic"] for row in rows}
-    others = [finding for finding in warnings if not _concerned([finding], names)]
-    elsewhere = {"elsewhere": _first_of(others)} if others else {}
+    others = [finding for finding in warnings if not concerned_topics([finding], names)]
+    elsewhere = {"elsewhere": first_of(others)} if others else {}
     return [
         {
             **row,
@@ -194,23 +147,43 @@ def _for_rows(findings: Sequence[LinkFinding], rows: Sequence[Mapping[str, Any]]
             by_topic[topic].append(finding)
     general = [finding for finding in findings if not finding.topics]
     concerned = {row["topic"]: [*by_topic[row["topic"]], *general] for row in rows}
-    return defaultdict(list, {topic: [_first_of(own)] for topic, own in concerned.items() if own})
+    return defaultdict(list, {topic: [first_of(own)] for topic, own in concerned.items() if own})
 
 
 def finding_row(finding: LinkFinding) -> dict[str, Any]:
     weight = finding.weight
     stops = [step.value for step in MoveStep if step in weight.stops]
-    return {**msgspec.to_builtins(finding), "topics": list(finding.topics), "matters": weight.matters, "stops": stops}
-
-
-def verification_report(verification: LinkVerification) -> dict[str, Any]:
     return {
+        "kind": finding.kind.value,
+        "subject": finding.subject,
+        "text": finding.text,
+        "remedy": finding.remedy,
+        "topics": list(finding.topics),
+        "aspect": None if len(finding.aspects) > 1 else finding.aspects[0].value,
+        "matters": weight.matters,
+        "stops": stops,
+    }
+
+
+def verification_report(verification: LinkVerification, *, only_records: bool = False) -> dict[str, Any]:
+    """`only_records`: the verification has compared nothing else."""
+    compared = {LinkAspect.RECORDS} if only_records else set(LinkAspect)
+    outcomes = outcomes_of(verification.findings, compared - {LinkAspect.RECORDS} if verification.unread else compared)
+    return {
+        "outcomes": {aspect.value: outcome.value for aspect, outcome in outcomes.items()},
+        "resumed_offsets": verification.resumed,
         "findings": [finding_row(finding) for finding in verification.findings],
         "topics": verification.topics,
         "groups": verification.groups,
         "equal_records": verification.compared,
         "unread": msgspec.to_builtins(verification.unread),
     }
+
+
+def outcomes_in(rows: Sequence[Mapping[str, Any]]) -> dict[str, str]:
+    """Returns the outcomes after a comparison of all records. `rows`: all findings, as `finding_row` gives them."""
+    outcomes = outcomes_of(msgspec.convert([row for row in rows if row["matters"]], list[LinkFinding]), LinkAspect)
+    return {aspect.value: outcome.value for aspect, outcome in outcomes.items()}
 
 
 def with_losses(rows: Sequence[Mapping[str, Any]], nodes: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:

@@ -25,6 +25,7 @@ from sprawl.quorum.addresses import host_label, start_command
 from sprawl.quorum.cluster_state import PROTECTION, STATE_TOPICS
 from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage
 from sprawl.quorum.machines import machine_key
+from sprawl.quorum.mirrors import LINK, RETENTION
 from sprawl.quorum.settings import ClusterSettings
 
 
@@ -87,6 +88,9 @@ class TopicDescriptions:
             self._inherited = {each.name: each for each in self._describe_inherited(image, broker)}
             self._broker = broker
         entries = dict(self._inherited)
+        for name in RETENTION if LINK in own else ():  # see `mirror_config`
+            unlimited = [ConfigOrigin(name, "-1", ConfigSource.DEFAULT)]
+            entries[name] = _entry(TOPIC_DEFINITIONS[name], "-1", unlimited, read_only=False)
         for name in own:
             if name in TOPIC_DEFINITIONS:  # internal ones are described once they are set
                 value = text_of(config.value_of(name))

@@ -43,7 +43,7 @@ FOLLOWED: Final = frozenset(
 )
 """Settings that a mirror takes from its source. All others, such as retention and replication, are this cluster's."""
 _LOST: Final = ":lost"
-_RETENTION: Final = ("retention.ms", "retention.bytes")
+RETENTION: Final = ("retention.ms", "retention.bytes")
 
 
 class MirrorState(Enum):
@@ -188,12 +188,18 @@ def check_may_grow(topic: str, own: Mapping[str, str]) -> None:
 
 def follows_retention(own: Mapping[str, str]) -> bool:
     """Returns True if the source decides which old records a topic with these settings keeps."""
-    return LINK in own and not any(name in own for name in _RETENTION)
+    return LINK in own and not any(name in own for name in RETENTION)
 
 
 def mirror_config(config: TopicConfig, own: Mapping[str, str]) -> TopicConfig:
-    """Returns the settings that the logs of a mirror obey. `own`: those that the topic itself has."""
-    return replace(config, retention_ms=-1, retention_bytes=-1) if follows_retention(own) else config
+    """Returns the settings that the logs of a mirror obey. `own`: those that the topic itself has.
+
+    This cluster's default for retention never applies, because the source may keep its records for longer."""
+    return replace(
+        config,
+        retention_ms=config.retention_ms if "retention.ms" in own else -1,
+        retention_bytes=config.retention_bytes if "retention.bytes" in own else -1,
+    )
 
 
 def refuse_producer(topic: str, config: TopicConfig) -> ApiError:

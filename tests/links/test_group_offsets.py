@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
 from sprawl.links.group_offsets import (
     GroupHere,
@@ -57,8 +59,17 @@ def test_a_group_with_members_keeps_its_offsets() -> None:
 
 
 def test_a_group_that_has_read_here_keeps_its_offsets_while_it_rests() -> None:
-    assert copied(50, 50, here(70, had_members=True)) is None
-    assert copied(50, None, here(20, had_members=True)) is None, "this node does not know if the offset is new"
+    own = OffsetOrigin.CLIENT
+    assert copied(50, 50, here(70, had_members=True, origin=own)) is None
+    assert copied(50, None, here(20, had_members=True, origin=own)) is None, "the offset there may be old"
+
+
+@pytest.mark.parametrize("origin", [OffsetOrigin.LINK, OffsetOrigin.SENT])
+def test_an_offset_that_the_source_once_had_follows_it_and_never_goes_back(origin: OffsetOrigin) -> None:
+    assert copied(10, None, here(70, had_members=True, origin=origin)) == 10
+    own = {AT: replace(committed(70), origin=origin)}
+    for there in ({}, {AT: committed(10)}):
+        assert not offsets_to_send(there, there, own, {}, {("orders", 0): 100})
 
 
 def test_a_partition_without_an_offset_here_gets_that_of_the_source() -> None:
@@ -88,7 +99,7 @@ def test_an_offset_that_the_link_sees_for_the_first_time_sets_no_group_back() ->
     there = {AT: committed(40)}
     ends = {("orders", 0): 100}
     assert not offsets_to_copy(there, {}, here(70, origin=OffsetOrigin.CLIENT), ends)
-    assert not offsets_to_copy(there, {}, here(70, had_members=True), ends)
+    assert not offsets_to_copy(there, {}, here(70, had_members=True, origin=OffsetOrigin.CLIENT), ends)
     assert offsets_to_copy(there, {}, here(30, had_members=True), ends) == there
 
 

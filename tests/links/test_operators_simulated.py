@@ -13,6 +13,8 @@ from typing import Any
 import pytest
 
 from sprawl.links.producer_ids import RANGE
+from sprawl.objects.store import ObjectStore
+from sprawl.runtime import Runtime
 from sprawl.security.access import ANONYMOUS
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.messages import (
@@ -26,10 +28,12 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
+from tests.tiers.world import POLICY
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.link_incidents import MovingGroup, eventually
 from tools.simulate.links import log_bounds, order, order_until_done, send
+from tools.simulate.objects import Bucket, InMemory
 from tools.simulate.transactions import TransactionWriter
 from tools.simulated_runtime import Simulation
 
@@ -37,10 +41,17 @@ NOW = {"topics": [TOPIC], "quiet": 0, "plan": False}
 
 
 class Pair:
-    def __init__(self, world: Simulation, settings: Mapping[str, str]) -> None:
+    def __init__(self, world: Simulation, settings: Mapping[str, str], at_source: Mapping[str, str]) -> None:
+        bucket = Bucket()
+
+        async def open_store(url: str, runtime: Runtime) -> ObjectStore:
+            return ObjectStore(InMemory(bucket, runtime), runtime, POLICY)
+
         self.runtime = world.driver.runtime
-        self.source = SimulatedCluster(world, 1, settings)
-        self.copy = SimulatedCluster(world, 1, settings, machines="m", cluster_id="Zm9sbG93aW5nLWNsdXN0ZX")
+        self.source = SimulatedCluster(world, 1, {**settings, **at_source})
+        self.copy = SimulatedCluster(
+            world, 1, settings, machines="m", cluster_id="Zm9sbG93aW5nLWNsdXN0ZX", open_store=open_store
+        )
         self.at_source, self.at_copy = ClientLinks(self.runtime, ["n1"]), ClientLinks(self.runtime, ["m1"])
 
     async def begin(self, topic: Mapping[str, str]) -> None:
@@ -74,9 +85,11 @@ def tell(
     story: Callable[[Pair], Coroutine[Any, Any, None]],
     settings: Mapping[str, str] | None = None,
     topic: Mapping[str, str] | None = None,
+    at_source: Mapping[str, str] | None = None,
 ) -> None:
+    """`at_source`: settings that only the brokers of the source have."""
     with Simulation(1, strict=False) as world:
-        pair = Pair(world, settings or {})
+        pair = Pair(world, settings or {}, at_source or {})
 
         async def whole() -> None:
             await pair.begin(topic or {})

@@ -260,7 +260,8 @@ def test_each_of_three_nodes_adds_its_part_and_a_dead_one_is_named() -> None:
             await MovingGroup(both.at_source, name).commit(1)
         await asyncio.sleep(10)
         result = await ask("verify")
-        assert (result.groups, [finding for finding in result.findings if finding.weight.matters]) == (6, [])
+        subjects = [finding.subject for finding in result.findings if finding.weight.matters]
+        assert (result.groups, subjects) == (6, ["setting min.insync.replicas"])
         compared = await ask("compare", ranges=msgspec.to_builtins(result.unread))
         assert (compared.compared, compared.findings) == (result.unread[0].end, [])
         dead = next(member for member in both.copy.up if not member.node.services.mirrors.verifier.alerts())

@@ -4,9 +4,24 @@ from __future__ import annotations
 
 from typing import Any
 
-from sprawl.links.verify.findings import FindingKind, LinkFinding, LinkVerification, MoveStep
+from sprawl.links.verify.findings import (
+    FindingKind,
+    LinkAspect,
+    LinkFinding,
+    LinkVerification,
+    MoveStep,
+    RecordRange,
+    unchecked,
+)
 from sprawl.links.verify.groups import refusal_finding
-from sprawl.operations.links import obstacles_of, with_findings, with_losses, with_progress
+from sprawl.operations.links import (
+    obstacles_of,
+    outcomes_in,
+    verification_report,
+    with_findings,
+    with_losses,
+    with_progress,
+)
 from sprawl_protocol.errors import ErrorCode
 
 LINK: dict[str, Any] = {
@@ -78,6 +93,34 @@ def test_no_step_is_proposed_that_a_finding_stops() -> None:
     assert step(None) == step([NO_RIGHT]) == step([GAP], settings={}) == "verify old"
     assert step([GAP]) == "promote old --topics other"
     assert step([NO_RIGHT], topics={}, promoted=["orders"]) == "verify old"
+
+
+def test_consumers_may_move_at_any_time_only_if_everything_is_known_to_be_equal() -> None:
+    def text(findings: list[LinkFinding], all_compared_ms: int | None) -> str:
+        nodes = [{"partitions": [partition(5, 5)], "written_back": [], "groups": []}]
+        return str(with_progress(LINK, nodes, (), findings, all_compared_ms)["next_step"]["text"])
+
+    assert text([], 1).startswith("Move consumers at any time.")
+    assert "the content of the records is not compared yet" in text([], None)
+    for kind in FindingKind:
+        finding = LinkFinding(kind, "topic other", "has something", topics=("other",))
+        assert text([finding], 1).startswith("Move consumers") is not finding.weight.matters
+
+
+def test_an_aspect_is_equal_only_if_it_was_compared() -> None:
+    def outcomes(verification: LinkVerification) -> dict[str, str]:
+        report = verification_report(verification)
+        if not verification.unread:
+            assert outcomes_in(report["findings"]) == report["outcomes"], "as the command derives them"
+        return {aspect: outcome for aspect, outcome in report["outcomes"].items() if outcome != "equal"}
+
+    assert outcomes(LinkVerification([LinkFinding(FindingKind.NOTE, "quotas", "are not copied")])) == {}
+    assert outcomes(LinkVerification([], [RecordRange("orders", 0, 0, 5)])) == {"records": "unknown"}
+    late = [unchecked(aspect, "something", "no answer") for aspect in (LinkAspect.RECORDS, LinkAspect.SETTINGS)]
+    assert outcomes(LinkVerification([GAP, *late])) == {"records": "different", "settings": "unknown"}
+    silent = LinkFinding(FindingKind.SOURCE_UNREACHABLE, "link old", "no answer")
+    assert outcomes(LinkVerification([silent])) == dict.fromkeys(LinkAspect, "unknown")
+    assert obstacles_of(LinkVerification(late, mirrors=["orders"]), MoveStep.PROMOTE) == late
 
 
 def test_a_step_is_refused_only_for_the_topics_that_it_changes() -> None:

@@ -183,6 +183,7 @@ class _LinkedWorld:
         await incidents.expire_records()
         await incidents.move_group()
         if self._rng.random() < 0.3:
+            await self._until_equal(self._difference)  # the new topic would hide a difference of the old one
             await incidents.recreate_topic(self._partitions)
         await self._until_equal(self._difference)
         await incidents.lose_source()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -18,6 +20,7 @@ from sprawl.config.named_files import read_file
 from sprawl.links.client_file import link_settings_of
 from sprawl.links.verify.findings import some_names
 from sprawl.operations.errors import PARTIAL, UNHEALTHY, USAGE
+from sprawl.operations.links import outcomes_in
 
 _SIDES: Final = {
     "source": "read at the source",
@@ -27,6 +30,8 @@ _SIDES: Final = {
 }
 _PATIENCE: Final = 40.0
 _RANGES_AT_ONCE: Final = 500
+_QUIET_SECONDS: Final = 10.0
+"""Time for which a comparison neither reports its progress, nor needs a new inventory."""
 _SHOWN_FINDINGS: Final = 10
 _PEM: Final = "-----BEGIN"
 
@@ -139,6 +144,7 @@ def _as_texts(link: Mapping[str, Any]) -> dict[str, Any]:
     texts = {
         **link,
         "looked_at": utc(link["looked_at"]),
+        "all_compared_at": link.get("all_compared_at") and utc(link["all_compared_at"]),
         "settings": " ".join(f"{key}={'(PEM)' if value.startswith(_PEM) else value}" for key, value in settings),
         "groups": "; ".join(f"{_SIDES[side]}: {', '.join(names)}" for side, names in groups.items() if names),
         "written_back": "; ".join(written_back),
@@ -159,23 +165,30 @@ def link_verify(
     accept_gaps: Annotated[
         bool, typer.Option("--accept-gaps", help="Forget the records that expired before they were copied.")
     ] = False,
+    accept: Annotated[
+        list[str] | None,
+        typer.Option("--accept", help="Accept a finding whose remedy allows that; may be repeated.", metavar="SUBJECT"),
+    ] = None,
     output: OutputOption = None,
 ) -> None:
     """Read both clusters, and list each difference and all that is not copied: topics, records, groups, settings.
 
-    The exit code is 7 if a finding matters.
+    The exit code is 7 if something differs, or could not be compared. An interrupted run goes on where it stopped.
 
     Example: `sprawl-admin link verify old`
     """
-    body = {"topics": _names(topics), "accept_gaps": accept_gaps}
-    result = ask(where, "POST", f"{_path(name)}/verify", body, least_seconds=_PATIENCE)
+    scope = {"topics": _names(topics)}
+    body = {**scope, "accept_gaps": accept_gaps, **({"accept": accept} if accept else {})}
+    result = ask(where, "POST", f"{_path(name)}/verify", body, least_seconds=2 * _PATIENCE)
     if not quick:
-        _compare_all(where, name, result)
+        result = _compare_all(where, name, scope, result)
     findings = sorted(result["findings"], key=lambda finding: not finding["matters"])
     if for_people(output):
         for finding in findings:
             say(f"{'MATTERS' if finding['matters'] else 'note   '}  {_line(finding)}")
         records = "the last records of partitions" if quick else f"{result['equal_records']:,} equal records"
+        if outcomes := result.get("outcomes"):  # older nodes do not tell them
+            say(", ".join(f"{aspect}: {outcome}" for aspect, outcome in outcomes.items()))
         say(f"compared {result['topics']:,} topics, {result['groups']:,} groups and {records}: {_counts(findings)}")
     else:
         show({**result, "findings": findings}, output, "findings")
@@ -183,16 +196,38 @@ def link_verify(
         raise typer.Exit(UNHEALTHY)
 
 
-def _compare_all(where: NodeTarget, name: str, result: dict[str, Any]) -> None:
-    """Compares the unread records, and adds the findings to `result`."""
-    while unread := result["unread"]:
+def _compare_all(where: NodeTarget, name: str, scope: Mapping[str, Any], inventory: dict[str, Any]) -> dict[str, Any]:
+    """Compares the unread records. Returns the inventory with their findings: a new one if that has taken long."""
+    if resumed := inventory.get("resumed_offsets"):
+        typer.echo(f"an interrupted run has compared {resumed:,} offsets; this one goes on from there", err=True)
+    unread = inventory["unread"]
+    total = _offsets_in(unread)
+    began = reported = time.monotonic()
+    equal = 0
+    findings: list[dict[str, Any]] = []
+    while unread:
         body = {"ranges": unread[:_RANGES_AT_ONCE]}
         part = ask(where, "POST", f"{_path(name)}/compare", body, least_seconds=_PATIENCE)
-        result["unread"] = part["unread"] + unread[_RANGES_AT_ONCE:]
-        result["equal_records"] += part["equal_records"]
-        result["findings"] += [finding for finding in part["findings"] if finding not in result["findings"]]
-        if left := sum(offsets["end"] - offsets["start"] for offsets in result["unread"]):
-            typer.echo(f"{left:,} offsets are still to be compared; --quick leaves them out", err=True)
+        unread = part["unread"] + unread[_RANGES_AT_ONCE:]
+        equal += part["equal_records"]
+        findings += [finding for finding in part["findings"] if finding not in findings]
+        now = time.monotonic()
+        if unread and now - reported >= _QUIET_SECONDS:
+            reported = now
+            typer.echo(_progress(total, _offsets_in(unread), now - began), err=True)
+    if time.monotonic() - began >= _QUIET_SECONDS:
+        inventory = ask(where, "POST", f"{_path(name)}/verify", scope, least_seconds=_PATIENCE)
+    findings = inventory["findings"] + [finding for finding in findings if finding not in inventory["findings"]]
+    return {**inventory, "findings": findings, "equal_records": equal, "unread": [], "outcomes": outcomes_in(findings)}
+
+
+def _offsets_in(ranges: Sequence[Mapping[str, Any]]) -> int:
+    return sum(offsets["end"] - offsets["start"] for offsets in ranges)
+
+
+def _progress(total: int, left: int, seconds: float) -> str:
+    estimate = f", about {math.ceil(seconds * left / (total - left) / 60)} min" if left < total else ""
+    return f"{left:,} offsets are still to be compared{estimate}; --quick leaves them out"
 
 
 def _line(finding: Mapping[str, Any]) -> str:
@@ -276,7 +311,7 @@ def link_refresh(
     where: NodeTarget,
     name: Name,
     topics: Annotated[str, typer.Option("--topics", help="Topics to copy anew.", metavar="TOPIC[,...]")],
-    force: Annotated[bool, typer.Option("--force", help="Also topics whose home is here.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Also topics whose home is here, and last copies.")] = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:

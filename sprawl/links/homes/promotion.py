@@ -17,12 +17,12 @@ from sprawl.links.homes.topic_leaders import TopicLeaders
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
 from sprawl.quorum.image import MetadataImage
+from sprawl.quorum.mirrors import RETENTION
 from sprawl.routing.topic_client import LATEST, Leader, check, offsets_of
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import ListTransactionsRequest, ListTransactionsResponse
 
-_RETENTION: Final = ("retention.ms", "retention.bytes")
 _NOT_FORWARDED: Final = "no way back: the source gets no new records unless the link has writes=forward"
 _TRANSACTIONS: Final = (
     "no way back from the next transaction on, and there were some lately: the source gets neither its records nor "
@@ -129,9 +129,9 @@ class Promotion:
 
         Raises `ApiError`, `ClientError`."""
         retention = {}
-        for result in await self._source.topic_settings(topics, _RETENTION):
+        for result in await self._source.topic_settings(topics, RETENTION):
             values = {setting.name: setting.value for setting in result.configs if setting.value is not None}
-            if result.error_code or values.keys() != set(_RETENTION):
+            if result.error_code or values.keys() != set(RETENTION):
                 raise ApiError(
                     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
                     f"The source does not tell the retention of {result.resource_name}.",

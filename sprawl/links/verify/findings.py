@@ -1,6 +1,11 @@
 """The differences between a source and this cluster that `link verify` reports, and the weight of each kind.
 
-A finding *matters* if clients can lose records, or behave differently after a move. Any other finding is a note.
+A finding *matters* if clients can lose records, or behave differently after a move. Any other finding is a note. A
+finding that matters makes its aspect *different* or *unknown* (`outcomes_of`). The exit code of `link verify` and the
+advice of `link describe` follow from these outcomes.
+
+Nodes of the last release read findings, too, and refuse kinds that they do not know. So a new case takes the nearest
+kind, and says the rest in fields that they skip.
 """
 
 from __future__ import annotations
@@ -8,6 +13,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
+from shlex import quote
 from typing import Final, NamedTuple
 
 import msgspec
@@ -20,6 +26,20 @@ class MoveStep(StrEnum):
     PROMOTE = "promote"
     RETURN = "return"
     DELETE = "delete"
+
+
+class LinkAspect(StrEnum):
+    TOPICS = "topics"
+    RECORDS = "records"
+    GROUPS = "groups"
+    SETTINGS = "settings"
+    ACCESS = "access"
+
+
+class LinkOutcome(StrEnum):
+    EQUAL = "equal"
+    DIFFERENT = "different"
+    UNKNOWN = "unknown"
 
 
 class FindingKind(StrEnum):
@@ -69,7 +89,7 @@ WEIGHTS: Final[Mapping[FindingKind, FindingWeight]] = {
     # A link to a source that is off can be deleted. The other steps fail by themselves without the source.
     FindingKind.SOURCE_UNREACHABLE: FindingWeight(True, _MOVE),
     FindingKind.NOT_VERIFIED: FindingWeight(True, _MOVE),
-    FindingKind.UNCHECKED: FindingWeight(True, _MOVE | _DELETE, _IF_IT_LASTS),
+    FindingKind.UNCHECKED: FindingWeight(True, _MOVE | _PROMOTE | _DELETE, _IF_IT_LASTS),
     FindingKind.PAUSED: FindingWeight(True, frozenset(MoveStep), _SOON),
     FindingKind.WRONG_ADDRESS: FindingWeight(False),
     FindingKind.TOPIC_NOT_COPIED: FindingWeight(True, _MOVE | _DELETE, _SOON),
@@ -79,9 +99,9 @@ WEIGHTS: Final[Mapping[FindingKind, FindingWeight]] = {
     FindingKind.RECORDS_BEHIND: FindingWeight(True, _MOVE),
     FindingKind.TOPIC_ONLY_HERE: FindingWeight(True, alerts_after=_SOON),
     FindingKind.RIGHT_MISSING: FindingWeight(True, _MOVE | _PROMOTE | _RETURN, _SOON),
-    FindingKind.RECORDS_MISSING: FindingWeight(True, _MOVE | _PROMOTE, _SOON),
+    FindingKind.RECORDS_MISSING: FindingWeight(True, _MOVE | _PROMOTE | _DELETE, _SOON),
     FindingKind.RECORDS_DIFFER: FindingWeight(True, frozenset(MoveStep), _SOON),
-    FindingKind.RECORDS_ONLY_AT_SOURCE: FindingWeight(True, _RETURN | _DELETE, _SOON),
+    FindingKind.RECORDS_ONLY_AT_SOURCE: FindingWeight(True, _MOVE | _RETURN | _DELETE, _SOON),
     FindingKind.WAY_BACK_BEHIND: FindingWeight(True),
     FindingKind.WAY_BACK_BROKEN: FindingWeight(True, _RETURN, _SOON),
     FindingKind.SETTING_DIFFERS: FindingWeight(True, _MOVE | _PROMOTE, _SOON),
@@ -95,6 +115,33 @@ WEIGHTS: Final[Mapping[FindingKind, FindingWeight]] = {
 }
 _OF_UNREADABLE_GROUP: Final = FindingWeight(True, _MOVE | _DELETE, _SOON)
 """A group whose topics are unknown, such as another team's, stops no promotion: the link can still copy it later."""
+_OF_UNCHECKED_GROUP: Final = FindingWeight(True, _MOVE | _DELETE, _IF_IT_LASTS)
+"""Stops no promotion, for the same reason."""
+_NOT_COMPARED: Final = {
+    FindingKind.SOURCE_UNREACHABLE,
+    FindingKind.NOT_VERIFIED,
+    FindingKind.UNCHECKED,
+    FindingKind.PAUSED,
+}
+_ASPECTS: Final[Mapping[FindingKind, LinkAspect]] = {
+    FindingKind.UNCHECKED: LinkAspect.GROUPS,  # as other nodes report it
+    FindingKind.PAUSED: LinkAspect.GROUPS,
+    FindingKind.RIGHT_MISSING: LinkAspect.ACCESS,
+    FindingKind.ACLS_DIFFER: LinkAspect.ACCESS,
+    FindingKind.SETTING_DIFFERS: LinkAspect.SETTINGS,
+    **{kind: LinkAspect.TOPICS for kind in FindingKind if kind.startswith("topic-")},
+    **{kind: LinkAspect.GROUPS for kind in FindingKind if kind.startswith("group-")},
+    **{kind: LinkAspect.RECORDS for kind in FindingKind if kind.startswith(("records-", "way-back-"))},
+}
+"""The other kinds concern all aspects."""
+
+
+class LinkChoice(msgspec.Struct, frozen=True):
+    """Marks a finding that an operator may accept. It matters until then, and never alerts."""
+
+    facts: str
+    """All that the operator accepts. With other facts, the finding matters again."""
+    stops: tuple[MoveStep, ...] = ()
 
 
 class LinkFinding(msgspec.Struct, frozen=True):
@@ -105,12 +152,30 @@ class LinkFinding(msgspec.Struct, frozen=True):
     remedy: str = ""
     topics: tuple[str, ...] = ()
     """The topics that are concerned; empty: all may be."""
+    aspect: LinkAspect | None = None
+    """None: the aspect of its kind."""
+    choice: LinkChoice | None = None
+
+    @property
+    def aspects(self) -> tuple[LinkAspect, ...]:
+        aspect = self.aspect or _ASPECTS.get(self.kind)
+        return tuple(LinkAspect) if aspect is None else (aspect,)
 
     @property
     def weight(self) -> FindingWeight:
+        if self.choice is not None:
+            return FindingWeight(True, frozenset(self.choice.stops))
+        if self.kind is FindingKind.UNCHECKED and self.aspects == (LinkAspect.GROUPS,):
+            return _OF_UNCHECKED_GROUP
         if self.kind is FindingKind.GROUP_NOT_COPIED and not self.topics:
             return _OF_UNREADABLE_GROUP
         return WEIGHTS[self.kind]
+
+    def acceptable(self, facts: str, *stops: MoveStep) -> LinkFinding:
+        """Returns the finding as one that an operator may accept."""
+        accept = f"`link verify --accept {quote(self.subject)}` accepts it"
+        remedy = f"{self.remedy}; or {accept}" if self.remedy else accept
+        return msgspec.structs.replace(self, remedy=remedy, choice=LinkChoice(facts, stops))
 
     def concerns(self, topic: str) -> bool:
         return not self.topics or topic in self.topics
@@ -124,6 +189,8 @@ class NodeFindings(msgspec.Struct):
 
     findings: list[LinkFinding]
     groups: int
+    knows_starts: bool = False
+    """False from older nodes, which do not ask whether a group needs records that only the source has."""
 
 
 class RecordRange(msgspec.Struct, frozen=True):
@@ -145,7 +212,27 @@ class LinkVerification(msgspec.Struct):
     groups: int = 0
     mirrors: list[str] = []
     promoted: list[str] = []
-    """Promoted topics for which the link still works, without those that failed over."""
+    """Topics whose home is here by now, also by a failover."""
+    resumed: int = 0
+    """Number of offsets that `unread` leaves out, because an interrupted comparison has found them equal."""
+    all_compared_ms: int | None = None
+    """End of the last comparison of all records; None if there was none, or if it has found a difference."""
+
+
+def unchecked(aspect: LinkAspect, subject: str, text: str, topics: Iterable[str] = ()) -> LinkFinding:
+    return LinkFinding(FindingKind.UNCHECKED, subject, text, "try again", tuple(topics), aspect)
+
+
+def outcomes_of(findings: Iterable[LinkFinding], compared: Iterable[LinkAspect]) -> dict[LinkAspect, LinkOutcome]:
+    """Returns the outcome of each aspect. Only one that was `compared` can be equal."""
+    outcomes = dict.fromkeys(LinkAspect, LinkOutcome.UNKNOWN) | dict.fromkeys(compared, LinkOutcome.EQUAL)
+    for finding in findings:
+        for aspect in finding.aspects if finding.weight.matters else ():
+            if finding.kind not in _NOT_COMPARED:
+                outcomes[aspect] = LinkOutcome.DIFFERENT
+            elif outcomes[aspect] is LinkOutcome.EQUAL:
+                outcomes[aspect] = LinkOutcome.UNKNOWN
+    return outcomes
 
 
 def by_weight(findings: Iterable[LinkFinding]) -> list[LinkFinding]:

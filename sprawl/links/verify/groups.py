@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from sprawl.groups.offsets import OffsetOrigin, TopicNamePartition
-from sprawl.links.group_offsets import Ends, SourceOffsets, commits_in_transactions
+from sprawl.links.group_offsets import Ends, SourceOffsets, commits_in_transactions, deleted_at_source
 from sprawl.links.source_groups import SHARE, SourceGroup
-from sprawl.links.verify.findings import FindingKind, LinkFinding, some_names
+from sprawl.links.verify.findings import FindingKind, LinkFinding, MoveStep, RecordRange, some_names
 from sprawl_protocol.errors import ErrorCode
 
 
@@ -25,6 +25,8 @@ class ComparedGroup:
     """True if its positions at the source have changed lately."""
     setbacks: Mapping[TopicNamePartition, int]
     """The group's own offsets here that the link has replaced with lower ones."""
+    only_there: Mapping[TopicNamePartition, RecordRange]
+    """The oldest records of partitions that only the source has."""
 
 
 def refusal_finding(group: str, error: ErrorCode) -> LinkFinding:
@@ -46,6 +48,8 @@ def group_findings(compared: ComparedGroup) -> Iterator[LinkFinding]:
     yield from _transactions(compared)
     if not compared.members_here:
         yield from _positions(compared)
+        yield from _unread(compared)
+        yield from _deleted(compared)
 
 
 def _sides(compared: ComparedGroup) -> Iterator[LinkFinding]:
@@ -87,16 +91,19 @@ def _transactions(compared: ComparedGroup) -> Iterator[LinkFinding]:
 
 
 def _positions(compared: ComparedGroup) -> Iterator[LinkFinding]:
-    missing, behind, ahead, unknown = (list[TopicNamePartition]() for _ in range(4))
+    missing, behind, ahead, skipping, unknown = (list[TopicNamePartition]() for _ in range(5))
     for at, position in compared.at_source.items():
         own = compared.here.get(at)
         end = compared.ends.get((at.topic, at.partition))
         if own is None:
             (unknown if end is None else missing).append(at)
+        elif end is None and own.offset < position.offset:
+            unknown.append(at)
         elif end is not None and own.offset < min(position.offset, end):
             behind.append(at)
         elif own.offset > position.offset and own.origin is not OffsetOrigin.TRANSACTION:
-            ahead.append(at)
+            is_copy = own.origin is OffsetOrigin.LINK and position.offset != compared.promoted_at(at)
+            (skipping if is_copy else ahead).append(at)
     seek = "share seek" if compared.group.kind == SHARE else "group seek"
     if unknown:
         text = f"the end of {_partitions(unknown)} is not known now, so its position is not copied"
@@ -108,6 +115,9 @@ def _positions(compared: ComparedGroup) -> Iterator[LinkFinding]:
         text = f"would read records again here: {_offsets(compared, behind)}"
         remedy = f"set its positions with `{seek}`; if you want them so, add the group to groups.exclude"
         yield _finding(FindingKind.GROUP_DIFFERS, compared, behind, text, remedy)
+    if skipping:
+        text = f"would skip records here: {_offsets(compared, skipping)}"
+        yield _finding(FindingKind.GROUP_DIFFERS, compared, skipping, text, f"set its positions with `{seek}`")
     if compared.setbacks and not compared.group.has_members:
         former = some_names([f"{at.topic}-{at.partition} from {offset}" for at, offset in compared.setbacks.items()])
         text = f"was set back here to the source's positions, and would read records again: {former}"
@@ -116,6 +126,33 @@ def _positions(compared: ComparedGroup) -> Iterator[LinkFinding]:
     if ahead:
         text = f"has read further here than at the source: {_offsets(compared, ahead)}"
         yield _finding(FindingKind.NOTE, compared, ahead, text, "if it goes back now, it reads these records again")
+
+
+def _unread(compared: ComparedGroup) -> Iterator[LinkFinding]:
+    """Finds records that the group has yet to read, and that only the source has."""
+    missing = {}
+    for at, position in compared.at_source.items():
+        if (offsets := compared.only_there.get(at)) is not None:
+            own = compared.here.get(at)
+            reads_from = position.offset if own is None or own.origin is OffsetOrigin.LINK else own.offset
+            if (count := offsets.end - max(reads_from, offsets.start)) > 0:
+                missing[at] = count
+    if missing:
+        text = (
+            f"has not read {sum(missing.values()):,} records of {_partitions(list(missing))} that only the source has"
+        )
+        remedy = "let it read them there; or copy them with `link refresh`, without `start` and an own retention"
+        finding = _finding(FindingKind.RECORDS_MISSING, compared, list(missing), text, remedy)
+        yield finding.acceptable(",".join(finding.topics), MoveStep.MOVE_CLIENTS, MoveStep.PROMOTE, MoveStep.DELETE)
+
+
+def _deleted(compared: ComparedGroup) -> Iterator[LinkFinding]:
+    if gone := deleted_at_source(compared.at_source, compared.here):
+        text = f"still has positions in {_partitions(gone)} here that were deleted at the source"
+        finding = _finding(
+            FindingKind.GROUP_DIFFERS, compared, gone, text, "if that was on purpose, delete them here, too"
+        )
+        yield finding.acceptable(",".join(finding.topics), MoveStep.MOVE_CLIENTS)
 
 
 def _finding(

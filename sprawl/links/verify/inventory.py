@@ -10,7 +10,7 @@ from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from sprawl.links.acl_follower import ALL_ACLS, read_acls
 from sprawl.links.changes import is_followed, linked_topic
@@ -22,17 +22,23 @@ from sprawl.links.survey import all_topics, local_sizes
 from sprawl.links.topic_settings import SourceSettings, read_settings
 from sprawl.links.verify.findings import (
     FindingKind,
+    LinkAspect,
     LinkFinding,
     LinkVerification,
+    MoveStep,
     NodeFindings,
     RecordRange,
     some_names,
+    unchecked,
 )
+from sprawl.links.verify.settings import BROKER_SETTINGS, TRANSACTION_TIMEOUT, broker_findings
 from sprawl.links.verify.topics import PartitionBounds, TopicComparison, hidden_topic, promoted_at
 from sprawl.links.watcher import check_source
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
+from sprawl.quorum.mirrors import MirrorState
 from sprawl.quorum.topic_changes import Ground
 from sprawl.routing.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, Place, check, error_code, offsets_of
+from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -41,6 +47,8 @@ from sprawl_protocol.messages import (
     DescribeAclsResponse,
     DescribeClientQuotasRequest,
     DescribeClientQuotasResponse,
+    DescribeTransactionsRequest,
+    DescribeTransactionsResponse,
     DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
     ListTransactionsRequest,
@@ -52,6 +60,9 @@ from sprawl_protocol.messages import (
 _FIRST_ANSWER_SECONDS: Final = 8.0
 _PART_SECONDS: Final = 12.0
 _OPTIONAL_SECONDS: Final = 2.8
+_BROKERS: Final = "settings of brokers"
+_ANY_TIME: Final = 0
+"""Asks for the offset of the first record."""
 _PLACES_AT_ONCE: Final = 500
 _CATCH_UP_PAUSE: Final = 0.1
 _CATCH_UP_ATTEMPTS: Final = 15
@@ -59,8 +70,20 @@ _IDLE_ATTEMPTS: Final = 8
 """Attempts without any progress after which a side is not waited for any longer."""
 
 
-AskNode = Callable[[int], Awaitable[NodeFindings]]
-"""Raises `ApiError`, `ClientError`."""
+AskNode = Callable[[int, Sequence[RecordRange]], Awaitable[NodeFindings]]
+"""Gives a node the oldest records that only the source has. Raises `ApiError`, `ClientError`."""
+
+
+class _PartitionStarts(NamedTuple):
+    here: Mapping[Place, int]
+    there: Mapping[Place, int]
+
+    def only_there(self) -> list[RecordRange]:
+        return [
+            RecordRange(*place, self.there[place], start)
+            for place, start in self.here.items()
+            if self.there.get(place, start) < start
+        ]
 
 
 class SourceInventory:
@@ -76,6 +99,11 @@ class SourceInventory:
         self._comparison = TopicComparison(ground, link, source.settings)
         self._result = LinkVerification([])
         self._offset_errors: set[str] = set()
+        self._there: dict[Place, Leader] = {}
+        self._here: dict[Place, Leader] = {}
+        """Leaders of the partitions that both sides have."""
+        self._states: dict[str, MirrorState] = {}
+        self.bounds: dict[Place, PartitionBounds] = {}
         self.suspects: list[RecordRange] = []
         """Last records of the source that a forgotten producer may have written. Only their content tells."""
 
@@ -98,30 +126,38 @@ class SourceInventory:
             text = f"{description}, so the link uses the brokers that it knows"
             findings.append(self._of_link(FindingKind.WRONG_ADDRESS, text, "name them with `link alter --from`"))
         topics = [topic for topic in answer.topics if not topic.is_internal and (not only or topic.name in only)]
-        parts = {
-            "topics": self._topics(topics, answer, only),
-            "records": self._bounds(topics),
-            "settings of groups": self._group_settings(),
-            "ACLs": self._acls(),
-        }
+        await self._note_partitions(topics)
+        starts = asyncio.create_task(self._starts(), name=f"first offsets of link {self._link}")
+        parts = [
+            self._part(LinkAspect.TOPICS, "topics", self._topics(topics, answer, only)),
+            self._part(LinkAspect.RECORDS, "records", self._bounds(starts)),
+            self._part(LinkAspect.GROUPS, "settings of groups", self._group_settings()),
+            self._part(LinkAspect.ACCESS, "ACLs", self._acls()),
+        ]
         if not only:
-            parts["topics that the link's user may not see"] = self._hidden(answer)
-            parts["excluded groups"] = self._excluded_groups()
-            parts["clients"] = self._clients()
+            parts += [
+                self._part(LinkAspect.TOPICS, "topics that the link's user may not see", self._hidden(answer)),
+                self._part(LinkAspect.GROUPS, "excluded groups", self._excluded_groups()),
+                self._part(LinkAspect.ACCESS, "clients", self._clients()),
+                self._part(LinkAspect.SETTINGS, _BROKERS, self._broker_settings(answer)),
+            ]
         for node in () if self._source.settings.paused else self._image.brokers.values():
             if not node.fenced:
-                parts[f"groups of node {node.id}"] = self._of_node(node.id)
-        for part in await asyncio.gather(*(self._part(subject, work) for subject, work in parts.items())):
-            findings += part
+                parts.append(self._part(LinkAspect.GROUPS, f"groups of node {node.id}", self._of_node(node.id, starts)))
+        try:
+            for part in await asyncio.gather(*parts):
+                findings += part
+        finally:
+            await cancel_all([starts])
         return self._result
 
-    async def _part(self, subject: str, work: Awaitable[list[LinkFinding]]) -> list[LinkFinding]:
+    async def _part(self, aspect: LinkAspect, subject: str, work: Awaitable[list[LinkFinding]]) -> list[LinkFinding]:
         try:
             async with asyncio.timeout(_PART_SECONDS):
                 return await work
         except (ApiError, ClientError, TimeoutError) as problem:
             reason = str(problem) or f"no answer within {_PART_SECONDS:g} s"
-            return [LinkFinding(FindingKind.UNCHECKED, subject, f"not compared: {reason}", "try again")]
+            return [unchecked(aspect, subject, f"not compared: {reason}")]
 
     def _of_link(self, kind: FindingKind, text: str, remedy: str) -> LinkFinding:
         return LinkFinding(kind, f"link {self._link}", text, remedy)
@@ -143,7 +179,7 @@ class SourceInventory:
         findings: list[LinkFinding] = []
         async for name in in_turns(sorted(wanted), 32):
             findings += comparison.of_source_topic(wanted[name], described.get(name))
-        findings += comparison.settings_findings()
+        findings += comparison.settings.findings()
         here = await self._source.in_thread(lambda: list(comparison.of_topics_here(_names(answer.topics))))
         findings += [finding for finding in here if not only or any(map(finding.concerns, only))]
         findings += comparison.of_excluded(sorted(_names(topics) - wanted.keys() - INTERNAL_TOPICS - {METADATA_TOPIC}))
@@ -154,9 +190,9 @@ class SourceInventory:
         sizes = await local_sizes(self._source, [broker.node_id for broker in answer.brokers])
         if sizes is None:
             text = "topics and groups that the link's user may not see cannot be listed"
-            return [
-                self._of_link(FindingKind.NOTE, text, "grant it DESCRIBE on the cluster if the source has that right")
-            ]
+            remedy = "grant it DESCRIBE on the cluster if the source has that right"
+            finding = LinkFinding(FindingKind.UNCHECKED, "hidden topics", text, remedy, aspect=LinkAspect.TOPICS)
+            return [finding.acceptable("", MoveStep.DELETE)]
         unlisted = [name for name in sizes.keys() - _names(answer.topics) if is_followed(self._source.settings, name)]
         topics = (await self._source.metadata(sorted(unlisted))).topics if unlisted else []
         return [
@@ -167,36 +203,50 @@ class SourceInventory:
 
     # -- records ----------------------------------------------------------------------------------------------------
 
-    async def _bounds(self, topics: Sequence[MetadataResponseTopic]) -> list[LinkFinding]:
-        there: dict[Place, Leader] = {}
-        here: dict[Place, Leader] = {}
-        mirrors: set[str] = set()
+    async def _note_partitions(self, topics: Sequence[MetadataResponseTopic]) -> None:
         async for topic in in_turns(topics):
             if not self._comparison.is_linked(topic):
                 continue
             self._result.topics += 1
             own = self._image.topics[topic.name or ""]
-            if linked_topic(self._image, own.name).is_mirror:
-                mirrors.add(own.name)
             for partition in topic.partitions:
                 if partition.partition_index < len(own.partitions):
                     place = own.name, partition.partition_index
-                    there[place] = Leader(partition.leader_id)
-                    here[place] = Leader(own.partitions[partition.partition_index].leader)
+                    self._there[place] = Leader(partition.leader_id)
+                    self._here[place] = Leader(own.partitions[partition.partition_index].leader)
+
+    def _state_of(self, place: Place) -> MirrorState:
+        if place[0] not in self._states:
+            self._states[place[0]] = linked_topic(self._image, place[0]).state
+        return self._states[place[0]]
+
+    async def _starts(self) -> _PartitionStarts:
+        starts = await self._offsets(self._nodes, self._here, EARLIEST)
+        if self._source.settings.start_ms is not None:  # a diskless mirror begins at 0 then, with an empty batch
+            late = {
+                place: self._here[place] for place in starts if not starts[place] and self._image.is_diskless(place[0])
+            }
+            ends = await self._offsets(self._nodes, late, LATEST)
+            firsts = await self._offsets(self._nodes, late, _ANY_TIME)
+            starts = {place: start for place, start in starts.items() if place not in late}
+            starts |= {place: ends[place] if first < 0 else first for place, first in firsts.items() if place in ends}
+        return _PartitionStarts(starts, await self._offsets(self._source, self._there, EARLIEST))
+
+    async def _bounds(self, reading_starts: Awaitable[_PartitionStarts]) -> list[LinkFinding]:
+        there, here = self._there, self._here
         source_ends = await self._offsets(self._source, there, LATEST)
-        ends = await self._ends(
-            self._nodes, here, {place: end for place, end in source_ends.items() if place[0] in mirrors}
-        )
-        starts = await self._offsets(self._nodes, here, EARLIEST)
-        forwards = self._source.settings.writes == FORWARD
-        written_back = await self._ends(self._source, there, ends if forwards else {})
-        source_starts = await self._offsets(self._source, there, EARLIEST)
-        offsets = source_starts, source_ends, starts, ends, written_back
+        arriving = {place: end for place, end in source_ends.items() if self._state_of(place) is MirrorState.FOLLOWING}
+        ends = await self._ends(self._nodes, here, arriving)
+        leaving = {place: end for place, end in ends.items() if self._state_of(place) is not MirrorState.FAILED_OVER}
+        written_back = await self._ends(self._source, there, leaving if self._source.settings.writes == FORWARD else {})
+        starts = await asyncio.shield(reading_starts)
+        offsets = starts.there, source_ends, starts.here, ends, written_back
         by_topic = defaultdict[str, dict[int, PartitionBounds]](dict)
         unknown = []
         async for place in in_turns(sorted(there)):
             if all(place in known for known in offsets):
-                bounds = by_topic[place[0]][place[1]] = PartitionBounds(*(known[place] for known in offsets))
+                bounds = self.bounds[place] = PartitionBounds(*(known[place] for known in offsets))
+                by_topic[place[0]][place[1]] = bounds
                 self._note_range(place, bounds)
             else:
                 unknown.append(place)
@@ -206,8 +256,7 @@ class SourceInventory:
         if unknown:
             partitions = some_names([f"{name}-{index}" for name, index in unknown])
             text = f"a leader does not tell the offsets of {partitions}: {', '.join(sorted(self._offset_errors))}"
-            names = tuple(sorted({name for name, _ in unknown}))
-            findings.append(LinkFinding(FindingKind.UNCHECKED, "records", text, "try again", names))
+            findings.append(unchecked(LinkAspect.RECORDS, "records", text, sorted({name for name, _ in unknown})))
         return findings
 
     async def _offsets(self, cluster: BrokerRequests, leaders: Mapping[Place, Leader], which: int) -> dict[Place, int]:
@@ -242,17 +291,23 @@ class SourceInventory:
     def _note_range(self, place: Place, bounds: PartitionBounds) -> None:
         start = max(bounds.start, bounds.source_start)
         end = min(bounds.end, bounds.written_back)
+        promotion = promoted_at(self._image, *place)
+        if promotion is not None and self._state_of(place) is MirrorState.FAILED_OVER:
+            end = min(end, promotion)
         if start < end:
             self._result.unread.append(RecordRange(*place, start, end))
-            promotion = promoted_at(self._image, *place)
             if promotion is not None and promotion < end and self._source.settings.writes != FORWARD:
                 self.suspects.append(RecordRange(*place, end - 1, end))
 
     # -- groups -----------------------------------------------------------------------------------------------------
 
-    async def _of_node(self, node: int) -> list[LinkFinding]:
-        answer = await self._ask_node(node)
+    async def _of_node(self, node: int, starts: Awaitable[_PartitionStarts]) -> list[LinkFinding]:
+        only_there = (await asyncio.shield(starts)).only_there()
+        answer = await self._ask_node(node, only_there)
         self._result.groups += answer.groups
+        if only_there and answer.groups and not answer.knows_starts:
+            text = "the node runs an older version, which does not find groups that need records from before the copy"
+            answer.findings.append(unchecked(LinkAspect.GROUPS, f"groups of node {node}", text))
         return answer.findings
 
     async def _group_settings(self) -> list[LinkFinding]:
@@ -265,9 +320,8 @@ class SourceInventory:
                 findings.append(LinkFinding(FindingKind.GROUP_NOT_COPIED, subject, text, remedy))
             elif isinstance(needed, ErrorCode):
                 text = f"its settings are not copied, because the source answers {needed.name}"
-                findings.append(
-                    LinkFinding(FindingKind.NOTE, subject, text, "compare them with `config describe group`")
-                )
+                finding = LinkFinding(FindingKind.UNCHECKED, subject, text, "compare them with `config describe group`")
+                findings.append(finding.acceptable(needed.name))
             else:
                 own = self._image.config(ConfigKind.GROUP, group)
                 findings += [
@@ -286,6 +340,8 @@ class SourceInventory:
             if missing := wanted - set(self._image.security.acls.values()):
                 text = f"{len(missing)} of {some_names(sorted({entry.principal for entry in missing}))} are not here"
                 return [LinkFinding(FindingKind.ACLS_DIFFER, "ACLs", text, "the link copies them within ten seconds")]
+            if wanted and not self._ground.broker.has_authorizer:
+                return [_not_enforced().acceptable("copied", MoveStep.MOVE_CLIENTS, MoveStep.PROMOTE, MoveStep.DELETE)]
         return []
 
     async def _excluded_groups(self) -> list[LinkFinding]:
@@ -313,7 +369,10 @@ class SourceInventory:
         error, principals = await self._source.read(ALL_ACLS, _principals, lane=OPTIONAL)
         check(0 if error == ErrorCode.SECURITY_DISABLED else error, "")
         others = sorted(principal for principal in principals if not self._source.settings.follows_acls(principal))
-        return [_not_copied("ACLs", f"those of {some_names(others)}", "acls.include")] if others else []
+        findings = [_not_copied("ACLs", f"those of {some_names(others)}", "acls.include")] if others else []
+        if others and len(others) == len(principals) and not self._ground.broker.has_authorizer:
+            findings.append(_not_enforced().acceptable("not copied"))
+        return findings
 
     async def _users(self) -> list[LinkFinding]:
         request = DescribeUserScramCredentialsRequest(users=[])  # Kafka does not answer null if it refuses the request
@@ -329,12 +388,50 @@ class SourceInventory:
         return [_not_copied("quotas", f"the source's quotas ({count})", "`quota alter`")] if count else []
 
     async def _transactional_producers(self) -> list[LinkFinding]:
-        ids: list[str] = []
-        for broker in await self._source.brokers():
-            ids += await self._source.read(ListTransactionsRequest(), _transactional_ids, broker, lane=OPTIONAL)
+        ids = [name for names in (await self._transactional_ids()).values() for name in names]
         text = f"{some_names(sorted(ids))} cannot write to mirrors, and what they write here has no way back"
         remedy = "stop them, promote their topics, and start them here"
         return [LinkFinding(FindingKind.NOTE, "transactional producers", text, remedy)] if ids else []
+
+    async def _transactional_ids(self) -> dict[int, list[str]]:
+        """Returns them by their coordinators."""
+        return {
+            broker: await self._source.read(ListTransactionsRequest(), _ids_in, broker, lane=OPTIONAL)
+            for broker in await self._source.brokers()
+        }
+
+    # -- brokers ----------------------------------------------------------------------------------------------------
+
+    async def _broker_settings(self, answer: MetadataResponse) -> list[LinkFinding]:
+        """Asks one broker, because the settings that concern clients are the same on all."""
+        broker = min(broker.node_id for broker in answer.brokers)
+        (request,) = settings_requests([str(broker)], BROKER_SETTINGS, ConfigKind.BROKER)
+        try:
+            described = (await self._source.read(request, read_settings, broker, lane=_BROKERS)).get(str(broker))
+        except ClientError:
+            described = None  # managed services may close the connection
+        if not described or isinstance(described, ErrorCode):
+            text = f"not compared, because the source does not tell them; one of them is {TRANSACTION_TIMEOUT}"
+            remedy = "grant the link's user DESCRIBE_CONFIGS on the cluster"
+            return [
+                LinkFinding(FindingKind.UNCHECKED, _BROKERS, text, remedy, aspect=LinkAspect.SETTINGS).acceptable("")
+            ]
+        own = self._ground.broker
+        is_alike = TRANSACTION_TIMEOUT not in described or described[TRANSACTION_TIMEOUT].value == str(
+            own.transaction_max_timeout_ms
+        )
+        return list(broker_findings(described, own, None if is_alike else await self._longest_transaction_ms()))
+
+    async def _longest_transaction_ms(self) -> int | None:
+        """Returns the longest timeout of the source's transactional producers; None if the source does not tell it."""
+        timeouts = [0]
+        try:
+            for broker, ids in (await self._transactional_ids()).items():
+                request = DescribeTransactionsRequest(transactional_ids=ids)
+                timeouts += await self._source.read(request, _timeouts_in, broker, lane=OPTIONAL) if ids else []
+        except (ApiError, ClientError):
+            return None
+        return max(timeouts)
 
 
 def _names(topics: Sequence[MetadataResponseTopic]) -> set[str]:
@@ -345,8 +442,22 @@ def _principals(answer: DescribeAclsResponse) -> tuple[int, set[str]]:
     return answer.error_code, {acl.principal for resource in answer.resources for acl in resource.acls}
 
 
-def _transactional_ids(answer: ListTransactionsResponse) -> list[str]:
+def _ids_in(answer: ListTransactionsResponse) -> list[str]:
+    """Raises `ApiError`."""
+    check(answer.error_code, "")
     return [state.transactional_id for state in answer.transaction_states]
+
+
+def _timeouts_in(answer: DescribeTransactionsResponse) -> list[int]:
+    """Raises `ApiError`."""
+    for state in answer.transaction_states:
+        check(state.error_code, "")
+    return [state.transaction_timeout_ms for state in answer.transaction_states]
+
+
+def _not_enforced() -> LinkFinding:
+    text = "the source enforces ACLs, but this cluster has no authorizer, so all clients may do everything here"
+    return LinkFinding(FindingKind.ACLS_DIFFER, "ACLs", text, "set authorizer.class.name on all nodes")
 
 
 def _not_copied(subject: str, what: str, way: str) -> LinkFinding:
@@ -360,4 +471,5 @@ def _group_setting(subject: str, name: str, there: str, here: str | None) -> Lin
             FindingKind.GROUP_DIFFERS, subject, f"{name} is {there} at the source, and not set here", remedy
         )
     text = f"{name} is {there} at the source and {here} here"
-    return LinkFinding(FindingKind.NOTE, subject, text, "a value that was set here stays until the source's changes")
+    remedy = "a value that was set here stays until the source's changes"
+    return LinkFinding(FindingKind.GROUP_DIFFERS, subject, text, remedy).acceptable(text, MoveStep.MOVE_CLIENTS)

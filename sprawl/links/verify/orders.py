@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from fnmatch import fnmatchcase
 from typing import Any
 
 import msgspec
@@ -11,6 +12,7 @@ from sprawl.links.changes import link_settings
 from sprawl.links.facts import MirrorGap, forget_gaps, remember_gap
 from sprawl.links.homes.messages import parse
 from sprawl.links.verify.findings import RecordRange
+from sprawl.links.verify.results import accept
 from sprawl.links.verify.verifier import LinkVerifier
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import ConfigKind, MetadataImage
@@ -24,6 +26,8 @@ class _Verify(msgspec.Struct):
     link_name: str
     topics: list[str] = []
     accept_gaps: bool = False
+    accept: list[str] = []
+    """Patterns for the subjects of findings."""
 
 
 class _Compare(msgspec.Struct):
@@ -77,7 +81,16 @@ class VerifyOrders:
         if order.accept_gaps:
             await self._controller.commit(lambda ground: forget_gaps(ground.image, name, order.topics or None))
             self._audit(requester, "links-changed", [f"{name}: accept gaps {','.join(order.topics)}".strip()])
+        if order.accept:
+            findings = (await self._verifier.verify(name, set(order.topics), by_operator=False)).findings
+            chosen = [finding for finding in findings if finding.choice and _matches(finding.subject, order.accept)]
+            await self._controller.commit(lambda _: accept(name, chosen))
+            self._audit(requester, "links-changed", [f"{name}: accept {finding.subject}" for finding in chosen])
         return msgspec.to_builtins(await self._verifier.verify(name, set(order.topics)))
+
+
+def _matches(subject: str, patterns: Sequence[str]) -> bool:
+    return any(subject == pattern or fnmatchcase(subject, pattern) for pattern in patterns)
 
 
 def _link_of(image: MetadataImage, topic: str) -> str:

@@ -1,204 +1,168 @@
-"""Reads the same offsets on both sides, and compares the records.
-
-Batches with the same checksum are equal, and are not opened. Both sides compact by themselves. In a compacted topic, a
-record that only one side still has is no difference.
-"""
+"""Reads the same offsets on both sides for a few seconds, and lets `ranges.py` compare them."""
 
 from __future__ import annotations
 
 import asyncio
 from asyncio.tasks import sleep
 from collections import deque
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final, TypeVar
 
-from sprawl.config.topics import TopicConfig
-from sprawl.links.fetcher import whole_batches
-from sprawl.links.old_formats import converted, has_old_format
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
-from sprawl.links.verify.findings import FindingKind, LinkFinding, RecordRange
+from sprawl.links.verify.findings import FindingKind, LinkAspect, LinkFinding, unchecked
+from sprawl.links.verify.ranges import LinkSide, RangeComparison, RecordMismatch, SideAnswer, SilentSideError
+from sprawl.links.verify.results import RecordDifference
 from sprawl.links.verify.topics import promoted_at
-from sprawl.quorum.image import ConfigKind
-from sprawl.quorum.topic_changes import Ground
+from sprawl.quorum.image import MetadataImage
 from sprawl.routing.topic_client import EARLIEST, BrokerRequests, Leader, Place, check, fetch_of, offsets_of
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
-from sprawl_protocol.batches import BatchHeader, check_crc, headers, read_header
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
-from sprawl_protocol.records import Record, records_of
+from sprawl_protocol.message import Request, Response
+from sprawl_protocol.messages import FetchResponse
 
+R = TypeVar("R", bound=Response)
 _AT_ONCE: Final = 8
 """Partitions that are read at the same time."""
 _BYTES: Final = 1024 * 1024
 _WAIT_MS: Final = 3000
 """Time for records from tiered storage. Others come at once."""
+_OVERTIME: Final = 7.0
+"""Seconds for the answers that are on their way when the time is over."""
 
 
-class ComparedRecords(NamedTuple):
-    end: int
-    """Offset up to which the records were compared."""
-    equal: int
-    difference: str = ""
-    """Description of the record at `end`, if it differs."""
+class _ThrottledReader:
+    """Asks a side, and keeps the pause that its answer to a fetch demands."""
+
+    def __init__(self, cluster: BrokerRequests) -> None:
+        self._cluster = cluster
+        self.pause = 0.0
+
+    async def ask(self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None) -> R:
+        response = await self._cluster.ask(message, answer, broker, version=version)
+        if isinstance(response, FetchResponse):
+            self.pause = response.throttle_time_ms / 1000
+        return response
 
 
-def compare_batches(there: bytes, here: bytes, start: int, end: int, *, compacted: bool) -> ComparedRecords:
-    """Compares from `start` on, as far as both answers reach. Raises `ProtocolError`."""
-    if has_old_format(there):
-        there = converted(there, start, 0)
-    theirs = _batches(there, start)
-    ours = _batches(here, start)
-    if not theirs or not ours:
-        return ComparedRecords(start, 0)
-    end = min(end, theirs[-1][1].next_offset, ours[-1][1].next_offset)
-    alike = _fingerprints(there, theirs) & _fingerprints(here, ours)
-    equal = sum(count for offset, _, count in alike if offset < end)
-    skipped = {offset for offset, _, _ in alike}
-    their_records = dict(_records(there, theirs, skipped, range(start, end)))
-    our_records = dict(_records(here, ours, skipped, range(start, end)))
-    for offset in sorted(their_records.keys() | our_records.keys()):
-        if offset in their_records and offset in our_records:
-            if part := _differing_part(their_records[offset], our_records[offset]):
-                return ComparedRecords(offset, equal, f"has another {part} at the source")
-            equal += 1
-        elif not compacted:
-            return ComparedRecords(offset, equal, "is only here" if offset in our_records else "is only at the source")
-    return ComparedRecords(end, equal)
+class RecordReading:
+    def __init__(self, image: MetadataImage, source: SourceCluster, nodes: BrokerRequests, clock: Clock) -> None:
+        self._image = image
+        self._source = source
+        self._nodes = nodes
+        self._clock = clock
+        self._rate = LinkRate(source.settings.bytes_per_second)
+        self._leaders: dict[Place, Leader] = {}
+        self._waiting: deque[RangeComparison] = deque()
+        self._until = 0.0
+        self._opening = asyncio.Lock()
+        """Lets one partition at a time decompress its batches."""
+        self._has_read = False
+        self.failures: dict[RangeComparison, LinkFinding] = {}
+        self.deleted_here: set[RangeComparison] = set()
+        """Ranges whose first records were not compared, because this cluster has deleted them meanwhile."""
+        self.is_throttled = False
 
-
-def _left_out(here: bytes) -> int:
-    """Returns the end of the empty batch with which a diskless mirror leaves out the records before `start`."""
-    first = read_header(here) if here else None
-    return first.next_offset if first is not None and first.base_offset == first.record_count == 0 else 0
-
-
-def _batches(records: bytes, start: int) -> list[tuple[int, BatchHeader]]:
-    return [batch for batch in headers(whole_batches(memoryview(records))) if batch[1].next_offset > start]
-
-
-def _fingerprints(records: bytes, batches: Iterable[tuple[int, BatchHeader]]) -> set[tuple[int, int, int]]:
-    return {
-        (header.base_offset, header.crc, 0 if header.is_control else header.record_count)
-        for position, header in batches
-        if check_crc(records, position, header)
-    }
-
-
-def _records(
-    records: bytes, batches: Iterable[tuple[int, BatchHeader]], skipped: set[int], offsets: range
-) -> Iterator[tuple[int, Record]]:
-    for position, header in batches:
-        if header.base_offset not in skipped and header.base_offset < offsets.stop and header.record_count:
-            for record in records_of(records, position):
-                if header.log_append_time:
-                    record.timestamp = -1  # each cluster has its own time for a record that was written back
-                if record.offset in offsets:
-                    yield record.offset, record
-
-
-def _differing_part(theirs: Record, ours: Record) -> str:
-    times_differ = theirs.timestamp != ours.timestamp and -1 not in (theirs.timestamp, ours.timestamp)
-    parts = {
-        "key": theirs.key != ours.key,
-        "value": theirs.value != ours.value,
-        "header": theirs.headers != ours.headers,
-        "timestamp": times_differ,
-    }
-    return next((name for name, differs in parts.items() if differs), "")
-
-
-@dataclass(slots=True)
-class RecordComparison:
-    """Compares ranges of offsets until its time is over."""
-
-    ground: Ground
-    source: SourceCluster
-    nodes: BrokerRequests
-    clock: Clock
-    unread: deque[RecordRange] = field(default_factory=deque)
-    equal: int = 0
-    findings: list[LinkFinding] = field(default_factory=list)
-    differing: list[RecordRange] = field(default_factory=list)
-    """The first differing record of each range."""
-
-    async def run(self, ranges: Iterable[RecordRange], seconds: float) -> None:
-        """Leaves the rest in `unread`. Raises `ClientError`."""
-        self.unread.extend(ranges)
-        if not self.unread:
+    async def run(self, comparisons: Sequence[RangeComparison], seconds: float) -> None:
+        """Advances the comparisons in their order, until the time is over. Raises `ClientError`."""
+        self._waiting.extend(comparisons)
+        if not comparisons:
             return
-        answer = await self.source.metadata({wanted.topic for wanted in self.unread})
-        leaders = {
+        answer = await self._source.metadata({comparison.offsets.topic for comparison in comparisons})
+        self._leaders = {
             (topic.name or "", partition.partition_index): Leader(partition.leader_id)
             for topic in answer.topics
             for partition in topic.partitions
         }
-        until = self.clock.monotonic() + seconds
-        rate = LinkRate(self.source.settings.bytes_per_second)
-        await asyncio.gather(*(self._read_until(until, leaders, rate) for _ in range(_AT_ONCE)))
+        self._until = self._clock.monotonic() + seconds
+        await asyncio.gather(*(self._read_on() for _ in range(_AT_ONCE)))
 
-    async def _read_until(self, until: float, leaders: dict[Place, Leader], rate: LinkRate) -> None:
-        while self.unread and self.clock.monotonic() < until:
-            wanted = self.unread.popleft()
+    async def _read_on(self) -> None:
+        while self._waiting and self._clock.monotonic() < self._until:
+            comparison = self._waiting.popleft()
             try:
-                start = await self._read(wanted, leaders.get((wanted.topic, wanted.partition), Leader(-1)), rate)
-            except (ApiError, ClientError, ProtocolError) as problem:
-                text = f"partition {wanted.partition} is not compared from offset {wanted.start} on: {problem}"
-                self._note(FindingKind.UNCHECKED, wanted, text, "try again")
-                continue
-            if start < wanted.end:
-                self.unread.appendleft(RecordRange(wanted.topic, wanted.partition, start, wanted.end))
+                while not comparison.is_done and self._clock.monotonic() < self._until:
+                    await self._advance(comparison)
+            except TimeoutError:
+                if not (self._has_read or self.is_throttled):  # otherwise the next request goes on with it
+                    self._fail(comparison, "no answer in time")
+            except (ApiError, ClientError, ProtocolError, SilentSideError) as problem:
+                self._fail(comparison, str(problem))
 
-    async def _read(self, wanted: RecordRange, leader: Leader, rate: LinkRate) -> int:
-        """Returns the offset at which the comparison goes on. Raises `ApiError`, `ClientError`, `ProtocolError`."""
-        image = self.ground.image
-        place = wanted.topic, wanted.partition
-        topic = image.topics.get(wanted.topic)
-        if topic is None or not 0 <= wanted.partition < len(topic.partitions):
+    def _fail(self, comparison: RangeComparison, reason: str) -> None:
+        offsets = comparison.offsets
+        text = f"partition {offsets.partition} is not compared from offset {comparison.equal_until} on: {reason}"
+        self.failures[comparison] = unchecked(LinkAspect.RECORDS, f"topic {offsets.topic}", text, [offsets.topic])
+
+    async def _advance(self, comparison: RangeComparison) -> None:
+        """Raises `ApiError`, `ClientError`, `ProtocolError`, `SilentSideError`, `TimeoutError`."""
+        answers: dict[LinkSide, SideAnswer] = {}
+        async with asyncio.timeout(self._until + _OVERTIME - self._clock.monotonic()):
+            for side, offset in comparison.wanted().items():
+                if (answer := await self._fetch(comparison, side, offset)) is None:
+                    return
+                answers[side] = answer
+        async with self._opening:
+            await self._source.in_thread(partial(comparison.take, answers))
+        self._has_read = True
+        if LinkSide.THERE in answers:
+            await sleep(self._rate.spend(len(answers[LinkSide.THERE].records), self._clock.monotonic()))
+
+    async def _fetch(self, comparison: RangeComparison, side: LinkSide, offset: int) -> SideAnswer | None:
+        """Returns None if the read must be repeated. Raises `ApiError`, `ClientError`."""
+        offsets = comparison.offsets
+        place = offsets.topic, offsets.partition
+        topic = self._image.topics.get(offsets.topic)
+        if topic is None or not 0 <= offsets.partition < len(topic.partitions):
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "it does not exist here")
-        sides: list[tuple[BrokerRequests, dict[Place, Leader]]] = [
-            (self.source, {place: leader}),
-            (self.nodes, {place: Leader(topic.partitions[wanted.partition].leader)}),
-        ]
-        size = 1 if wanted.end == wanted.start + 1 else rate.most_bytes(_BYTES) // 2
-        answers = []
-        for cluster, leaders in sides:
-            ids = {topic.name: topic.id} if cluster is self.nodes else None
-            fetched = await fetch_of(
-                cluster, leaders, {place: wanted.start}, ids, committed=False, wait_ms=_WAIT_MS, partition_bytes=size
-            )
-            if fetched[place].error_code == ErrorCode.OFFSET_OUT_OF_RANGE:  # retention has deleted it, or a truncation
-                first = (await offsets_of(cluster, leaders, EARLIEST))[place].offset
-                return first if first > wanted.start else wanted.end
-            check(fetched[place].error_code, "the source refuses" if cluster is self.source else "its leader refuses")
-            answers.append(bytes(fetched[place].records or b""))
-        there, here = answers
-        if self.source.settings.start_ms is not None and (skipped := _left_out(here)) > wanted.start:
-            return skipped
-        await sleep(rate.spend(len(there), self.clock.monotonic()))
-        compacted = TopicConfig.accepted(image.config(ConfigKind.TOPIC, topic.name), self.ground.broker).compacts
-        compared = await self.source.in_thread(
-            partial(compare_batches, there, here, wanted.start, wanted.end, compacted=compacted)
+        is_here = side is LinkSide.HERE
+        reader = _ThrottledReader(self._nodes if is_here else self._source)
+        leader = Leader(topic.partitions[offsets.partition].leader) if is_here else self._leaders.get(place, Leader(-1))
+        is_one_batch = offsets.end == offset + 1 and not comparison.is_searching
+        size = 1 if is_one_batch else self._rate.most_bytes(_BYTES) // 2
+        ids = {topic.name: topic.id} if is_here else None
+        fetch = partial(fetch_of, reader, {place: leader}, {place: offset}, ids, partition_bytes=size)
+        committed = comparison.compacted  # only such answers name the aborted transactions, which compaction drops
+        data = (await fetch(committed=committed, wait_ms=0 if committed else _WAIT_MS))[place]
+        if committed and not (data.records or data.error_code or reader.pause):
+            committed = offset < data.last_stable_offset or comparison.is_searching
+            if offset < (data.last_stable_offset if committed else data.high_watermark):
+                data = (await fetch(committed=committed, wait_ms=_WAIT_MS))[place]
+        if reader.pause:
+            self.is_throttled = True
+            await sleep(min(reader.pause, max(self._until - self._clock.monotonic(), 0)))
+            if not data.records:  # Kafka's answer to a fetch beyond the quota
+                return None
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            first = (await offsets_of(reader, {place: leader}, EARLIEST))[place].offset
+            if first > offset:
+                comparison.skip_to(first)
+                self.deleted_here |= {comparison} if is_here else set()
+                return None
+        check(data.error_code, f"{side.value} refuses")
+        aborted = [(entry.producer_id, entry.first_offset) for entry in data.aborted_transactions or ()]
+        return SideAnswer(
+            bytes(data.records or b""), data.last_stable_offset if committed else data.high_watermark, aborted
         )
-        self.equal += compared.equal
-        if compared.difference:
-            self._note_difference(wanted, compared)
-            return wanted.end
-        if compared.end == wanted.start and not compacted:
-            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"{'this cluster' if there else 'the source'} sends no records")
-        return compared.end if compared.end > wanted.start else wanted.end
 
-    def _note_difference(self, wanted: RecordRange, compared: ComparedRecords) -> None:
-        self.differing.append(RecordRange(wanted.topic, wanted.partition, compared.end, compared.end + 1))
-        text = f"offset {compared.end} of partition {wanted.partition} {compared.difference}"
-        promotion = promoted_at(self.ground.image, wanted.topic, wanted.partition)
-        if promotion is not None and compared.end >= promotion:
-            remedy = f"a producer has written there since the promotion at offset {promotion}: copy its records"
-            self._note(FindingKind.RECORDS_ONLY_AT_SOURCE, wanted, text, f"{remedy} with `topic consume`")
-        else:
-            self._note(FindingKind.RECORDS_DIFFER, wanted, text, "later offsets were not compared; use `link refresh`")
 
-    def _note(self, kind: FindingKind, wanted: RecordRange, text: str, remedy: str) -> None:
-        self.findings.append(LinkFinding(kind, f"topic {wanted.topic}", text, remedy, (wanted.topic,)))
+_MISMATCHES: Final[Mapping[RecordMismatch, str]] = {
+    RecordMismatch.ONLY_THERE: "is only at the source",
+    RecordMismatch.ONLY_HERE: "is only here",
+}
+
+
+def difference_finding(image: MetadataImage, difference: RecordDifference) -> LinkFinding:
+    topic = image.topics_by_id[difference.topic_id].name
+    how = _MISMATCHES.get(difference.mismatch, f"has another {difference.mismatch} at the source")
+    text = f"offset {difference.offset} of partition {difference.partition} {how}"
+    promotion = promoted_at(image, topic, difference.partition)
+    if promotion is not None and difference.offset >= promotion:
+        kind = FindingKind.RECORDS_ONLY_AT_SOURCE
+        remedy = f"a producer has written there since offset {promotion}: copy its records with `topic consume`"
+    else:
+        kind = FindingKind.RECORDS_DIFFER
+        remedy = "later offsets were not compared; if the source is right, use `link refresh`"
+    return LinkFinding(kind, f"topic {topic}", text, remedy, (topic,))

@@ -1,4 +1,4 @@
-"""Compares the topics of both sides: their existence, their settings, and the bounds of their partitions. Pure."""
+"""Compares the topics of both sides: their existence, and the bounds of their partitions. Pure."""
 
 from __future__ import annotations
 
@@ -7,34 +7,37 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from sprawl.config.definitions import text_of
 from sprawl.config.delays import DELIVER_TO
-from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
+from sprawl.config.topics import TopicConfig
 from sprawl.links.changes import is_followed, linked_topic
 from sprawl.links.facts import earlier_topics, gaps_of
 from sprawl.links.settings import FORWARD, LinkSettings, is_service_topic
 from sprawl.links.survey import missing_rights, why_not_copied
-from sprawl.links.topic_settings import SourceSettings, is_allowed, is_in_force, why_unknown
-from sprawl.links.verify.findings import FindingKind, LinkFinding, some_names
-from sprawl.quorum.config_descriptions import ConfigSource
+from sprawl.links.topic_settings import SourceSettings, why_unknown
+from sprawl.links.verify.findings import FindingKind, LinkAspect, LinkFinding, MoveStep, some_names, unchecked
+from sprawl.links.verify.settings import SettingComparison
 from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.mirrors import FOLLOWED, LINKS_OWN, MirrorState, follows_retention
+from sprawl.quorum.mirrors import LinkedTopic, MirrorState, follows_retention
 from sprawl.quorum.topic_changes import Ground
 from sprawl.routing.topic_client import error_code
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import MetadataResponseTopic
 
-_RETENTION: Final = ("retention.ms", "retention.bytes")
-_OF_ONE_CLUSTER: Final = LINKS_OWN | {
-    "leader.replication.throttled.replicas",
-    "follower.replication.throttled.replicas",
-}
 _EXCLUDE: Final = "add it to topics.exclude"
+_SCHEMAS: Final = "_schemas"
+_KEEP: Final = "this may be the last copy of its records: `link failover` makes it an ordinary topic"
+_REFRESH: Final = "`link refresh` replaces the copy"
+_REMEDIES: Final = {
+    MirrorState.SOURCE_GONE: f"grant READ on it there if it exists. Otherwise {_KEEP}",
+    MirrorState.RECREATED: f"{_KEEP}, and `link refresh` deletes it and copies the new topic",
+    MirrorState.DIVERGED: f"{_KEEP}, and `link refresh` deletes it and copies the source's records",
+}
 
 
 @dataclass(frozen=True, slots=True)
 class PartitionBounds:
-    """The source's end was read first and its start last, so that records on their way are no difference."""
+    """The source's end was read before the end here, and its start after the start here. So records and deletions on
+    their way are no difference."""
 
     source_start: int
     source_end: int
@@ -43,6 +46,9 @@ class PartitionBounds:
     written_back: int
     """The source's end, read again after `end`."""
 
+    def only_there_since(self, offset: int) -> int:
+        return self.source_end - max(offset, self.source_start)
+
 
 class TopicComparison:
     def __init__(self, ground: Ground, link: str, settings: LinkSettings) -> None:
@@ -50,42 +56,43 @@ class TopicComparison:
         self._image = ground.image
         self._link = link
         self._settings = settings
-        self._differing = defaultdict[tuple[bool, str, str, str], list[str]](list)
-        """Topics by a setting that differs: whether it matters, its name, its value at the source and here."""
-        self._known: dict[object, list[tuple[bool, str, str, str]]] = {}
-        """Differences by the settings on both sides, which most topics share."""
+        self.settings = SettingComparison(ground)
 
     def is_linked(self, topic: MetadataResponseTopic) -> bool:
-        """Returns True if both sides must have the same records."""
+        """Returns True if the records of both sides are compared."""
         here = self._image.topics.get(topic.name or "")
         if here is None or here.id != topic.topic_id:
             return False
         linked = linked_topic(self._image, here.name)
-        return linked.link == self._link and linked.state in (MirrorState.FOLLOWING, MirrorState.PROMOTED)
+        return linked.link == self._link and linked.state in (
+            MirrorState.FOLLOWING,
+            MirrorState.PROMOTED,
+            MirrorState.FAILED_OVER,
+        )
 
     def of_source_topic(
         self, topic: MetadataResponseTopic, described: SourceSettings | ErrorCode | None
     ) -> Iterator[LinkFinding]:
-        """Compares a topic that the link's settings include. `settings_findings` has the differences of settings."""
+        """Compares a topic that the link's settings include. Each state of the topic here has its case."""
         name = topic.name or ""
         linked = linked_topic(self._image, name)
         if topic.error_code:
             text = f"the source answers {error_code(topic.error_code).name}"
-            yield _finding(FindingKind.UNCHECKED, name, text, "try again")
+            yield unchecked(LinkAspect.TOPICS, f"topic {name}", text, [name])
         elif self.is_linked(topic):
             yield from self._of_linked(topic, described)
         elif linked.link != self._link:
             yield self._not_copied(topic, described)
-        elif linked.state is MirrorState.PROMOTED:
+        elif linked.is_promoted:
             text = "the source has another topic of this name now, whose records are not copied"
             yield _finding(FindingKind.RECORDS_ONLY_AT_SOURCE, name, text, "copy them with `topic consume`")
         elif linked.state is MirrorState.FOLLOWING:
-            yield _finding(FindingKind.TOPIC_STOPPED, name, "was created again at the source", "use `link refresh`")
-        elif linked.state is MirrorState.FAILED_OVER:
-            text = "failed over, so the link copies nothing of it, and it is not compared"
-            yield _finding(
-                FindingKind.NOTE, name, text, "save the records that only the source has with `topic consume`"
-            )
+            remedy = _REMEDIES[MirrorState.RECREATED]
+            yield _finding(FindingKind.TOPIC_STOPPED, name, "was created again at the source", remedy)
+        elif linked.state is MirrorState.EXCLUDED:
+            yield _finding(FindingKind.TOPIC_PENDING, name, "does not follow again yet", "wait ten seconds")
+        else:
+            yield _stopped(name, linked)
 
     def _not_copied(self, topic: MetadataResponseTopic, described: SourceSettings | ErrorCode | None) -> LinkFinding:
         name = topic.name or ""
@@ -95,11 +102,13 @@ class TopicComparison:
             return _finding(FindingKind.TOPIC_PENDING, name, "is not here yet", remedy)
         here = self._image.topics.get(name)
         if here is not None and here.id == topic.topic_id:
-            return _finding(FindingKind.NOTE, name, f"is not copied: {reason}, which came from the source earlier", "")
+            text = f"is neither copied nor compared: {reason}, which came from the source earlier"
+            finding = LinkFinding(FindingKind.UNCHECKED, f"topic {name}", text, _EXCLUDE, (name,), LinkAspect.TOPICS)
+            return finding.acceptable(str(here.id), MoveStep.MOVE_CLIENTS, MoveStep.DELETE)
         if here is None and isinstance(described, Mapping) and DELIVER_TO in described and described[DELIVER_TO].value:
-            return _finding(
-                FindingKind.NOTE, name, f"is not copied: {reason}", "keep the source until all are delivered"
-            )
+            remedy = f"keep the source until all are delivered, and then {_EXCLUDE}"
+            finding = _finding(FindingKind.TOPIC_NOT_COPIED, name, f"is not copied: {reason}", remedy)
+            return finding.acceptable(str(topic.topic_id), MoveStep.DELETE)
         remedy = f"remove that cause, or {_EXCLUDE}"
         if here is not None and not linked_topic(self._image, name).is_mirror:
             remedy = f"to copy it, delete the topic here, with its records (`topic delete {name}`); or {_EXCLUDE}"
@@ -109,13 +118,18 @@ class TopicComparison:
         self, topic: MetadataResponseTopic, described: SourceSettings | ErrorCode | None
     ) -> Iterator[LinkFinding]:
         name = topic.name or ""
-        is_mirror = linked_topic(self._image, name).is_mirror
-        if lacks := missing_rights(topic, self._settings):
+        linked = linked_topic(self._image, name)
+        is_mirror = linked.is_mirror
+        if linked.state is MirrorState.FAILED_OVER:
+            text = "failed over, so positions of groups in it are no longer copied, and are not compared"
+            finding = LinkFinding(FindingKind.UNCHECKED, f"topic {name}", text, "stop its clients there", (name,))
+            yield finding.acceptable(str(topic.topic_id), MoveStep.DELETE)
+        elif lacks := missing_rights(topic, self._settings):
             yield _finding(FindingKind.RIGHT_MISSING, name, lacks, "grant that there")
         elif described is None or isinstance(described, ErrorCode):
-            yield _finding(FindingKind.UNCHECKED, name, why_unknown(described), "try again")
+            yield unchecked(LinkAspect.SETTINGS, f"topic {name}", why_unknown(described), [name])
         if isinstance(described, Mapping):
-            self._note_settings(name, described)
+            self.settings.note_topic(topic, described)
         there = len(topic.partitions)
         here = len(self._image.topics[name].partitions)
         counts = f"has {there} partitions at the source, and {here} here"
@@ -124,7 +138,7 @@ class TopicComparison:
         elif there > here:
             remedy = "add the partitions here, and copy the records that they have there with `topic consume`"
             yield _finding(FindingKind.RECORDS_ONLY_AT_SOURCE, name, counts, remedy)
-        elif there < here and self._settings.writes == FORWARD:
+        elif there < here and self._goes_back(linked):
             yield _finding(FindingKind.WAY_BACK_BROKEN, name, counts, "for a way back, add the partitions there, too")
 
     def of_topics_here(self, at_source: Collection[str]) -> Iterator[LinkFinding]:
@@ -133,12 +147,11 @@ class TopicComparison:
         linked = {name: topic for name in own if (topic := linked_topic(self._image, name)).link == self._link}
         promoted = sorted(name for name, topic in linked.items() if topic.state is MirrorState.PROMOTED)
         for name, topic in sorted(linked.items()):
-            reason = topic.stop_reason or topic.stale
-            if reason and topic.state is not MirrorState.EXCLUDED:
-                yield _finding(FindingKind.TOPIC_STOPPED, name, reason, "`link refresh` replaces the copy")
-            elif name not in at_source and topic.state in (MirrorState.FOLLOWING, MirrorState.PROMOTED):
+            if name not in at_source and topic.state in (MirrorState.FOLLOWING, MirrorState.PROMOTED):
                 text = "the source no longer has it, or the link's user may not see it"
                 yield _finding(FindingKind.TOPIC_STOPPED, name, text, "grant READ on it there if it exists")
+            elif (topic.stop_reason or topic.stale) and topic.state is not MirrorState.EXCLUDED:
+                yield _stopped(name, topic)
         yield from self._gaps()
         if promoted and self._settings.writes != FORWARD:
             text = f"new records of {some_names(promoted)} do not reach the source, so there is no way back"
@@ -175,7 +188,13 @@ class TopicComparison:
     def of_excluded(self, names: Sequence[str]) -> Iterator[LinkFinding]:
         """Names the topics of the source that the link's settings leave out."""
         of_service = [name for name in names if is_service_topic(name)]
-        others = [name for name in names if not is_service_topic(name)]
+        others = [name for name in names if not is_service_topic(name) and name != _SCHEMAS]
+        if _SCHEMAS in names:
+            text = (
+                "is not copied, so the registry here lacks the schemas of copied records, and gives their ids to others"
+            )
+            finding = _finding(FindingKind.TOPIC_NOT_COPIED, _SCHEMAS, text, "add it to topics.include")
+            yield finding.acceptable("", MoveStep.DELETE)
         for left_out, reason, remedy in (
             (
                 others,
@@ -188,44 +207,6 @@ class TopicComparison:
                 text = f"{some_names(left_out)}: not copied, because {reason}"
                 yield LinkFinding(FindingKind.NOTE, "topics", text, remedy, tuple(left_out))
 
-    # -- settings ---------------------------------------------------------------------------------------------------
-
-    def _note_settings(self, topic: str, described: SourceSettings) -> None:
-        own = self._image.config(ConfigKind.TOPIC, topic)
-        is_mirror = linked_topic(self._image, topic).is_mirror
-        key = is_mirror, tuple(described.items()), tuple(pair for pair in own.items() if pair[0] not in LINKS_OWN)
-        if key not in self._known:
-            self._known[key] = list(self._setting_differences(own, described, is_mirror=is_mirror))
-        for difference in self._known[key]:
-            self._differing[difference].append(topic)
-
-    def _setting_differences(
-        self, own: Mapping[str, str], described: SourceSettings, *, is_mirror: bool
-    ) -> Iterator[tuple[bool, str, str, str]]:
-        config = TopicConfig.accepted(own, self._ground.broker)
-        for name, setting in described.items():
-            definition = TOPIC_DEFINITIONS.get(name)
-            if name in _OF_ONE_CLUSTER or (name in _RETENTION and follows_retention(own)):
-                continue
-            if definition is None or definition.inert:
-                if setting.origin == ConfigSource.TOPIC and definition is None:
-                    yield False, name, setting.value, "unknown"
-            elif not is_in_force(config, name, setting.value):
-                must_follow = is_mirror and name in FOLLOWED and is_allowed(name, setting.value)
-                yield must_follow, name, setting.value, text_of(config.value_of(name)) or ""
-
-    def settings_findings(self) -> Iterator[LinkFinding]:
-        """Returns one finding for all topics that differ alike."""
-        for (must_follow, name, there, here), topics in sorted(self._differing.items()):
-            text = f"is {there} at the source and {here} here, for {some_names(topics)}"
-            if must_follow:
-                kind, remedy = FindingKind.SETTING_DIFFERS, "the link copies it within ten seconds while it runs"
-            elif is_allowed(name, there):
-                kind, remedy = FindingKind.NOTE, "it is not copied; `config alter topic` sets it if you need the same"
-            else:
-                kind, remedy = FindingKind.NOTE, "topics here cannot have that value"
-            yield LinkFinding(kind, f"setting {name}", text, remedy, tuple(topics))
-
     # -- records ----------------------------------------------------------------------------------------------------
 
     def of_partitions(self, topic: str, partitions: Mapping[int, PartitionBounds]) -> Iterator[LinkFinding]:
@@ -235,8 +216,19 @@ class TopicComparison:
                 f"{sum(max(number, 0) for number in counts.values()):,} records of partition {where}" if where else ""
             )
 
-        own = self._image.config(ConfigKind.TOPIC, topic)
-        is_mirror = linked_topic(self._image, topic).is_mirror
+        linked = linked_topic(self._image, topic)
+        is_mirror = linked.is_mirror
+        if linked.state is MirrorState.FAILED_OVER:
+            if later := count(
+                {
+                    index: bounds.only_there_since(promoted_at(self._image, topic, index) or 0)
+                    for index, bounds in partitions.items()
+                }
+            ):
+                text = f"the source has {later} that were not copied before the failover"
+                finding = _finding(FindingKind.RECORDS_ONLY_AT_SOURCE, topic, text, "copy them with `topic consume`")
+                yield finding.acceptable(later, MoveStep.MOVE_CLIENTS, MoveStep.DELETE)
+            return
         newer = count({index: bounds.source_end - bounds.end for index, bounds in partitions.items()})
         if newer and is_mirror:
             remedy = "wait; `link describe` shows the lag and its reason"
@@ -248,17 +240,38 @@ class TopicComparison:
         lacking = count({index: bounds.end - bounds.written_back for index, bounds in partitions.items()})
         if lacking and is_mirror:
             text = f"the source does not have {lacking}, which are here"
-            yield _finding(FindingKind.RECORDS_DIFFER, topic, text, "if that stays, use `link refresh`")
+            remedy = f"if that stays, {_REMEDIES[MirrorState.DIVERGED]}"
+            yield _finding(FindingKind.RECORDS_DIFFER, topic, text, remedy)
         elif lacking and self._settings.writes == FORWARD:
             text = f"{lacking} have not reached the source, so clients cannot go back now"
             yield _finding(FindingKind.WAY_BACK_BEHIND, topic, text, "`link describe` shows the reason")
         older = count({index: bounds.start - bounds.source_start for index, bounds in partitions.items()})
-        if older and follows_retention(own) and TopicConfig.accepted(own, self._ground.broker).compacts:
-            text = f"is compacted, but the oldest {older} are only at the source"
-            yield _finding(FindingKind.RECORDS_MISSING, topic, text, "`link refresh` copies the topic anew")
-        elif older:
-            text = f"the oldest {older} are only at the source, because of the link's start or a deletion here"
-            yield _finding(FindingKind.NOTE, topic, text, "")
+        if older:
+            yield self._older(topic, older)
+
+    def _older(self, topic: str, records: str) -> LinkFinding:
+        """Old records may be missing on purpose. `groups.py` finds the groups that still need them."""
+        own = self._image.config(ConfigKind.TOPIC, topic)
+        config = TopicConfig.accepted(own, self._ground.broker)
+        text = f"the oldest {records} are only at the source"
+        if config.compacts and follows_retention(own):
+            return _finding(FindingKind.RECORDS_MISSING, topic, f"is compacted, but {text}", _REFRESH)
+        if self._settings.start_ms is not None and not config.compacts:
+            return _finding(FindingKind.NOTE, topic, f"{text}, because of the link's start", "")
+        if not linked_topic(self._image, topic).is_mirror and config.deletes:
+            return _finding(FindingKind.NOTE, topic, f"{text}, because each side deletes old records by itself", "")
+        finding = _finding(
+            FindingKind.RECORDS_MISSING, topic, text, "without an own retention, `link refresh` copies them"
+        )
+        return finding.acceptable("older", MoveStep.PROMOTE, MoveStep.DELETE)
+
+    def _goes_back(self, linked: LinkedTopic) -> bool:
+        return linked.state is MirrorState.PROMOTED and self._settings.writes == FORWARD
+
+
+def _stopped(name: str, topic: LinkedTopic) -> LinkFinding:
+    reason = topic.stop_reason or topic.stale
+    return _finding(FindingKind.TOPIC_STOPPED, name, reason, _REMEDIES.get(topic.state, _REFRESH))
 
 
 def hidden_topic(name: str) -> LinkFinding:

@@ -8,14 +8,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from sprawl.links.changes import link_settings, linked_topic, mirrors_of, promoted_topics
+from sprawl.links.changes import link_settings, mirrors_of, promoted_topics
 from sprawl.links.facts import MirrorGap, gaps_of
 from sprawl.links.secrets import LinkSecrets
 from sprawl.links.settings import LinkSettings
@@ -29,15 +28,14 @@ from sprawl.links.verify.findings import (
     by_weight,
 )
 from sprawl.links.verify.inventory import SourceInventory
-from sprawl.links.verify.records import RecordComparison
+from sprawl.links.verify.proof import RecordProof
+from sprawl.links.verify.results import accepted_of, all_compared_ms, with_acceptance
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.mirrors import MirrorState
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.routing.topic_client import BrokerRequests
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
-from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger(__name__)
@@ -52,7 +50,6 @@ _MANY: Final = 100
 """Number of topics and groups from which they grow. An inventory of a few is slow only if the source is."""
 _LONGEST_REST: Final = 300.0
 _DESCRIBE_SECONDS: Final = 3.0
-_RECORD_SECONDS: Final = 4.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,26 +60,24 @@ class _LinkState:
     mirrors: Mapping[str, str]
     promoted: list[str]
     gaps: list[MirrorGap]
+    accepted: set[str]
 
     @classmethod
     def of(cls, image: MetadataImage, link: str) -> _LinkState:
         """Raises `ApiError` if there is no such link."""
-        promoted = [
-            name for name in promoted_topics(image, link) if linked_topic(image, name).state is MirrorState.PROMOTED
-        ]
-        return cls(link_settings(image, link), mirrors_of(image, link), promoted, gaps_of(image, link))
+        topics = mirrors_of(image, link), promoted_topics(image, link)
+        return cls(link_settings(image, link), *topics, gaps_of(image, link), accepted_of(image, link))
 
 
 @dataclass(slots=True)
 class _VerifiedLink:
+    records: RecordProof
     latest: LinkVerification | None = None
     state: _LinkState | None = None
     """The state in which the latest inventory began."""
     ended_at: float = 0.0
     rest: float = 0.0
     first_seen: dict[tuple[FindingKind, str], float] = field(default_factory=dict)
-    differing: set[RecordRange] = field(default_factory=set)
-    """Records that have differed. Each inventory compares them again."""
     task: asyncio.Task[None] | None = None
 
 
@@ -94,7 +89,7 @@ class LinkVerifier:
         runtime: Runtime,
         secrets: LinkSecrets,
         nodes: BrokerRequests,
-        ask_node: Callable[[str, int], Awaitable[NodeFindings]],
+        ask_node: Callable[[str, int, Sequence[RecordRange]], Awaitable[NodeFindings]],
     ) -> None:
         self._quorum = quorum
         self._controller = controller
@@ -102,7 +97,7 @@ class LinkVerifier:
         self._secrets = secrets
         self._nodes = nodes
         self._ask_node = ask_node
-        self._links = defaultdict[str, _VerifiedLink](_VerifiedLink)
+        self._links: dict[str, _VerifiedLink] = {}
 
     async def run(self) -> None:
         """Repeats the inventories until it is cancelled."""
@@ -112,7 +107,7 @@ class LinkVerifier:
                 names = set(self._quorum.image.configured(ConfigKind.LINK)) if self._quorum.in_charge else set()
                 await self._forget(self._links.keys() - names)
                 for name in sorted(names):
-                    link = self._links[name]
+                    link = self._link(name)
                     if self._runtime.clock.monotonic() >= link.ended_at + link.rest:
                         self._begin(name)
         finally:
@@ -137,48 +132,50 @@ class LinkVerifier:
     async def recent(self, name: str) -> LinkVerification | None:
         """Returns a recent inventory, or None if none is ready in time. Raises `ApiError`."""
         state = await self._state(name)
-        link = self._links[name]
+        link = self._link(name)
         if link.state != state or self._runtime.clock.monotonic() - link.ended_at > max(_RECENT, link.rest / 4):
             await asyncio.wait([self._begin(name)], timeout=_DESCRIBE_SECONDS)
-        return LinkVerification(link.latest.findings) if link.latest is not None and link.state == state else None
+        if link.latest is None or link.state != state:
+            return None
+        findings = by_weight([*link.latest.findings, *link.records.differences()])
+        return LinkVerification(findings, all_compared_ms=all_compared_ms(self._quorum.proposed, name))
 
     def _begin(self, name: str) -> asyncio.Task[None]:
-        link = self._links[name]
+        link = self._link(name)
         if link.task is None or link.task.done():
             link.task = asyncio.create_task(self._repeat(name), name=f"verify link {name}")
         return link.task
 
     async def _repeat(self, name: str) -> None:
         try:
-            await self.verify(name, last_records=False)
+            await self.verify(name, by_operator=False)
         except ApiError as problem:
             log.debug("link %s not verified: %s", name, problem)  # it was deleted, or `link describe` has the reason
         except Exception:
             log.exception("link %s not verified; this is a bug", name)
 
-    async def verify(self, name: str, only: Collection[str] = (), *, last_records: bool = True) -> LinkVerification:
+    async def verify(self, name: str, only: Collection[str] = (), *, by_operator: bool = True) -> LinkVerification:
         """Takes an inventory now. `only`: the topics to compare; empty: all. Raises `ApiError`.
 
-        `last_records` also compares the last batch of each partition, as far as a few seconds allow."""
+        For an operator, it also compares the last batch of each partition, as far as a few seconds allow, and prepares
+        the comparison of all records."""
         clock = self._runtime.clock
         began = clock.monotonic()
         state = await self._state(name)
-        link = self._links[name]
+        link = self._link(name)
         async with self._source(name) as source:
             ground = self._controller.ground()
             inventory = SourceInventory(ground, name, source, self._nodes, partial(self._ask_node, name))
             result = await inventory.take(only)
-            result.mirrors = sorted(state.mirrors)
-            result.promoted = state.promoted
-            last = [RecordRange(at.topic, at.partition, at.end - 1, at.end) for at in result.unread if last_records]
-            places = {(at.topic, at.partition): at for at in result.unread}
-            again = [at for at in link.differing if _is_within(at, places.get((at.topic, at.partition)))]
-            ranges = list(dict.fromkeys([*again, *inventory.suspects, *last]))
-            compared = await self._compare(name, source, ranges)
-        if compared.unread:
-            text = f"the last batches of {len(compared.unread):,} partitions were not read in the first seconds"
-            compared.findings.append(LinkFinding(FindingKind.NOTE, "records", text, "only --quick leaves them out"))
-        result.findings = by_weight([*result.findings, *compared.findings])
+            last = [RecordRange(at.topic, at.partition, at.end - 1, at.end) for at in result.unread if by_operator]
+            result.findings += await link.records.sample(source, inventory.bounds, inventory.suspects, last)
+        result.findings += [finding for finding in link.records.differences() if not only or finding.topics[0] in only]
+        result.findings = by_weight(with_acceptance(finding, state.accepted) for finding in result.findings)
+        result.mirrors = sorted(state.mirrors)
+        result.promoted = sorted(state.promoted)
+        if by_operator:
+            await link.records.prepare(result, is_whole=not only)
+        result.all_compared_ms = all_compared_ms(self._quorum.proposed, name)
         if not only:
             link.latest = result
             link.state = state
@@ -192,19 +189,12 @@ class LinkVerifier:
     async def compare(self, name: str, ranges: Sequence[RecordRange]) -> LinkVerification:
         """Compares records for a few seconds. The result has the rest as `unread`. Raises `ApiError`."""
         async with self._source(name) as source:
-            return await self._compare(name, source, ranges)
+            return await self._link(name).records.compare(source, ranges)
 
-    async def _compare(self, name: str, source: SourceCluster, ranges: Sequence[RecordRange]) -> LinkVerification:
-        comparison = RecordComparison(self._controller.ground(), source, self._nodes, self._runtime.clock)
-        try:
-            await comparison.run(ranges, _RECORD_SECONDS)
-        except ClientError as problem:
-            return LinkVerification(
-                [LinkFinding(FindingKind.UNCHECKED, "records", f"not compared: {problem}", "try again")]
-            )
-        link = self._links[name]
-        link.differing = link.differing - {*ranges} | {*comparison.differing}
-        return LinkVerification(comparison.findings, list(comparison.unread), comparison.equal)
+    def _link(self, name: str) -> _VerifiedLink:
+        if name not in self._links:
+            self._links[name] = _VerifiedLink(RecordProof(name, self._controller, self._nodes, self._runtime.clock))
+        return self._links[name]
 
     @asynccontextmanager
     async def _source(self, name: str) -> AsyncIterator[SourceCluster]:
@@ -219,7 +209,3 @@ class LinkVerifier:
     async def _state(self, name: str) -> _LinkState:
         """Raises `ApiError`."""
         return await self._runtime.in_thread(partial(_LinkState.of, self._quorum.image, name))
-
-
-def _is_within(record: RecordRange, whole: RecordRange | None) -> bool:
-    return whole is not None and whole.start <= record.start < whole.end
