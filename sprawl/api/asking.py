@@ -362,7 +362,7 @@ class CallerQueries:
         self.missed.update(await self.silent(missing) if missing else ())
         async for answer in in_turns(itertools.chain(*answers.values()), _VERDICTS_PER_TURN):
             verdict = msgspec.convert(answer, Verdict)
-            if verdict.key is not None and cluster.masks.hides_key(self._caller, verdict.topic):
+            if verdict.key is not None and cluster.readers.hides_key(self._caller, verdict.topic):
                 verdict = replace(verdict, key=None)
             rows.append(msgspec.to_builtins(verdict) | {"message": verdict.full_message})
         return sorted(rows, key=itemgetter("group", "topic"))
