@@ -423,6 +423,8 @@ class Replica:
 
     async def until_deleted(self, before_offset: int) -> None:
         """Waits until no possible next leader has records below `before_offset`. Raises `ApiError`."""
+        await self.log.until_start_is_stored()
+        self.refuse_unless_leading()
         if self.low_watermark < before_offset:
             await self.waiting.until_deleted(before_offset)
 
@@ -437,13 +439,17 @@ class Replica:
         """
         config = self.log.config
         in_tier = config.compacts and config.remote_storage_enable
-        return self.log.local_start_offset if in_tier else self.log.log_start_offset
+        return (
+            max(self.log.stored_start_offset, self.log.segments[0].base_offset)
+            if in_tier
+            else self.log.stored_start_offset
+        )
 
     def take_offsets(self, high_watermark: int, log_start_offset: int) -> None:
         """Takes over the leader's high watermark and log start."""
         self._raise_high_watermark(min(high_watermark, self.log.log_end_offset))
         start = min(log_start_offset, self.high_watermark)
-        if start > self.log.log_start_offset:
+        if start > self.log.stored_start_offset:
             self.log.advance_log_start(start)
 
     async def truncate_to(self, offset: int) -> None:

@@ -278,14 +278,14 @@ class MetadataLog:
 
         # Committed records may be on other disks only. A log that ends before its snapshot has lost segments.
         await self._replica.make_stable()
-        size = await self._runtime.in_thread(write)
+        size = await self._runtime.in_disk_thread(write)
         self._replica.roll()
-        await self._replica.make_stable()
-        self._replica.checkpoint()  # from now on it is known that there is a segment behind the snapshot
+        await self._replica.store_checkpoint()  # from now on it is known that there is a segment behind the snapshot
         *dropped, older, _ = [None, None, *self._snapshots()]
         if older is not None:
             self._replica.advance_log_start(older.end_offset)
             self._base = older
+            await self._replica.until_start_is_stored()
         for each in dropped:
             if each is not None:
                 files.remove(self._path(each))
@@ -305,8 +305,8 @@ class MetadataLog:
         """
         snapshot = read_snapshot(data, made, self._cluster_id)
         files = self._runtime.files
-        files.write_atomic(self._install_mark, b"")
-        files.write_atomic(self._path(made), data)
+        await self._runtime.in_disk_thread(lambda: files.write_atomic(self._install_mark, b""))
+        await self._runtime.in_disk_thread(lambda: files.write_atomic(self._path(made), data))
         self._acknowledged.lower(made.end_offset)
         await self._replica.truncation.reset_to(made.end_offset)
         files.remove(self._install_mark)

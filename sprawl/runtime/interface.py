@@ -174,7 +174,7 @@ class FileSystem(Protocol):
         """A directory with all that is in it. Raises `FileNotFoundError`."""
 
     def sync_dir(self, path: str) -> None:
-        """Make creations, renames and removals in `path` durable (fsync of the directory). Blocks; cold path only.
+        """Make creations, renames and removals in `path` durable (fsync of the directory). Blocks: use a thread.
 
         A file's own bytes are `File.sync`'s business; a file whose name was never made durable is gone after a crash.
         """
@@ -183,7 +183,7 @@ class FileSystem(Protocol):
         """A small file, whole."""
 
     def write_atomic(self, path: str, data: Buffer) -> None:
-        """Replace a small file so that a crash leaves the old or the new content, durable on return."""
+        """Replace a small file so that a crash leaves the old or the new content, durable on return. Blocks."""
 
     def absolute(self, path: str) -> str:
         """The path from the root on."""
@@ -284,6 +284,10 @@ class Runtime(Protocol):
 
     async def in_thread(self, work: Callable[[], R]) -> R:
         """Run blocking or CPU-heavy work off the event loop."""
+
+    async def in_disk_thread(self, work: Callable[[], R]) -> R:
+        """Runs work that mostly waits for the disk. It has many threads of its own, because a disk serves many syncs
+        with one flush, and a slow one must not hold up `in_thread`."""
 
     async def run_command(self, arguments: Sequence[str], given: bytes, timeout: float) -> int:
         """A program, without a shell; `given` is its standard input. Its exit code. Raises

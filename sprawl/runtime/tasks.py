@@ -25,7 +25,7 @@ async def side_by_side(items: Iterable[T], work: Callable[[T], Awaitable[None]],
     left = iter(items)
 
     async def take_items() -> None:
-        async for item in in_turns(left, 16):
+        async for item in in_turns(left, 8):
             await work(item)
 
     workers = [asyncio.create_task(take_items()) for _ in range(at_once)]

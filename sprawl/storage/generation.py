@@ -75,7 +75,7 @@ class LogGeneration:
         self.has_entries = False
 
     async def _sync_directory(self) -> None:
-        await self._runtime.in_thread(lambda: self._runtime.files.sync_dir(self._directory))
+        await self._runtime.in_disk_thread(lambda: self._runtime.files.sync_dir(self._directory))
 
     def close(self) -> None:
         self.key = None

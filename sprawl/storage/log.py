@@ -32,7 +32,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.topics import FOREVER, Durability, TopicConfig
+from sprawl.runtime import FileSystem
 from sprawl.runtime.interface import is_full
+from sprawl.storage.damage_notes import forget_damage, note_damage_found, note_no_other_replica
 from sprawl.storage.directories import PartitionDirectory
 from sprawl.storage.index import Checkpoint
 from sprawl.storage.log_reader import LogReader
@@ -120,10 +122,9 @@ class Log:
         "__weakref__",
         "_budget",
         "_changed",
-        "_clock",
+        "_checkpoint_is_wanted",
         "_direct_offset",
         "_events",
-        "_files",
         "_in_trouble",
         "_logged_durable",
         "_logged_offset",
@@ -132,6 +133,8 @@ class Log:
         "_place",
         "_reading",
         "_refused_by_disk",
+        "_state",
+        "_storing_start",
         "_sync",
         "_write_ahead",
         "_write_scheduled",
@@ -159,6 +162,7 @@ class Log:
         "reader",
         "replacement",
         "segments",
+        "stored_start_offset",
         "tail",
         "topic",
         "topic_id",
@@ -200,6 +204,9 @@ class Log:
         self.producers = state.producers
         self.aborted = state.aborted
         self.log_start_offset = log_start_offset
+        self.stored_start_offset = log_start_offset
+        """The start that a restart would find. It follows `log_start_offset` within a sync."""
+        self._storing_start: asyncio.Task[OSError | None] | None = None
         self.damaged = damaged
         """Description of the damage; None for a sound log. A damaged log takes no records."""
         self.damaged_from = segments.active.next_offset if damaged is not None else -1
@@ -239,16 +246,17 @@ class Log:
         self._in_trouble = in_trouble
         self._place = place
         self._events = LogEvents()
-        self._files = state.files
-        self._clock = state.clock
+        self._state = state
         self._budget = budget
         self.tail = Tail(budget, self.write_logged)
         self._reading = LogFiles(segments, state.index, state.epochs, state.in_thread)
         self.reader = LogReader(self, state, self.tail, self._reading)
-        self._sync = LogSync(segments, state.clock, self._checkpoint_if_due, self._became_stable, self._cannot_sync)
+        self._sync = LogSync(state, self._checkpoint_if_due, self._became_stable, self._cannot_sync)
         self._writer = LogWriter(state, self.tail, self._sync, roll_jitter_ms, self._reading.recent)
         self.truncation = Truncation(self, state, self._reading, self._sync, self._writer)
-        self.replacement = SegmentReplacement(self, state, self._reading, self.tail)
+        self.replacement = SegmentReplacement(self, state, self._reading, self.tail, self._sync)
+        self._checkpoint_is_wanted = False
+        """True if the next sync must store a checkpoint."""
         self._changed = True
         """False while the last checkpoint is still true."""
         self._write_scheduled = False
@@ -382,7 +390,7 @@ class Log:
         self._writer.add(header, batch, end)
         if header.producer_id >= 0:
             # A right clock would expire at once a producer that a wrong one dated.
-            heard_ms = self._clock.expiry_ms()
+            heard_ms = self._state.clock.expiry_ms()
             if not header.attributes & CONTROL:
                 self.producers.update(header, heard_ms)
             elif (aborted := self.producers.note(header, batch, 0, heard_ms)) is not None:
@@ -593,7 +601,7 @@ class Log:
             self.refuse_if_beyond_use()
             if self.written_offset < end:
                 raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {_DISK_FULL}")
-            await self._sync.one_more()
+            await self._sync.until_synced()
         self.refuse_if_beyond_use()
 
     # -- syncing --------------------------------------------------------------------------------------------
@@ -615,7 +623,7 @@ class Log:
             self.durable_offset = offset
             self._events.advanced()
 
-    def _cannot_sync(self, error: Exception) -> None:
+    def _cannot_sync(self, error: BaseException) -> None:
         if not self.closed:
             self.fail(f"sync failed, so the disk may lack any unsynced record: {error}")
 
@@ -626,12 +634,8 @@ class Log:
         """
         self.write_pending()
         self._refuse_if_unwritten()
-        while not self._sync.is_complete:
-            sync = self._sync.soon()
-            await asyncio.wait({sync})
-            if not sync.cancelled():  # as it is if the log is closed meanwhile
-                sync.result()
-            self._refuse_if_unwritten()
+        await self._sync.until_synced()
+        self._refuse_if_unwritten()
 
     def _refuse_if_unwritten(self) -> None:
         if self.closed:
@@ -649,6 +653,7 @@ class Log:
             self.damaged = str(error)
             self.damaged_from = found
             self.index.forget_written()
+            self.update_damage_notes()
             log_.error(
                 "%s is damaged from offset %d on; refusing new records until it is repaired: %s", self, found, error
             )
@@ -669,6 +674,7 @@ class Log:
         self.damaged = f"offset {start} has leader epoch {epoch}, but the partition's newest one is {newest}"
         self.damaged_from = max(start, self.log_start_offset)
         self.is_cut_short = True
+        self.update_damage_notes()
         log_.error("%s is damaged; refusing new records until it is repaired: %s", self, self.damaged)
 
     def _is_sound(self) -> None:
@@ -676,7 +682,25 @@ class Log:
         self.damaged_from = -1
         self.is_cut_short = False
         self.damaged_segments.clear()
+        self.update_damage_notes()
         self._events.changed()
+
+    def update_damage_notes(self, *, only_replica_in: int | None = None) -> None:
+        """Lets the next start know whether the log is damaged. `only_replica_in` is the partition's leader epoch, if
+        the partition has no other replica."""
+        if self.closed:
+            return
+        files = self._state.files
+        try:
+            if self.damaged is None:
+                forget_damage(files, self.directory)
+            else:
+                note_damage_found(files, self.directory)
+                if only_replica_in is not None:
+                    note_no_other_replica(files, self.directory, only_replica_in)
+        except OSError as error:
+            log_.error("%s: the next start may not know whether the log is damaged: %s", self, error)
+        self._sync.names_changed()
 
     # -- truncation and replacement of segments ------------------------------------------------------------
 
@@ -696,7 +720,7 @@ class Log:
         self.aborted.clear()
         self.tail.clear()
         self._sync.begin_anew(offset)
-        self.log_start_offset = start
+        self.log_start_offset = self.stored_start_offset = start
         if self.damaged is not None:
             self.damaged_from = max(self.damaged_from, offset)
         self._ends(offset)
@@ -757,91 +781,138 @@ class Log:
             self.write_pending()
 
     def advance_log_start(self, offset: int) -> None:
-        """Records below `offset` are gone, durably. Blocks for a moment. Raises `ApiError`."""
-        if offset <= self.log_start_offset:
-            return
-        if self.truncation.running is not None:
-            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self} is being truncated")
+        """Records below `offset` are gone. `until_start_is_stored` waits until that is durable. Raises `ApiError`."""
+        if offset > self.log_start_offset:
+            if self.truncation.running is not None:
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self} is being truncated")
+            self.log_start_offset = offset
+            self.epochs.truncate_start(offset)
+            self._changed = True
+            self._events.changed()
+        is_storing = self._storing_start is not None and not self._storing_start.done()
+        if self.stored_start_offset < self.log_start_offset and not is_storing and not self.closed:
+            self._storing_start = asyncio.create_task(self._store_start(), name="store a log's start")
+
+    async def until_start_is_stored(self) -> None:
+        """Waits until a restart would find the present start. Raises `ApiError`."""
+        start = self.log_start_offset
+        while self.stored_start_offset < min(start, self.log_start_offset):
+            self.refuse_if_beyond_use()
+            self.advance_log_start(self.log_start_offset)
+            storing = self._storing_start
+            assert storing is not None, "it has just begun, or runs"
+            await asyncio.wait({storing})
+            if not storing.cancelled() and (error := storing.result()) is not None:
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: cannot store its new start offset: {error}")
+
+    async def _store_start(self) -> OSError | None:
+        """Returns the error of a failed write."""
+        while self.stored_start_offset < self.log_start_offset:
+            async with self._state.lock:
+                start = self.log_start_offset
+                try:
+                    await self._write_start(note_start, start)
+                except OSError as error:
+                    log_.error("%s: start offset %d not stored; a restart brings records back: %s", self, start, error)
+                    return error
+                self.stored_start_offset = start
+            self._events.changed()
+        return None
+
+    async def _write_start(self, note: Callable[[FileSystem, str, int], None], start: int) -> None:
+        """May use the reserve of a full disk, because a new start frees space. Raises `OSError`."""
         try:
-            self._with_reserve(lambda: note_start(self._files, self.directory, offset))
-        except OSError as error:
-            raise ApiError(
-                ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: cannot store its new start offset: {error}"
-            ) from None
-        self.log_start_offset = offset
-        self.epochs.truncate_start(offset)
-        self._changed = True
-        self._events.changed()
-
-    def drop_segments(self, count: int, *, tiered: bool = False) -> list[Segment]:
-        """Take the oldest `count` segments out of the log; their files are the caller's to remove.
-
-        `tiered`: their records are in the cloud tier, and stay in the log. Raises `ApiError`, `OSError`.
-        """
-        if self.truncation.running is not None:
-            return []
-        if tiered:
-            self._with_reserve(lambda: note_tier_start(self._files, self.directory, self.log_start_offset))
-        if count >= len(self.segments):
-            self.roll()
-        self._changed = True
-        taken = self.segments.take_first(min(count, len(self.segments) - 1))
-        for segment in taken:
-            self.index.forget_segment(segment.base_offset)
-        self._reading.cut()
-        start = self.segments[0].base_offset
-        self.tail.forget_before(start)
-        if self.aborted.forget_before(start):
-            self.index.forget_aborted_before(start)
-        if start > self.log_start_offset and not tiered:
-            if self.log_start_offset < taken[0].base_offset:
-                # Records in the tier are older than the removed segments, so they expire with them.
-                self._with_reserve(lambda: note_start(self._files, self.directory, start))
-            self.log_start_offset = start
-            self.epochs.truncate_start(start)
-        self._events.changed()
-        return taken
-
-    def _with_reserve(self, work: Callable[[], None]) -> None:
-        """Runs work that frees space. On a full disk, it may use the reserve. Raises `OSError`."""
-        try:
-            work()
+            await self._state.disk.run(note, self._state.files, self.directory, start)
         except OSError as error:
             if not is_full(error) or not self._make_room():
                 raise
-            work()
+            await self._state.disk.run(note, self._state.files, self.directory, start)
+
+    async def drop_segments(self, count: int, *, tiered: bool = False) -> list[Segment]:
+        """Takes the oldest `count` segments out of the log, unless they change meanwhile. Their files are the caller's
+        to remove.
+
+        `tiered`: their records are in the cloud tier, and stay in the log. Raises `ApiError`, `OSError`.
+        """
+        if count >= len(self.segments):
+            self.roll()
+        doomed = self.segments.all[: min(count, len(self.segments) - 1)]
+        if not doomed or self.truncation.running is not None:
+            return []
+        end = doomed[-1].next_offset
+        if not tiered and self.log_start_offset < doomed[0].base_offset:
+            self.advance_log_start(end)  # records in the tier are older than the segments, so they expire with them
+            await self.until_start_is_stored()
+        if not self._sync.is_done_with(doomed[-1]):
+            await self._sync.until_synced()
+        async with self._state.lock:
+            if tiered and not self.closed:
+                await self._write_start(note_tier_start, self.log_start_offset)
+            is_unchanged = self.segments.has(doomed) and doomed[-1].next_offset == end
+            if not (is_unchanged and self.may_replace(heals=True) and self._sync.is_done_with(doomed[-1])):
+                return []
+            self.segments.take_first(len(doomed))
+        self._changed = True
+        for segment in doomed:
+            self.index.forget_segment(segment.base_offset)
+        self._reading.cut()
+        self.tail.forget_before(end)
+        if self.aborted.forget_before(end):
+            self.index.forget_aborted_before(end)
+        if end > self.log_start_offset and not tiered:
+            self.log_start_offset = self.stored_start_offset = end
+            self.epochs.truncate_start(end)
+        self._events.changed()
+        return doomed
 
     @property
     def has_checkpoint(self) -> bool:
-        """Returns True if `make_stable` and `checkpoint` have nothing to do."""
-        return not self._changed and self.index.has_checkpoint
+        """Returns True if `store_checkpoint` has nothing to do."""
+        return not self._changed and self.index.has_checkpoint and self.stored_start_offset == self.log_start_offset
+
+    async def store_checkpoint(self, *, may_wait: bool = False) -> None:
+        """Syncs the log and stores a checkpoint, also while further records arrive. `may_wait`: see `checkpoint`.
+
+        Raises `ApiError`."""
+        self._checkpoint_is_wanted = not (may_wait and self._may_put_off_checkpoint())
+        try:
+            await self.make_stable()
+        finally:
+            self._checkpoint_is_wanted = False
+        self.checkpoint(may_wait=may_wait)
+        await self.until_start_is_stored()
 
     def checkpoint(self, *, may_wait: bool = False) -> None:
-        """Stores a checkpoint of the stable records, so that a restart reads only later ones. After `make_stable`.
+        """Stores a checkpoint if the whole log is stable, so that a restart reads only later records.
 
         With `may_wait`, a log of many producers waits until a restart would read for as long as the checkpoint takes.
         """
-        if not self._is_steady() or self._sync.stable_offset < self.segments.active.next_offset:
+        if not self._is_steady() or not self._sync.is_complete:
             return
         self._writer.write_index()
         if self.index.broken:
             return
         checkpoint = self._newest_checkpoint()
-        many = len(self.producers) - _FEW_PRODUCERS
-        if may_wait and self._writer.unnoted_bytes < many * _READ_PER_PRODUCER:
-            return
         if not self.index.has(checkpoint):
+            if may_wait and self._may_put_off_checkpoint():
+                return
             self.index.checkpoint(checkpoint, self.producers.as_of(checkpoint.offset).dump(), self.aborted)
             self._writer.unnoted_bytes = 0
         self._changed = self._writer.pending_bytes > 0
 
+    def _may_put_off_checkpoint(self) -> bool:
+        return self._writer.unnoted_bytes < (len(self.producers) - _FEW_PRODUCERS) * _READ_PER_PRODUCER
+
     def _checkpoint_if_due(self) -> Callable[[], Awaitable[None]] | None:
-        """For `LogSync`: after a gap, or after many bytes."""
+        """For `LogSync`: after a gap, after many bytes, or for `store_checkpoint`."""
         after_gap = self.segments.active.ends_after_gap
-        if not after_gap and not self._is_note_due():
+        if not (after_gap or self._checkpoint_is_wanted or self._is_note_due()):
             return None
+        if self.truncation.running is not None and self._sync.stable_offset >= self.segments.active.next_offset:
+            return None  # the truncation may have lowered the checkpoint already
         self._writer.write_index()
         self._writer.unnoted_bytes = 0
+        self._checkpoint_is_wanted = False
         checkpoint = self._newest_checkpoint()
         producers = self.producers.as_of(checkpoint.offset).dump()
 
@@ -887,11 +958,17 @@ class Log:
         return active.next_offset if self.index.has(self._newest_checkpoint()) else None
 
     def close(self) -> None:
-        """Free everything. `make_stable` and `checkpoint` first, for a restart without reading."""
+        """Free everything. `store_checkpoint` first, for a restart without reading."""
         self.closed = True
         self._events = LogEvents()
         self._sync.close()
         self.truncation.close()
         self.generation.close()
+        if self._storing_start is not None:
+            self._storing_start.cancel()
         self.tail.clear()
         self.segments.close()
+
+    async def until_closed(self) -> None:
+        """Waits until no thread works in the directory of the closed log."""
+        await self._state.disk.ended()

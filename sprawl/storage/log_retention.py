@@ -60,7 +60,7 @@ class LogRetention:
         """Forgets the readers of deleted logs."""
         self._idle.keep((log.topic_id, log.partition) for log in logs)
 
-    def apply(self, log: Log, now_ms: int) -> None:
+    async def apply(self, log: Log, now_ms: int) -> None:
         """Removes the segments of one log that are due, and forgets producers that are.
 
         `now_ms` is 0 while the node's clock is in doubt. Then only the size of the log counts.
@@ -72,28 +72,30 @@ class LogRetention:
         # Batches in memory belong to the newest segment, whose age and size depend on them.
         _try(log, log.write_pending)
         if log.config.remote_storage_enable:
-            self._retain_locally(log, now_ms)
+            await self._retain_locally(log, now_ms)
             if not log.config.remote_log_copy_disable:
                 return  # records stay until they are in the tier
-        self.drop_below_start(log)  # needs no high watermark: the metadata log has none here
-        if not log.config.deletes:
+        await self.drop_below_start(log)  # needs no high watermark: the metadata log has none here
+        if not log.config.deletes or log.closed:
             return
         count = self._expired(log, now_ms, self._limits.high_watermark_of(log))
         if count:
-            _try(log, lambda: self._drop(log, count))
+            await self._drop(log, count)
 
-    def drop_below_start(self, log: Log) -> None:
+    async def drop_below_start(self, log: Log) -> None:
         """Removes segments below the log's start, which DeleteRecords moves, whatever `cleanup.policy` is."""
         gone = _below_start(log)
         if gone == len(log.segments):
             _try(log, log.write_pending)  # records in memory belong to the newest segment
             gone = _below_start(log)
-        if gone and log.failed is None:
-            _try(log, lambda: self._drop(log, gone))
+        if gone and log.failed is None and not log.closed:
+            await self._drop(log, gone)
 
-    def _retain_locally(self, log: Log, now_ms: int) -> None:
+    async def _retain_locally(self, log: Log, now_ms: int) -> None:
         """Segments that are in the cloud tier, too, leave the disk; so do those that lie below the log's start."""
-        self.drop_below_start(log)
+        await self.drop_below_start(log)
+        if log.closed:
+            return
         keep_ms = log.config.local_ms
         if 0 <= keep_ms < now_ms - log.segments.active.newest_ms and not log.config.diskless_enable:
             _try(log, log.roll)  # only closed segments are uploaded, and deleted then
@@ -105,7 +107,7 @@ class LogRetention:
             idle = self._idle.count(key, log.segments.all, until=until, idle_ms=idle_ms, now_ms=now_ms)
             count = max(idle, count)
         if count:
-            _try(log, lambda: self._drop(log, count, tiered=True))
+            await self._drop(log, count, tiered=True)
 
     def _expired(self, log: Log, now_ms: int, until: int, *, local: bool = False) -> int:
         """Returns the number of segments that may be deleted. None of them ends behind `until`."""
@@ -121,8 +123,13 @@ class LogRetention:
         )
         return 0 if count == 1 and log.segments.active.is_empty and len(log.segments) == 1 else count
 
-    def _drop(self, log: Log, count: int, *, tiered: bool = False) -> None:
-        taken = log.drop_segments(count, tiered=tiered)
+    async def _drop(self, log: Log, count: int, *, tiered: bool = False) -> None:
+        try:
+            taken = await log.drop_segments(count, tiered=tiered)
+        except (ApiError, OSError) as error:
+            if not log.closed:  # or else it was deleted meanwhile
+                log_.error("%s: %s", log, error)
+            return
         if not taken:
             return
         if tiered:

@@ -4,6 +4,8 @@ A log whose older part is only in the cloud tier starts before its first segment
 
 A reset is atomic. Once `reset-to` is durable, the old segments are void, and `finish_reset` removes them, now or at
 the next start. Each of its steps may be repeated.
+
+Call functions that write in a thread, because they wait for the disk.
 """
 
 from __future__ import annotations
@@ -50,6 +52,11 @@ def forget_tier_start(files: FileSystem, directory: str) -> None:
 def begin_reset(files: FileSystem, directory: str, offset: int) -> None:
     """Drops the log durably, except that it starts at `offset`. Raises `OSError`; the log is unchanged then."""
     files.write_atomic(f"{directory}/{_RESET_FILE}", f"{offset}\n".encode())
+
+
+def has_reset(files: FileSystem, directory: str) -> bool:
+    """Returns True if `finish_reset` has work to do."""
+    return files.exists(f"{directory}/{_RESET_FILE}")
 
 
 def finish_reset(files: FileSystem, directory: str) -> None:

@@ -1,11 +1,11 @@
 """All logs of one node: opened, kept within their limits, closed.
 
-Owns the data directory's partition directories, the write-ahead log, the index store and the memory budget. One
-background task checks retention, rolls segments that are old, syncs what is due, and makes checkpoints. It also looks
+Owns the data directory's partition directories, the write-ahead log, the index store and the memory budget. Tasks
+in the background check retention, roll segments that are old, sync what is due, and make checkpoints. They also look
 for room while the disk is full: until there is some, what may be deleted does not wait for its time. `failed` completes
 when the node must not go on: a write or sync went wrong in a way that nothing can repair.
 
-Making, renaming and removing directories waits for the disk, and a topic may have hundreds: that is done in threads.
+Nothing waits for the disk on the event loop once the node has started (`disk_work.py`).
 """
 
 from __future__ import annotations
@@ -20,14 +20,15 @@ from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 from sprawl.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.runtime import FileSystem, KeyValueStore, Runtime
 from sprawl.runtime.interface import is_full, is_out_of_files
 from sprawl.runtime.pauses import set_within
-from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.tasks import cancel_all, side_by_side
+from sprawl.storage.damage_notes import lost_records, was_damage_found
 from sprawl.storage.directories import (
     DELETED,
     METADATA_FILE,
@@ -39,6 +40,7 @@ from sprawl.storage.directories import (
     read_metadata,
     set_aside,
 )
+from sprawl.storage.disk_work import DiskWork
 from sprawl.storage.index import IndexStore, LogIndex, log_id
 from sprawl.storage.kept_logs import KEPT, KeptLog, bring_back, find_kept_logs, is_whole, remove_kept, write_note
 from sprawl.storage.log import Log
@@ -49,14 +51,12 @@ from sprawl.storage.recovery import Recovered, recover
 from sprawl.storage.reserve import DiskReserve
 from sprawl.storage.segments import Segments
 from sprawl.storage.tail import MemoryBudget
-from sprawl.storage.write_ahead import GUARD_FILE, WriteAheadLog
-from sprawl.storage.write_ahead_replay import RECEIPTS_DIRECTORY, noted_damage
+from sprawl.storage.write_ahead import GUARD_FILE, SYNCS_AT_STOP, WriteAheadLog
+from sprawl.storage.write_ahead_replay import RECEIPTS_DIRECTORY
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.framing import ReusedMemory
 
 log_ = logging.getLogger(__name__)
-
-R = TypeVar("R")
 
 INDEX_DIRECTORY: Final = "index.rocksdb"
 _CLEAN_SHUTDOWN: Final = "clean-shutdown"
@@ -134,8 +134,7 @@ class LogManager:
         self._boot_id = runtime.boot_id
         self._clean_ends: dict[str, int] = {}
         """Ends of logs that were closed in order and not opened since, by directory name."""
-        self._on_disk: set[asyncio.Future[Any]] = set()
-        """Work of threads in the data directory."""
+        self._disk = DiskWork(runtime)
         self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self.retention = LogRetention(
             runtime.files,
@@ -168,9 +167,9 @@ class LogManager:
         self._clean_ends = _take_ends(self._files, self.directory)
         self._files.sync_dir(self.directory)  # earlier releases claimed a directory before it was durable
         await self._write_ahead.start()
-        if not self._hold_reserve() and self._reserve.given_up:
+        if not await self._hold_reserve() and self._reserve.given_up:
             self._refuse_records()
-        self._store = IndexStore(self._open_index, self._runtime.in_thread)
+        self._store = IndexStore(self._open_index, self._runtime.in_disk_thread)
         self._background = asyncio.create_task(self._tick_for_ever(), name="storage ticks")
 
     def _find_kept(self) -> None:
@@ -216,19 +215,20 @@ class LogManager:
         if partition in self._kept.get(topic_id, ()):
             await self._bring_back(topic_id, partition, path)
         await self._replay(path)
-        await self._in_thread(lambda: claim(self._files, path, topic_id))
+        await self._disk.run(lambda: claim(self._files, path, topic_id))
         index = LogIndex(self._store, log_id(topic_id, partition))
         place = f"{self._boot_id} {self._files.identity(f'{path}/{METADATA_FILE}')}" if self._boot_id else None
         found, start = await self._recover(path, index, config, place)
         segments = Segments(self._files, path, found.segments)
         if not len(segments):
-            now_ms = self._runtime.clock.wall_ms()
-            await self._in_thread(lambda: segments.add(start, now_ms))
+            await self._disk.run(segments.add, start, self._runtime.clock.wall_ms())
+            await self._disk.run(self._files.sync_dir, path)
         found.epochs.truncate_start(start)
         state = LogState(
             self._files,
             self._runtime.clock,
             self._runtime.in_thread,
+            DiskWork(self._runtime),
             path,
             segments,
             index,
@@ -253,6 +253,8 @@ class LogManager:
         )
         if found.read_bytes:
             log.checkpoint(may_wait=True)  # or a node that dies again and again reads more at each start
+        if log.damaged is not None or was_damage_found(self._files, path):
+            log.update_damage_notes()
         self._logs[key] = log
         if log.full:
             self._full[log] = None
@@ -277,13 +279,15 @@ class LogManager:
         """Returns the content of the files and the log's start. Raises `OSError`."""
         clean_end = self._clean_ends.pop(posixpath.basename(path), None)
         unverified = self._power_failed is False and clean_end is None and config.durability is not Durability.FSYNC
-        lost = noted_damage(self._files, path)
+        lost = lost_records(self._files, path)
+        is_damaged = lost is not None or was_damage_found(self._files, path)
         found = await recover(
             self._files,
+            self._disk,
             path,
             index,
             config.index_interval_bytes,
-            power_failed=self._power_failed if lost is None else False,  # damage must not be cut off as a torn end
+            power_failed=False if is_damaged else self._power_failed,  # damage must not be cut off as a torn end
             clean_end=clean_end,
             place=place if unverified else None,
         )
@@ -301,7 +305,7 @@ class LogManager:
             # Records below the start may be missing, because they were deleted before they were written or synced.
             for segment in found.segments:
                 segment.file.close()
-            begin_reset(self._files, path, start)
+            await self._disk.run(begin_reset, self._files, path, start)
             return await self._recover(path, index, config, place)
         found.damaged = found.damaged or f"its records begin at {start}, its files end at {end}"
         return found, end
@@ -313,14 +317,18 @@ class LogManager:
 
     async def delete(self, log: Log, *, may_return: bool = False) -> None:
         """The topic is gone, or its replica has moved and `may_return`. The files go after `file.delete.delay.ms`."""
-        self._logs.pop((log.topic_id, log.partition), None)
-        log.close()
+        await self._close_log(log)
         log.index.forget()
         if may_return:
             await log.index.flush()  # or a power failure could leave its checkpoint for the next log of this name
-        doomed = await self._in_thread(lambda: self._rename_deleted(log))
+        doomed = await self._disk.run(lambda: self._rename_deleted(log))
         if doomed is not None:
             self._later(log.config.file_delete_delay_ms, lambda: self._files.remove_tree(doomed))
+
+    async def _close_log(self, log: Log) -> None:
+        self._logs.pop((log.topic_id, log.partition), None)
+        log.close()
+        await log.until_closed()
 
     def _rename_deleted(self, log: Log) -> str | None:
         """Returns None if another topic of the same name has the directory by now."""
@@ -334,18 +342,16 @@ class LogManager:
         """Closes the log of a deleted topic so that `open` can bring it back. Deletes it if the disk does not take its
         newest records. Raises `OSError`."""
         try:
-            await log.make_stable()
+            await log.store_checkpoint()
             await log.generation.void()
-            log.checkpoint()
             kept = KeptLog(log.topic_id, log.partition, log.last_epoch, log.log_end_offset, log.size_bytes)
-            await self._in_thread(lambda: write_note(self._files, log.directory, kept))
+            await self._disk.run(lambda: write_note(self._files, log.directory, kept))
         except (ApiError, OSError) as problem:
             log_.warning("%s: this replica of the deleted topic is not kept: %s", log, problem)
             await self.delete(log, may_return=True)
             return
-        self._logs.pop((log.topic_id, log.partition), None)
-        log.close()
-        path = await self._in_thread(lambda: set_aside(self._files, log.directory, log.topic_id, KEPT))
+        await self._close_log(log)
+        path = await self._disk.run(lambda: set_aside(self._files, log.directory, log.topic_id, KEPT))
         self._kept.setdefault(log.topic_id, {})[log.partition] = path, kept
 
     def kept_topics(self) -> Collection[UUID]:
@@ -358,14 +364,14 @@ class LogManager:
     async def confirm_kept(self, topic_id: UUID) -> list[KeptLog]:
         """Returns the kept logs of a topic that are still on the disk. An operator may have removed some."""
         logs = list(self._kept.get(topic_id, {}).values())
-        return await self._in_thread(lambda: [kept for path, kept in logs if is_whole(self._files, path)])
+        return await self._disk.run(lambda: [kept for path, kept in logs if is_whole(self._files, path)])
 
     async def _bring_back(self, topic_id: UUID, partition: int, path: str) -> None:
         """Raises `OSError`."""
         kept_path, _ = self._kept[topic_id][partition]
         self._clean_ends.pop(posixpath.basename(path), None)  # both belong to a former log of this name
         self._write_ahead.replay.forget(path)
-        await self._in_thread(lambda: bring_back(self._files, kept_path, path, topic_id))
+        await self._disk.run(lambda: bring_back(self._files, kept_path, path, topic_id))
         self._drop_kept(topic_id, partition)
 
     def _drop_kept(self, topic_id: UUID, partition: int) -> None:
@@ -382,7 +388,7 @@ class LogManager:
             LogIndex(self._store, log_id(topic_id, partition)).forget()
         for path in paths:
             try:
-                await self._in_thread(partial(remove_kept, self._files, path))
+                await self._disk.run(partial(remove_kept, self._files, path))
             except OSError as error:
                 log_.error("%s: not removed, retrying at the next start: %s", path, error)
         if paths:
@@ -397,9 +403,8 @@ class LogManager:
 
     async def begin_anew(self, log: Log) -> Log:
         """An empty log in the place of a damaged one, which is kept beside it for the operator. Raises `OSError`."""
-        self._logs.pop((log.topic_id, log.partition), None)
-        log.close()
-        aside = await self._in_thread(lambda: set_aside(self._files, log.directory, log.topic_id, STRAY))
+        await self._close_log(log)
+        aside = await self._disk.run(lambda: set_aside(self._files, log.directory, log.topic_id, STRAY))
         log_.warning("%s is damaged; renamed to %s", log, aside)
         log.index.forget()
         await log.index.flush()
@@ -407,13 +412,13 @@ class LogManager:
 
     async def on_disk(self) -> list[PartitionDirectory]:
         """Returns all partition directories, open or not."""
-        return await self._in_thread(lambda: partition_directories(self._files, self.directory))
+        return await self._disk.run(lambda: partition_directories(self._files, self.directory))
 
     async def set_aside(self, directory: PartitionDirectory) -> None:
         """Keeps the directory of a replica that was deleted or moved, under a name that tells it, for the operator to
         remove. Nothing else is left of it: the replica may return to this node, and begins anew then."""
         self._forget(directory)
-        aside = await self._in_thread(lambda: set_aside(self._files, directory.path, directory.topic_id, STRAY))
+        aside = await self._disk.run(lambda: set_aside(self._files, directory.path, directory.topic_id, STRAY))
         log_.warning(
             "%s: its replica was deleted or moved while this node was down; renamed to %s", directory.path, aside
         )
@@ -421,19 +426,12 @@ class LogManager:
     async def discard(self, directory: PartitionDirectory) -> None:
         """Deletes a directory whose records are elsewhere, too."""
         self._forget(directory)
-        await self._in_thread(lambda: self._files.remove_tree(directory.path))
+        await self._disk.run(lambda: self._files.remove_tree(directory.path))
 
     def _forget(self, directory: PartitionDirectory) -> None:
         assert self._store is not None, "started"
         LogIndex(self._store, log_id(directory.topic_id, directory.partition)).forget()
         self._write_ahead.replay.forget(directory.path)
-
-    async def _in_thread(self, work: Callable[[], R]) -> R:
-        """Runs work in a thread to its end, even if the caller is cancelled. `close` waits for it."""
-        doing = asyncio.ensure_future(self._runtime.in_thread(work))
-        self._on_disk.add(doing)
-        doing.add_done_callback(self._on_disk.discard)
-        return await asyncio.shield(doing)
 
     def _later(self, delay_ms: int, work: Callable[[], None]) -> None:
         """Schedules work, or does it at once if the disk is full or nearly full."""
@@ -441,7 +439,7 @@ class LogManager:
         async def remove() -> None:
             await set_within(self._scarce, delay_ms / 1000)
             try:
-                await self._runtime.in_thread(work)
+                await self._runtime.in_disk_thread(work)
             except OSError as error:
                 log_.error("deleted files not removed, retrying at the next start: %s", error)
 
@@ -458,19 +456,22 @@ class LogManager:
     # -- background -----------------------------------------------------------------------------------------
 
     async def _tick_for_ever(self) -> None:
+        """Retention and checkpoints wait for the disk, so each has a task of its own."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._watch_for_ever(), name="storage ticks")
+            group.create_task(self._retain_for_ever(), name="retention")
+            group.create_task(self._checkpoint_for_ever(), name="checkpoints")
+
+    async def _watch_for_ever(self) -> None:
         clock = self._runtime.clock
-        first = clock.monotonic() + min(_FIRST_RETENTION_SECONDS, self._settings.retention_check_ms / 1000)
-        next_retention, next_hurried = first, 0.0
-        next_checkpoint = clock.monotonic() + _CHECKPOINT_SECONDS
         next_slow_tick = 0.0
         while True:
             await sleep(_TICK_SECONDS)
-            now_ms, now = clock.wall_ms(), clock.monotonic()
-            expiry_ms = clock.expiry_ms()
             try:
-                self._look_for_room()
+                await self._look_for_room()
             except OSError as error:
                 log_.error("index of the logs: does not open, retrying: %s", error)
+            now_ms, now = clock.wall_ms(), clock.monotonic()
             due = list(self._aging)
             self._aging = {log: None for log in due if log.config.has_short_ages and not log.closed}
             if now >= next_slow_tick:
@@ -478,21 +479,34 @@ class LogManager:
                 due = self.logs
             async for log in self._each(due):
                 self._tick(log, now_ms)
+
+    async def _retain_for_ever(self) -> None:
+        clock = self._runtime.clock
+        first = clock.monotonic() + min(_FIRST_RETENTION_SECONDS, self._settings.retention_check_ms / 1000)
+        next_retention, next_hurried = first, 0.0
+        while True:
+            await sleep(_TICK_SECONDS)
+            now = clock.monotonic()
             if now >= next_retention:
                 next_retention = now + self._settings.retention_check_ms / 1000
                 self.retention.forget_all_but(self.logs)
-                async for log in self._each():
-                    self.retention.apply(log, expiry_ms)
             elif self._scarce.is_set() and now >= next_hurried:
                 next_hurried = now + _HURRIED_SECONDS
-                async for log in self._each():
-                    if now >= first:
-                        self.retention.apply(log, expiry_ms)
-                    else:
-                        self.retention.drop_below_start(log)
-            if now >= next_checkpoint:
-                next_checkpoint = now + _CHECKPOINT_SECONDS
-                await self.checkpoint(may_wait=True)
+            else:
+                continue
+            async for log in self._each():
+                if now >= first:
+                    await self.retention.apply(log, clock.expiry_ms())
+                else:
+                    await self.retention.drop_below_start(log)
+
+    async def _checkpoint_for_ever(self) -> None:
+        clock = self._runtime.clock
+        began = clock.monotonic()
+        while True:
+            await sleep(max(began + _CHECKPOINT_SECONDS - clock.monotonic(), _TICK_SECONDS))
+            began = clock.monotonic()
+            await self.checkpoint(in_background=True)
 
     async def _each(self, logs: list[Log] | None = None) -> AsyncIterator[Log]:
         """There may be thousands: others on the event loop are let in between."""
@@ -515,24 +529,24 @@ class LogManager:
             except (ApiError, OSError) as error:
                 log_.error("%s: %s", log, error)
 
-    def _look_for_room(self) -> None:
-        full = [log for log in self._full if log.full and not log.closed]
+    async def _look_for_room(self) -> None:
         assert self._store is not None
         free = self._files.free_bytes(self.directory)
-        if full:
+        if any(log.full and not log.closed for log in self._full):
             self._refuse_records()
         elif free >= _SCARCE * self._files.total_bytes(self.directory):
             self._scarce.clear()
         else:
             self._scarce.set()
-        if not full and self._store.broken is None and not self.full:
+        if self._store.broken is None and not self.full:
             return
-        if free <= self._settings.disk_reserve_bytes or not self._hold_reserve():
+        if free <= self._settings.disk_reserve_bytes or not await self._hold_reserve():
             return
         self._short_of_room.clear()
         if self._store.broken is not None and not self._store.busy:
             self._store.reopen()
             log_.warning("index of the logs: open again")
+        full = [log for log in self._full if log.full and not log.closed]
         if full:
             log_.warning("the disk has room again: %d logs accept records", len(full))
         self._full.clear()
@@ -543,11 +557,11 @@ class LogManager:
         self._short_of_room.set()
         self._scarce.set()
 
-    def _hold_reserve(self) -> bool:
+    async def _hold_reserve(self) -> bool:
         """Returns True if the reserve is held, or if the settings want none."""
         least = self._settings.disk_reserve_bytes
         try:
-            return not least or self._reserve.hold(least)
+            return not least or await self._disk.run(self._reserve.hold, least)
         except OSError as error:
             log_.error("no disk space reserved; deleting records may fail on a full disk: %s", error)
             return not is_full(error)
@@ -563,23 +577,32 @@ class LogManager:
             log.no_room()
         return True
 
-    async def checkpoint(self, *, may_wait: bool = False) -> None:
-        """Make what all logs hold stable, and note it, so that a restart reads little. `may_wait`: see `Log`."""
+    async def checkpoint(self, *, in_background: bool = False) -> None:
+        """Makes the records of all logs stable, and notes that, so that a restart reads little.
+
+        `in_background` it syncs one log at a time, so that the syncs of producers find the disk nearly idle.
+        """
         assert self._store is not None
-        async for log in self._each():
-            if log.failed is None and not log.has_checkpoint:
-                try:
-                    await log.make_stable()
-                    log.checkpoint(may_wait=may_wait)
-                except (ApiError, OSError) as error:
-                    if not log.closed:  # or else it was deleted meanwhile
-                        log_.error("%s: no checkpoint written, the next start takes longer: %s", log, error)
+
+        async def store(log: Log) -> None:
+            try:
+                await log.store_checkpoint(may_wait=in_background)
+            except (ApiError, OSError) as error:
+                if not log.closed:  # or else it was deleted meanwhile
+                    log_.error("%s: no checkpoint written, the next start takes longer: %s", log, error)
+
+        due = [log async for log in self._each() if log.failed is None and not log.has_checkpoint]
+        if in_background:
+            async for log in self._each(due):
+                await store(log)
+        else:
+            await side_by_side(due, store, SYNCS_AT_STOP)
         await self._store.flush()
 
     async def close(self) -> None:
         """Close everything so that the next start has nothing to recover."""
         await cancel_all([self._background])
-        await asyncio.gather(*self._on_disk, return_exceptions=True)
+        await self._disk.ended()
         await self._write_ahead.close()
         if self._store is None:
             return
@@ -587,9 +610,12 @@ class LogManager:
         await cancel_all(self._removals)
         in_order = self._store.broken is None
         ends = {posixpath.basename(log.directory): log.clean_end for log in self.logs}
-        for log in self.logs:
+        logs = self.logs
+        for log in logs:
             log.close()
         self._logs.clear()
+        for log in logs:
+            await log.until_closed()
         await self._store.close()
         self._store = None
         if in_order:

@@ -25,7 +25,6 @@ checksum.
 from __future__ import annotations
 
 import logging
-import posixpath
 from asyncio.tasks import sleep
 from dataclasses import dataclass, field
 from itertools import zip_longest
@@ -34,9 +33,10 @@ from typing import Final
 from crc32c import crc32c
 
 from sprawl.runtime import FileSystem
+from sprawl.storage.disk_work import DiskWork
 from sprawl.storage.epochs import LeaderEpochs
 from sprawl.storage.index import Change, Checkpoint, LogIndex, SegmentFacts
-from sprawl.storage.log_start_file import finish_reset
+from sprawl.storage.log_start_file import finish_reset, has_reset
 from sprawl.storage.producers import ProducerStates
 from sprawl.storage.segment import (
     CLEANED,
@@ -97,6 +97,7 @@ class _Start:
 
 async def recover(
     files: FileSystem,
+    disk: DiskWork,
     directory: str,
     index: LogIndex,
     index_interval: int,
@@ -111,7 +112,8 @@ async def recover(
     for name in files.list(directory):
         if name.endswith((DELETED, CLEANED)):
             files.remove(f"{directory}/{name}")
-    finish_reset(files, directory)
+    if has_reset(files, directory):
+        await disk.run(finish_reset, files, directory)
     bases = sorted(b for name in files.list(directory) if (b := base_offset_of(name)) is not None)
     segments: list[Segment] = []
     for base in bases:
@@ -133,6 +135,10 @@ async def recover(
             index.note_written(start.checkpoint, start.producers.dump(), place)
     work = _Recovery(files, index, index_interval, start, aborted, power_failed, clean=clean)
     found = await work.run(segments)
+    stable_segment, _ = start.stable or (start.segment, 0)
+    if segments and segments[-1].base_offset > stable_segment:
+        # Segments that were created or removed after the last checkpoint may not have durable names.
+        await disk.run(files.sync_dir, directory)
     if found.cut_bytes:
         log.warning("%s: removed an incomplete write of %d bytes at the end", directory, found.cut_bytes)
     if found.damaged:
@@ -294,8 +300,6 @@ class _Recovery:
         be written again. After a failed sync there is no written checkpoint.
         """
         if self._start.stable is not None:
-            if kept and kept[-1].is_empty:  # the process may have died before the name of this segment was durable
-                self._files.sync_dir(posixpath.dirname(kept[-1].file.path))
             return
         for segment in kept:
             if segment.synced != segment.size:
@@ -304,9 +308,6 @@ class _Recovery:
                     await segment.file.rewrite(begin)
                 await segment.file.sync()
                 segment.synced = segment.size
-        if kept and kept[-1].base_offset > self._start.segment:
-            # The name of a segment that was created after the last checkpoint may not be on stable storage yet.
-            self._files.sync_dir(posixpath.dirname(kept[-1].file.path))
 
     def _may_cut(self, offset: int) -> bool:
         """Returns whether records from `offset` on may have been lost in the power failure there was.
@@ -329,8 +330,6 @@ class _Recovery:
         for segment in segments:
             segment.file.close()
             self._files.remove(segment.file.path)
-        if segments:
-            self._files.sync_dir(posixpath.dirname(segments[0].file.path))
         return sum(segment.size for segment in segments)
 
     def _missing(self, kept: list[Segment]) -> str | None:

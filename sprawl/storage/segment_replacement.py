@@ -28,6 +28,7 @@ from sprawl.storage.index import Change, Checkpoint, LogIndex, SegmentFacts
 from sprawl.storage.log_state import LogState
 from sprawl.storage.reading import LogFiles
 from sprawl.storage.segment import CLEANED, Segment
+from sprawl.storage.syncing import LogSync
 from sprawl.storage.tail import Tail
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import BatchHeader
@@ -64,16 +65,16 @@ class Replacement:
 
 
 class SegmentReplacement:
-    def __init__(self, log: Log, state: LogState, reading: LogFiles, tail: Tail) -> None:
+    def __init__(self, log: Log, state: LogState, reading: LogFiles, tail: Tail, sync: LogSync) -> None:
         self._log = log
+        self._state = state
         self._files = state.files
-        self._directory = state.directory
         self._segments = state.segments
         self._index = state.index
-        self._epochs = state.epochs
         self._aborted = state.aborted
         self._reading = reading
         self._tail = tail
+        self._sync = sync
 
     def begin(self, run: Sequence[Segment]) -> Replacement:
         """Returns an empty file that may take the place of `run`. Raises `OSError`."""
@@ -103,8 +104,18 @@ class SegmentReplacement:
         An aborted transaction is forgotten if its marker is not in `new`: a consumer would wait for the marker, and
         drop later records of the producer. So a marker must stay until all records of its transaction are gone.
         """
-        if not await self._void_entries() or not self._may_swap(run, heals=heals):
-            self.drop(new)
+        if await self._void_entries():
+            await self._sync.until_synced()
+            async with self._state.lock:
+                if await self._prepare(run, new, heals=heals):
+                    await self._put_in_place(run, new, heals=heals)
+                    return True
+        self.drop(new)
+        return False
+
+    async def _prepare(self, run: Sequence[Segment], new: Replacement, *, heals: bool) -> bool:
+        """Takes step 1. Returns False if the segments cannot be replaced."""
+        if not self._may_swap(run, new.segment, heals=heals):
             return False
         self._log.write_index()
         base = run[0].base_offset
@@ -113,16 +124,7 @@ class SegmentReplacement:
         self._index.forget_aborted(self._aborted.keep_only(base, new.segment.next_offset, new.markers))
         self._index.swapping(base, new.facts)
         await self._index.flush()
-        if self._index.broken or not self._may_swap(run, heals=heals):
-            self.drop(new)
-            return False
-        self._put_in_place(run, new.segment)
-        for gone in run[1:]:
-            self._index.forget_segment(gone.base_offset)
-        self._index.write([*new.places, *self._index.closed(base, new.facts), *self._index.swapped(base)])
-        if heals:
-            self._log.healed(base)
-        return True
+        return not self._index.broken and self._may_swap(run, new.segment, heals=heals)
 
     def _move_checkpoint_to(self, base_offset: int) -> None:
         """Moves an earlier checkpoint to the start of a segment. All segments before that one must be synced."""
@@ -133,7 +135,7 @@ class SegmentReplacement:
         if producers is None:
             self._index.forget_checkpoints()
         else:
-            checkpoint = Checkpoint(base_offset, base_offset, 0, -1, -1, self._epochs.before(base_offset))
+            checkpoint = Checkpoint(base_offset, base_offset, 0, -1, -1, self._state.epochs.before(base_offset))
             self._index.checkpoint(checkpoint, producers, self._aborted)
 
     async def _void_entries(self) -> bool:
@@ -145,33 +147,35 @@ class SegmentReplacement:
             return False
         return True
 
-    def _may_swap(self, run: Sequence[Segment], *, heals: bool) -> bool:
-        return self._log.may_replace(heals=heals) and self._are_here(run)
-
-    def _are_here(self, run: Sequence[Segment]) -> bool:
+    def _may_swap(self, run: Sequence[Segment], new: Segment, *, heals: bool) -> bool:
         """Returns whether the log still has just these segments, and no sync of their files is to come."""
-        at = self._segments.holding(run[0].base_offset)
-        here = self._segments.all[at : at + len(run)]
-        if len(here) != len(run) or any(one is not other for one, other in zip(here, run, strict=True)):
-            return False
-        return all(each.synced >= each.size for each in run)
+        is_whole = self._segments.has(run) and run[-1].next_offset == new.next_offset
+        return self._log.may_replace(heals=heals) and is_whole and self._sync.is_done_with(run[-1])
 
-    def _put_in_place(self, run: Sequence[Segment], new: Segment) -> None:
-        path = run[0].file.path
+    async def _put_in_place(self, run: Sequence[Segment], new: Replacement, *, heals: bool) -> None:
+        """Takes steps 2 to 4."""
+        segment, path = new.segment, run[0].file.path
         try:
-            self._files.rename(new.file.path, path)
-            self._files.sync_dir(self._directory)
+            self._files.rename(segment.file.path, path)
+            segment.file.close()
+            segment.file = self._files.open(path)
+            segment.synced = segment.size
+            self._segments.replace(run, segment)
+            self._reading.cut()
+            self._tail.forget_before(segment.next_offset)
+            await self._state.sync_directory()
         except OSError as error:
             self._log.fail(f"cannot replace segments by a compacted one: {error}")
             raise
-        new.file.close()
-        new.file = self._files.open(path)
-        new.synced = new.size
-        self._segments.replace(run, new)
-        self._reading.cut()
-        self._tail.forget_before(new.next_offset)
+        if self._log.closed:
+            return  # its directory may have another name by now, and recovery takes the other steps
         for gone in run[1:]:
             self._files.remove(gone.file.path)
+            self._index.forget_segment(gone.base_offset)
+        base = segment.base_offset
+        self._index.write([*new.places, *self._index.closed(base, new.facts), *self._index.swapped(base)])
+        if heals:
+            self._log.healed(base)
 
     async def mend(self, interval: int) -> None:
         """Note the places of segments whose swap a crash interrupted. Raises `DamagedError`, `OSError`, `CutError`."""

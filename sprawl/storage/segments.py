@@ -43,16 +43,21 @@ class Segments:
         """The number of the segment that holds `offset`, or would."""
         return max(bisect_right(self.all, offset, key=_BASE_OFFSET) - 1, 0)
 
+    def has(self, run: Sequence[Segment]) -> bool:
+        """Returns True if these very segments follow each other in the log."""
+        at = self.holding(run[0].base_offset)
+        here = self.all[at : at + len(run)]
+        return len(here) == len(run) and all(one is other for one, other in zip(here, run, strict=True))
+
     def after(self, segment: Segment) -> Segment | None:
         at = self.holding(segment.base_offset) + 1
         return self.all[at] if at < len(self.all) else None
 
     def add(self, base_offset: int, now_ms: int) -> Segment:
-        """Begin a new active segment. Raises `OSError`."""
+        """Begins a new active segment. The caller syncs the directory. Raises `OSError`."""
         file = self._files.open(f"{self._directory}/{file_name(base_offset)}", create=True)
         segment = Segment(base_offset, file, file.size, base_offset, created_ms=now_ms, modified_ms=now_ms)
         assert file.size == 0, "a new segment's file is new"
-        self._files.sync_dir(self._directory)
         self.all.append(segment)
         return segment
 
@@ -77,13 +82,13 @@ class Segments:
         return now_ms - active.created_ms > config.closing_ms - jitter_ms and not active.is_empty
 
     def take_first(self, count: int) -> list[Segment]:
-        """Take the oldest segments out; their files are marked deleted, and are the caller's to remove."""
+        """Takes the oldest segments out. Their files are marked deleted, and are the caller's to remove.
+
+        They must be synced, or a power failure could bring one back torn, and recovery would remove all later ones.
+        """
         taken, self.all[:count] = self.all[:count], []
         for segment in taken:
             self._files.rename(segment.file.path, segment.file.path + DELETED)
-        if any(segment.synced < segment.size for segment in taken):
-            # After a power failure such a file could return torn, and recovery would remove all later segments.
-            self._files.sync_dir(self._directory)
         return taken
 
     def replace(self, run: Sequence[Segment], new: Segment) -> None:
@@ -93,19 +98,22 @@ class Segments:
         for segment in run:
             segment.file.close()
 
-    def remove_behind(self, segment: Segment) -> None:
-        """Remove everything behind `segment`, the newest first, so that what is left never has a gap. Durable then.
+    def remove_files_behind(self, segment: Segment) -> None:
+        """Removes the files behind `segment` durably, the newest first, so that the rest never has a gap. Blocks.
 
         Also files that are not in the list: those of a damaged log that lie behind the damage. Raises `OSError`.
         """
         bases = sorted(base for name in self._files.list(self._directory) if (base := base_offset_of(name)) is not None)
         behind = [base for base in bases if base > segment.base_offset]
         for base in reversed(behind):
-            if self.active.base_offset == base:
-                self.all.pop().file.close()
             self._files.remove(f"{self._directory}/{file_name(base)}")
         if behind:
             self._files.sync_dir(self._directory)
+
+    def end_with(self, segment: Segment) -> None:
+        """Closes the segments behind `segment`, whose files are removed."""
+        while self.active is not segment:
+            self.all.pop().file.close()
 
     def begin_anew(self, base_offset: int, now_ms: int) -> None:
         """There is one empty segment now, which begins at `base_offset`. Raises `OSError`."""

@@ -25,9 +25,9 @@ anything new was appended in its place.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from sprawl.storage.index import Checkpoint
 from sprawl.storage.log_start_file import begin_reset, finish_reset, forget_tier_start, note_tier_start
@@ -36,7 +36,6 @@ from sprawl.storage.producers import ProducerStates
 from sprawl.storage.reading import LogFiles
 from sprawl.storage.segment import DamagedError, Segment
 from sprawl.storage.syncing import LogSync
-from sprawl.storage.write_ahead_replay import forget_damage
 from sprawl.storage.writing import LogWriter
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
@@ -71,11 +70,11 @@ class Truncation:
         log.drop_unwritten(target)
         mends = log.damaged is not None and target <= log.damaged_from
         if target < self._segments[0].base_offset:
-            await self._run(self._reset(target, log.log_start_offset))  # earlier records are in the cloud tier
+            await self._run(lambda: self._reset(target, log.log_start_offset))  # earlier records are in the cloud tier
         elif target < log.written_offset or mends:
-            await self._run(self._truncate(target))
+            await self._run(lambda: self._truncate(target))
         elif log.log_end_offset < log.log_start_offset:
-            await self._run(self._reset(log.log_start_offset))
+            await self._run(lambda: self._reset(log.log_start_offset))
         else:
             self._state.epochs.truncate_end(target)
         log.truncated()
@@ -84,7 +83,7 @@ class Truncation:
         """Drops everything: the log is empty, begins and ends at `offset`, and is sound. Raises as `truncate_to`."""
         await self._others_done()
         self._log.drop_unwritten(-1)
-        await self._run(self._reset(offset))
+        await self._run(lambda: self._reset(offset))
         self._log.truncated()
 
     async def begin_behind_tier(
@@ -96,8 +95,7 @@ class Truncation:
         """
         await self._others_done()
         self._log.drop_unwritten(-1)
-        note_tier_start(self._state.files, self._state.directory, start)
-        await self._run(self._reset(offset, start))
+        await self._run(lambda: self._reset(offset, start))
         self._log.truncated()
         self._state.epochs.precede(entry for entry in epochs if entry[1] < offset)
         self._state.epochs.truncate_start(self._log.log_start_offset)
@@ -117,11 +115,18 @@ class Truncation:
                 await self._log.generation.void()
         self._log.refuse_if_beyond_use()
 
-    async def _run(self, work: Coroutine[Any, Any, None]) -> None:
+    async def _run(self, work: Callable[[], Awaitable[None]]) -> None:
         """Runs work to its end, even if the caller is cancelled."""
-        self.running = asyncio.create_task(work, name=f"truncate {self._log}")
+        self.running = asyncio.create_task(self._between_syncs(work), name=f"truncate {self._log}")
         self.running.add_done_callback(self._ended)
         await asyncio.shield(self.running)
+
+    async def _between_syncs(self, work: Callable[[], Awaitable[None]]) -> None:
+        async with self._state.lock:
+            await self._sync.until_synced()
+            self._log.refuse_if_beyond_use()
+            await work()
+            await self._sync.until_synced()  # the notes of a damage may be gone
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self.running = None
@@ -130,9 +135,6 @@ class Truncation:
 
     async def _truncate(self, target: int) -> None:
         log = self._log
-        while not self._sync.is_complete:
-            await asyncio.shield(self._sync.soon())
-            log.refuse_if_beyond_use()
         try:
             place = await self._find(target, None if log.damaged is None else log.damaged_from)
         except DamagedError as error:
@@ -144,13 +146,10 @@ class Truncation:
         self._lower_index(place)
         await self._flush_index()
         try:
-            self._cut_files(place)
-            if place.offset <= log.damaged_from:
-                forget_damage(self._state.files, self._state.directory)
-        except OSError as error:
-            raise self._half_done(error) from None
-        log.end_at(place.offset, place.producers)
-        try:
+            await self._state.disk.run(self._segments.remove_files_behind, place.segment)
+            await self._sync.until_synced()  # a reader may have found damage meanwhile
+            self._cut_last_file(place)
+            log.end_at(place.offset, place.producers)
             await place.segment.file.sync()
         except (OSError, ValueError) as error:
             log.refuse_if_beyond_use()
@@ -219,10 +218,10 @@ class Truncation:
         if not self._index.broken:
             self._index.confirm(checkpoint)
 
-    def _cut_files(self, place: LogPlace) -> None:
+    def _cut_last_file(self, place: LogPlace) -> None:
         """Lets the files end at `place`. The caller syncs the segment that ends there. Raises `OSError`."""
         segment = place.segment
-        self._segments.remove_behind(segment)
+        self._segments.end_with(segment)
         if segment.file.size > place.position:
             segment.file.truncate(place.position)
         segment.size = place.position
@@ -237,18 +236,23 @@ class Truncation:
 
     async def _reset(self, offset: int, start: int | None = None) -> None:
         """Lets the log begin and end at `offset`. With `start`, it begins there, in the cloud tier."""
-        await self._sync.idle()
+        files, directory = self._state.files, self._state.directory
+        if start is not None:
+            await self._state.disk.run(note_tier_start, files, directory, start)
         self._writer.begin_anew()
         self._index.forget()
         await self._flush_index()
-        files, directory = self._state.files, self._state.directory
-        try:
+
+        def reset_files() -> None:
             begin_reset(files, directory, offset)
             finish_reset(files, directory)
-            forget_damage(files, directory)
-            self._segments.begin_anew(offset, self._state.clock.wall_ms())
             if start is None:
                 forget_tier_start(files, directory)
+
+        try:
+            await self._state.disk.run(reset_files)
+            await self._sync.until_synced()  # a reader may have found damage meanwhile
+            self._segments.begin_anew(offset, self._state.clock.wall_ms())
             self._reading.cut()
         except OSError as error:
             raise self._half_done(error) from None

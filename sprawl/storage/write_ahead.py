@@ -17,7 +17,6 @@ import logging
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sprawl.config.topics import Durability
@@ -27,6 +26,7 @@ from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all, side_by_side
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.directories import DELETED, PartitionDirectory
+from sprawl.storage.disk_work import DiskWork
 from sprawl.storage.generation import LogGeneration
 from sprawl.storage.index import log_id
 from sprawl.storage.tail import MemoryBudget
@@ -100,7 +100,7 @@ class WriteAheadLog:
         """Those of the durability `disk`. They get frames of their own, and never wait for a sync."""
         self._syncing: asyncio.Future[None] | None = None
         self._task: asyncio.Task[None] | None = None
-        self._in_thread: asyncio.Future[None] | None = None
+        self._disk = DiskWork(runtime)
 
     async def start(self) -> None:
         """Raises `OSError` if the files of the former process cannot be read."""
@@ -263,7 +263,7 @@ class WriteAheadLog:
             self._create(self._receipts_directory, names)
             self._files.sync_dir(self._directory)
 
-        await self._to_its_end(make)
+        await self._disk.run(make)
         self._lap, self._other = [self._open(name) for name in names]
 
     def _create(self, directory: str, names: list[LapName]) -> None:
@@ -288,7 +288,7 @@ class WriteAheadLog:
         ended = self._other
         await _sync_segments(ended, 1)  # so that the syncs of producers find the disk nearly idle
         ended.close_receipts()
-        await self._to_its_end(partial(self._free, ended, self._new_name()))
+        await self._disk.run(self._free, ended, self._new_name())
         self._other = self._open(ended.name)
         ended.file.close()
 
@@ -314,11 +314,6 @@ class WriteAheadLog:
         self._lap_number += 1
         return LapName(self._lap_number, self._runtime.token_bytes(SALT_BYTES), boot_of(self._runtime) or 0)
 
-    async def _to_its_end(self, work: Callable[[], None]) -> None:
-        """Runs work in a thread, even if the caller is cancelled. `close` waits for it."""
-        self._in_thread = asyncio.ensure_future(self._runtime.in_thread(work))
-        await asyncio.shield(self._in_thread)
-
     def give_up_free_file(self) -> bool:
         """Frees the disk space of the next lap. Returns False if it has none. Raises `OSError`."""
         if self._other is None or self._other.has_ended or not self._other.file.size:
@@ -329,7 +324,9 @@ class WriteAheadLog:
     async def close(self) -> None:
         """Removes the files if synced segments have all entries. Call it while the logs are open."""
         await cancel_all([self._task])
-        await asyncio.gather(*filter(None, [self._in_thread, self._syncing]), return_exceptions=True)
+        await self._disk.ended()
+        if self._syncing is not None:
+            await asyncio.wait({self._syncing})
         laps = [lap for lap in (self._lap, self._other) if lap is not None]
         self._lap = self._other = None
         try:
@@ -337,7 +334,7 @@ class WriteAheadLog:
                 await _sync_segments(lap, SYNCS_AT_STOP)
                 lap.close_receipts()
             if self._has_replayed and self.replay.is_complete:
-                await self._to_its_end(self._remove_files)
+                await self._disk.run(self._remove_files)
         except (ApiError, OSError) as error:
             log_.error("the write-ahead log keeps records for the next start, which needs this version: %s", error)
         finally:

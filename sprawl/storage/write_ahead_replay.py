@@ -17,8 +17,9 @@ from typing import Final
 
 from crc32c import crc32c
 
-from sprawl.runtime import Buffer, File, FileSystem, Runtime
+from sprawl.runtime import Buffer, File, Runtime
 from sprawl.runtime.tasks import side_by_side
+from sprawl.storage.damage_notes import note_lost_records
 from sprawl.storage.directories import DELETED, PartitionDirectory, partition_directories
 from sprawl.storage.generation import GENERATION_BYTES, remove_generations, stored_generations
 from sprawl.storage.index import log_id
@@ -30,7 +31,6 @@ log_ = logging.getLogger(__name__)
 LAPS_DIRECTORY: Final = "write-ahead"
 RECEIPTS_DIRECTORY: Final = "write-ahead-receipts.do-not" + DELETED
 """Release 0.2.0 removes a directory with this ending, as it must: it replaces the laps and writes no receipts."""
-DAMAGE_FILE: Final = "records-lost"
 _AT_ONCE: Final = 8
 """Logs that are replayed side by side, because a disk syncs several files as fast as one."""
 
@@ -56,13 +56,13 @@ class Replay:
 
     async def run(self) -> None:
         """Replays all logs that can be written to. `finish` tries the others again. Raises `OSError`."""
-        self._contents = contents = await self._runtime.in_thread(self._read)
+        self._contents = contents = await self._runtime.in_disk_thread(self._read)
         for problem in contents.incomplete:
             log_.warning("write-ahead log: %s; looking for its records in the segments", problem)
         if not contents.entries and contents.unreadable is None:
             return
         named = {key[:-GENERATION_BYTES] for key in contents.entries}
-        directories = await self._runtime.in_thread(lambda: partition_directories(self._files, self._directory))
+        directories = await self._runtime.in_disk_thread(lambda: partition_directories(self._files, self._directory))
         self._left = {
             directory.path: directory
             for directory in directories
@@ -95,10 +95,10 @@ class Replay:
             entries = self._contents.entries.get(log_id(directory.topic_id, directory.partition) + generation, [])
             damage = await self._write(path, entries) or self._contents.unreadable
             if damage is not None:
-                note = f"acknowledged records may be missing, because of damage in the write-ahead log: {damage}\n"
-                await self._runtime.in_thread(partial(self._files.write_atomic, f"{path}/{DAMAGE_FILE}", note.encode()))
+                reason = f"acknowledged records may be missing, because of damage in the write-ahead log: {damage}"
+                await self._runtime.in_disk_thread(partial(note_lost_records, self._files, path, reason))
         remove_generations(self._files, path)
-        await self._runtime.in_thread(lambda: self._files.sync_dir(path))
+        await self._runtime.in_disk_thread(lambda: self._files.sync_dir(path))
         self.forget(path)
 
     def forget(self, path: str) -> None:
@@ -135,17 +135,3 @@ async def _intact_data(file: File, entry: StoredEntry) -> Buffer | None:
         return entry.data
     data = await file.read(entry.position, entry.size)
     return data if len(data) == entry.size and crc32c(data) == entry.checksum else None
-
-
-def noted_damage(files: FileSystem, directory: str) -> str | None:
-    """Returns the note that a replay left in the directory of a damaged log. Raises `OSError`."""
-    path = f"{directory}/{DAMAGE_FILE}"
-    return files.read_bytes(path).decode(errors="replace").strip() if files.exists(path) else None
-
-
-def forget_damage(files: FileSystem, directory: str) -> None:
-    """Removes the note, because a repair has truncated the log. Raises `OSError`."""
-    path = f"{directory}/{DAMAGE_FILE}"
-    if files.exists(path):
-        files.remove(path)
-        files.sync_dir(directory)

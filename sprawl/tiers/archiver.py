@@ -168,6 +168,7 @@ class Archiver:
             await self._reconcile(epoch)
             self._claimed = epoch
         self._move_start()
+        await partition.log.until_start_is_stored()  # or a restart would look for records that the tier has deleted
         await self._trim(epoch)
         if self._next_closed(self._catalog.end_offset) is not None:
             await self._upload(epoch)

@@ -303,7 +303,7 @@ async def test_a_checkpoint_is_written_again_only_after_the_log_has_changed(disk
         await log.make_stable()
         log.checkpoint()
         assert log.has_checkpoint
-        log.drop_segments(1)
+        await log.drop_segments(1)
         assert not log.has_checkpoint, "it names the former start"
 
 

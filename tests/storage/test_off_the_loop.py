@@ -55,6 +55,6 @@ async def test_checkpoints_of_many_logs_let_others_in_between(disk: Disk, monkey
             log = await manager.open(UUID(int=7), "orders", index, config())
             monkeypatch.setattr(type(log), "checkpoint", lambda *_, **__: noted.append(turns))
         beside = asyncio.create_task(others())
-        await manager.checkpoint()
+        await manager.checkpoint(in_background=True)
         beside.cancel()
         assert len(set(noted)) == 4, "in no turn more than one"

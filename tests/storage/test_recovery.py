@@ -454,7 +454,7 @@ async def test_segments_of_a_killed_process_are_synced_later_unless_they_are_del
         killed = disk.crashed()
     async with killed.log(internal_segment_bytes="5000") as log:
         assert all(segment.synced < segment.size for segment in log.segments)
-        for segment in log.drop_segments(2):
+        for segment in await log.drop_segments(2):
             segment.file.close()
         await log.make_stable()
         assert log.failed is None

@@ -115,7 +115,8 @@ def test_segments_taken_out_leave_their_files_marked(tmp_path: Path) -> None:
 def test_removing_later_segments_deletes_unlisted_files_too(tmp_path: Path) -> None:
     segments = segments_at(tmp_path, 0, 10, 20)
     (tmp_path / file_name(30)).write_bytes(b"behind the damage")
-    segments.remove_behind(segments[0])
+    segments.remove_files_behind(segments[0])
+    segments.end_with(segments[0])
     assert [one.base_offset for one in segments] == [0]
     assert [path.name for path in tmp_path.iterdir()] == [file_name(0)]
 

@@ -27,7 +27,7 @@ async def fill(log: Log, count: int = 10) -> None:
 async def test_segments_that_leave_for_the_tier_do_not_move_the_logs_start(disk: Disk) -> None:
     async with disk.log() as log:
         await fill(log)
-        log.drop_segments(2, tiered=True)
+        await log.drop_segments(2, tiered=True)
         assert (log.log_start_offset, log.local_start_offset) == (0, 4)
         assert log.epochs.entries == ((0, 0), (1, 4), (2, 8))
         with pytest.raises(ApiError) as moved:
@@ -39,14 +39,14 @@ async def test_segments_that_leave_for_the_tier_do_not_move_the_logs_start(disk:
 async def test_log_start_offset_of_tiered_log_survives_restart(disk: Disk) -> None:
     async with disk.log() as log:
         await fill(log)
-        log.drop_segments(2, tiered=True)
+        await log.drop_segments(2, tiered=True)
     async with disk.log() as log:
         assert (log.log_start_offset, log.local_start_offset) == (0, 4)
         assert log.epochs.entries == ((0, 0), (1, 4), (2, 8))
         log.advance_log_start(3)
     async with disk.log() as log:
         assert (log.log_start_offset, log.local_start_offset) == (3, 4)
-        log.drop_segments(1)
+        await log.drop_segments(1)
         assert (log.log_start_offset, log.local_start_offset) == (6, 6)
     async with disk.log() as log:
         assert (log.log_start_offset, log.local_start_offset) == (6, 6), "what was in the tier does not come back"
@@ -55,8 +55,8 @@ async def test_log_start_offset_of_tiered_log_survives_restart(disk: Disk) -> No
 async def test_records_deleted_before_they_were_dropped_stay_deleted(disk: Disk) -> None:
     async with disk.log() as log:
         await fill(log)
-        log.drop_segments(1)
-        log.drop_segments(1, tiered=True)
+        await log.drop_segments(1)
+        await log.drop_segments(1, tiered=True)
         assert (log.log_start_offset, log.local_start_offset) == (2, 4)
     async with disk.log() as log:
         assert (log.log_start_offset, log.local_start_offset) == (2, 4)
@@ -85,7 +85,7 @@ async def test_a_replica_can_begin_where_the_tier_ends(disk: Disk) -> None:
 async def test_truncation_below_local_start_keeps_tiered_segments(disk: Disk) -> None:
     async with disk.log() as log:
         await fill(log)
-        log.drop_segments(2, tiered=True)
+        await log.drop_segments(2, tiered=True)
         await log.truncation.truncate_to(3)
         assert (log.log_start_offset, log.local_start_offset, log.log_end_offset) == (0, 3, 3)
     async with disk.log() as log:
@@ -104,13 +104,13 @@ async def test_local_retention_deletes_only_tiered_segments(disk: Disk) -> None:
         configs = {"local_retention_bytes": "0", "retention_bytes": "0", "retention_ms": "0"}
         log = await manager.open(TOPIC_ID, "orders", 0, replace(config(**configs), remote_storage_enable=True))
         await fill(log)
-        manager.retention.apply(log, 1 << 50)
+        await manager.retention.apply(log, 1 << 50)
         assert log.local_start_offset == 0, "nothing is in the tier yet"
         manager.retention.limit(tiered(5))
-        manager.retention.apply(log, 1 << 50)
+        await manager.retention.apply(log, 1 << 50)
         assert (log.log_start_offset, log.local_start_offset) == (0, 4)
         log.advance_log_start(7)
-        manager.retention.apply(log, 1 << 50)
+        await manager.retention.apply(log, 1 << 50)
         assert (log.log_start_offset, log.local_start_offset, log.segments[0].base_offset) == (7, 7, 6)
 
 
@@ -122,9 +122,9 @@ async def test_the_newest_segment_is_closed_once_its_records_are_past_local_rete
         append(log)
         await written(log)
         newest = log.segments.active.newest_ms
-        manager.retention.apply(log, newest + 5000)
+        await manager.retention.apply(log, newest + 5000)
         assert len(log.segments) == 1
-        manager.retention.apply(log, newest + 5001)
+        await manager.retention.apply(log, newest + 5001)
         assert log.reader.next_closed(0, 1) is log.segments[0], "it can be uploaded"
 
 
@@ -134,7 +134,7 @@ async def test_files_of_segments_dropped_by_local_retention_are_deleted(disk: Di
         log = await manager.open(TOPIC_ID, "orders", 0, replace(config(**configs), remote_storage_enable=True))
         await fill(log)
         manager.retention.limit(tiered(6))
-        manager.retention.apply(log, 0)
+        await manager.retention.apply(log, 0)
         assert log.local_start_offset == 6
         await eventually(lambda: len(list((disk.path / "orders-0").glob("*.log*"))) == len(log.segments))
 
@@ -146,14 +146,14 @@ async def test_idle_tiered_segments_leave_disk_before_local_retention(
         log = await manager.open(TOPIC_ID, "orders", 0, replace(config(), remote_storage_enable=True))
         await fill(log)
         for now_ms in (1000, 2000):
-            manager.retention.apply(log, now_ms)
+            await manager.retention.apply(log, now_ms)
             assert log.local_start_offset == 0, "nothing is in the tier yet"
         manager.retention.limit(tiered(7))
         log.tail.clear()
         assert (await log.reader.read(2, 10, 10)).size
-        manager.retention.apply(log, 2500)
+        await manager.retention.apply(log, 2500)
         assert (log.log_start_offset, log.local_start_offset) == (0, 2), "what was read stays"
-        manager.retention.apply(log, 3500)
+        await manager.retention.apply(log, 3500)
         assert (log.log_start_offset, log.local_start_offset) == (0, 6), "all that is whole in the tier goes"
 
 
@@ -174,7 +174,7 @@ async def test_retention_waits_a_day_for_the_table_of_a_topic(disk: Disk) -> Non
         await fill(log)
         expired = log.segments[0].newest_ms + 1001
         manager.retention.limit(RetentionLimits(lambda: SETTINGS.producer_expiration_ms, unwritten=lambda log: 5))
-        manager.retention.apply(log, expired)
+        await manager.retention.apply(log, expired)
         assert log.log_start_offset == 4, "the table lacks the second record of this segment"
-        manager.retention.apply(log, expired + 86_400_000)
+        await manager.retention.apply(log, expired + 86_400_000)
         assert log.log_start_offset == log.log_end_offset

@@ -125,9 +125,9 @@ async def test_an_abort_marker_several_segments_later_is_found(disk: Disk) -> No
         assert part is not None
         assert part.end_offset == 1
         assert [each.last_offset for each in part.aborted] == [5], "a part that is copied names all of them"
-        log.drop_segments(4)
+        await log.drop_segments(4)
         assert aborted(log) == [(1, 0, 5)]
-        log.drop_segments(1)
+        await log.drop_segments(1)
         assert len(log.aborted) == 0
 
 

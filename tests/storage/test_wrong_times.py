@@ -54,7 +54,7 @@ async def test_a_segment_without_times_is_as_old_as_its_file(disk: Disk, told: i
         await fill(log, -40_000, told=told)
         now = manager._runtime.clock.wall_ms()
         before = len(log.segments)
-        manager.retention.apply(log, now + HOUR - 60_000)
+        await manager.retention.apply(log, now + HOUR - 60_000)
         assert len(log.segments) == before
-        manager.retention.apply(log, now + HOUR + 60_000)
+        await manager.retention.apply(log, now + HOUR + 60_000)
         assert log.log_start_offset == 30

@@ -82,7 +82,7 @@ async def _close_segment(stage: StorageStage, disk: SimulatedDisk) -> None:
 async def _expire(stage: StorageStage, disk: SimulatedDisk) -> None:
     """Retention by size. Its segments may come back after a power failure."""
     stage.model.starts = range(stage.log.segments.active.base_offset + 1)
-    stage.manager.retention.apply(stage.log, stage.runtime.clock.wall_ms())
+    await stage.manager.retention.apply(stage.log, stage.runtime.clock.wall_ms())
     await asyncio.sleep(0.05)
 
 
@@ -93,7 +93,7 @@ async def _delete_records(stage: StorageStage, disk: SimulatedDisk) -> None:
         model.starts = range(model.starts[0], start + 1)
         log.advance_log_start(start)
         model.starts = range(start, start + 1)
-        stage.manager.retention.apply(log, stage.runtime.clock.wall_ms())
+        await stage.manager.retention.apply(log, stage.runtime.clock.wall_ms())
         await asyncio.sleep(0.05)
 
 

@@ -347,8 +347,8 @@ MUTANTS: Final = (
     Mutant(
         "failed-sync-believed",
         "sprawl.storage.syncing:LogSync._synced",
-        "if error is not None:",
-        "if error is not None and not isinstance(error, OSError):",
+        "work.exception()) is not None:",
+        "work.exception()) is not None and not isinstance(error, OSError):",
     ),
     Mutant(
         "failed-sync-not-written-again",

@@ -270,7 +270,7 @@ class _LogUser:
         log = self.log
         if len(log.segments) > 1 and log.segments[0].next_offset <= log.durable_offset:
             self._expected.may_lose(log.segments[0].base_offset, log.segments[0].next_offset)
-            for segment in log.drop_segments(1):
+            for segment in await log.drop_segments(1):
                 segment.file.close()
 
     async def _change_durability(self) -> None:
@@ -440,9 +440,7 @@ MUTANTS: Final = (
         "expected = 0",
         "expected = proven = 0",
     ),
-    Mutant(
-        "W6: a clean stop leaves the files", f"{_AHEAD}.close", "await self._to_its_end(self._remove_files)", "pass"
-    ),
+    Mutant("W6: a clean stop leaves the files", f"{_AHEAD}.close", "await self._disk.run(self._remove_files)", "pass"),
     Mutant(
         "W7: a search by time misses logged batches",
         "sprawl.storage.log_reader:LogReader.offset_for_timestamp",

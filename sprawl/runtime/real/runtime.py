@@ -45,6 +45,7 @@ class RealRuntime:
         self._syncers = WorkThreads(4, "sprawl-sync")
         self._readers = WorkThreads(4, "sprawl-read")
         self._workers = WorkThreads(2, "sprawl-work")
+        self._disk_workers = WorkThreads(32, "sprawl-disk")
         self._stores: StoreMemory | None = None
         self.clock = RealClock()
         self.rng = random.Random()  # noqa: S311 - jitter and choices
@@ -76,6 +77,9 @@ class RealRuntime:
     async def in_thread(self, work: Callable[[], R]) -> R:
         return await self._workers.run(work)
 
+    async def in_disk_thread(self, work: Callable[[], R]) -> R:
+        return await self._disk_workers.run(work)
+
     async def run_command(self, arguments: Sequence[str], given: bytes, timeout: float) -> int:
         """Runs a command of the operator without a shell, and with a time limit.
 
@@ -100,7 +104,7 @@ class RealRuntime:
 
     def close(self) -> None:
         """Waits for the present work of the threads, then ends them."""
-        for pool in (self._workers, self._readers, self._syncers, self._kernel):
+        for pool in (self._workers, self._disk_workers, self._readers, self._syncers, self._kernel):
             pool.close()
 
 
