@@ -29,10 +29,11 @@ from crc32c import crc32c
 
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC
+from sprawl.storage.damage_notes import RECORDS_LOST
 from sprawl.storage.generation import GENERATION_BYTES, GENERATION_PREFIX
 from sprawl.storage.segment import file_name
 from sprawl.storage.write_ahead_frames import LapContents, LapName, StoredEntry, read_laps
-from sprawl.storage.write_ahead_replay import DAMAGE_FILE, LAPS_DIRECTORY
+from sprawl.storage.write_ahead_replay import LAPS_DIRECTORY, RECEIPTS_DIRECTORY
 from sprawl_protocol.batches import (
     CONTROL,
     HEADER_SIZE,
@@ -120,12 +121,12 @@ def examine(partition: KafkaPartition, read: Callable[[int], None] = lambda _: N
 
 def _records_elsewhere(path: Path) -> str | None:
     """Returns why the segments of a Sprawl node may lack acknowledged records; None if they have all."""
-    if (path / DAMAGE_FILE).exists():
-        return f"{path}: {(path / DAMAGE_FILE).read_text().strip()}"
+    if (path / RECORDS_LOST).exists():
+        return f"{path}: {(path / RECORDS_LOST).read_text().strip()}"
     generations = {bytes.fromhex(file.name.removeprefix(GENERATION_PREFIX)) for file in path.glob(_GENERATIONS)}
     if not generations:
         return None
-    contents = _write_ahead_log(path.parent / LAPS_DIRECTORY)
+    contents = _write_ahead_log(path.parent)
     entries = [
         entry for key, own in contents.entries.items() if key[-GENERATION_BYTES:] in generations for entry in own
     ]
@@ -137,8 +138,11 @@ def _records_elsewhere(path: Path) -> str | None:
 @lru_cache(maxsize=1)
 def _write_ahead_log(directory: Path) -> LapContents:
     """Reads the files once for all partitions of a node. Raises `OSError`."""
-    laps = [(LapName.parse(file.name), file) for file in sorted(directory.glob("*"))]
-    return read_laps([(name, file.read_bytes()) for name, file in laps if name is not None], None)
+    return read_laps(_lap_files(directory / LAPS_DIRECTORY), None, _lap_files(directory / RECEIPTS_DIRECTORY))
+
+
+def _lap_files(directory: Path) -> list[tuple[LapName, bytes]]:
+    return [(name, file.read_bytes()) for file in directory.glob("*") if (name := LapName.parse(file.name))]
 
 
 def _segment_has(path: Path, entry: StoredEntry) -> bool:

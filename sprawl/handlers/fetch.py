@@ -286,7 +286,16 @@ class FetchHandlers(ApiHandlers):
         """Returns the state of a partition, with the records that were read."""
         answer = _state_of(wanted, fetch)
         partition, records = wanted.partition, fetch.records.get(wanted)
-        if partition is None or records is None:
+        if partition is None:
+            return answer
+        if records is None:
+            is_at_end = fetch.replica is None and wanted.offset >= partition.readable_until(
+                fetch.request.isolation_level
+            )
+            if is_at_end and partition.leading and not partition.replica.established:
+                # Later records may be committed. The consumer must retry, not take this offset for the end.
+                answer.error_code = int(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+                answer.high_watermark = answer.last_stable_offset = -1
             return answer
         answer.records = records.as_one()
         if records.aborted:

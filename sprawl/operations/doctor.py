@@ -336,10 +336,8 @@ def _damage(facts: Facts) -> Iterator[Finding]:
             )
         else:
             told = f"{told}. It has no other replica"
-            width = sum(one.topic == each.topic for one in facts.placed)
-            where = f"{_directory(facts, each)}/{name}"
-            command = f"sprawl-admin topic import --kafka-log-dir {where} --to {each.topic}-saved --of {width} --yes"
-            remedy = f"save all intact records; on the machine of broker {each.leader}, run"
+            command = f"sprawl accept-loss --data-dir {shlex.quote(_directory(facts, each))} --yes"
+            remedy = f"to give up only the damaged records, stop broker {each.leader}, and on its machine run"
         yield Finding("damage", Level.CRITICAL, name, told, remedy, PAGES["damage"]).then_run(command)
 
 

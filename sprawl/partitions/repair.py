@@ -6,7 +6,8 @@ damage, and the fetcher brings the rest. The order matters: a truncated replica 
 be elected, and other replicas would be truncated as well.
 
 A leader that is the last one in sync is repaired first, because otherwise the partition would have no leader. A
-single replica cannot be repaired. It is served up to the damage, and accepts no records.
+single replica cannot be repaired. It is served up to the damage, and accepts no records until an operator accepts the
+loss (`storage/salvage.py`).
 """
 
 from __future__ import annotations
@@ -64,6 +65,9 @@ class Repair:
         """Ends with the node."""
         while True:
             self._due.clear()
+            for partition in self._partitions():
+                if partition.log.damaged is not None and partition.replica.alone:
+                    partition.log.update_damage_notes(only_replica_in=partition.leader_epoch)
             for last in [each for each in self._partitions() if _is_last(each)]:
                 await self._patching.patch(last)
             done = await self._report() and await self._mend()

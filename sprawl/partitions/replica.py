@@ -6,7 +6,7 @@ The rules:
   epoch.
 - The high watermark is the least durable offset of the in-sync replicas (`insync.py`). It never goes back within a
   leader epoch. Producers with acks=all and consumers depend only on it. It stands still while fewer than
-  min.insync.replicas are in sync (KIP-966).
+  min.insync.replicas are in sync (KIP-966). After a restart it begins at the one that the log has stored.
 - A producer with acks=1 gets its response while no other node can lead the partition. After a pause that is unknown.
   The response then waits until the controller has confirmed this leader, or until the records are committed, because
   every later leader has those.
@@ -67,7 +67,7 @@ class Replica:
         """`surely_leading` returns True if no other node can lead yet what this one leads."""
         self.log = log
         self.waiting = WaitingRoom()
-        self.high_watermark = log.local_start_offset
+        self.high_watermark = max(log.local_start_offset, log.high_watermark)
         """Exclusive: records below it are committed. Only this object moves it."""
         self.leader = NO_LEADER
         self.leader_epoch = -1
@@ -497,7 +497,7 @@ class Replica:
     def _raise_high_watermark(self, committed: int) -> None:
         if committed <= self.high_watermark:
             return
-        self.high_watermark = committed
+        self.high_watermark = self.log.high_watermark = committed
         if self.log.producers.unstable.first_offset is not None:
             self.log.transactions_replicated(committed)
         self.waiting.committed(committed, established=self.insync is not None and committed >= self.epoch_start)

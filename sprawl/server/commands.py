@@ -25,7 +25,7 @@ from sprawl.config.members import members_of
 from sprawl.config.pitfalls import pitfalls
 from sprawl.quorum.features import initial_levels
 from sprawl.server import health_check
-from sprawl.server.data_directory import prepare, prepare_all, read_secret
+from sprawl.server.data_directory import accept_losses, prepare, prepare_all, read_secret
 from sprawl.server.options import (
     HTTP_ADDRESS,
     HTTP_VARIABLE,
@@ -214,6 +214,35 @@ def format_(
         typer.echo(
             f"{one.data_dir}: cluster {identity.cluster_id}, node {identity.node_id}, directory {identity.directory_id}"
         )
+
+
+@app.command("accept-loss")
+def accept_loss(
+    data_dir: DataDir = None,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Change the files; without it, only show the loss.")] = False,
+    config: ConfigFile = None,
+    set_: SetOption = None,
+) -> None:
+    """Give up the damaged records of partitions without another replica, so that they take records again.
+
+    Stop the node first. All intact records stay, at their offsets.
+
+    Example: `sprawl accept-loss --data-dir /var/lib/sprawl --yes`
+    """
+    settings = _load(config, set_, data_dir=_text(data_dir)).config
+    try:
+        losses = accept_losses(settings, dry_run=not yes)
+    except (ConfigError, OSError) as problem:
+        fail(str(problem), FAILED)
+    for loss in losses:
+        parts = [f"offsets {offsets[0]} to {offsets[-1]} are lost" for offsets in loss.lost]
+        if loss.may_lack_end:
+            parts.append(f"records from offset {loss.end_offset} on may be lost, and new ones get their offsets")
+        typer.echo(f"{loss.directory.topic}-{loss.directory.partition}: {'; '.join(parts) or 'no record is lost'}")
+    if not losses:
+        typer.echo("The node has found no damage in a partition without another replica.")
+    else:
+        typer.echo("The loss is accepted: start the node." if yes else "No record was given up yet: add --yes.")
 
 
 @app.command()

@@ -1,6 +1,6 @@
 """Prepares a data directory before its node runs: the node's identity and the cluster's secret.
 
-Raises a `ConfigError` if something is missing or does not match. Existing files are never changed. A node with seeds
+Raises a `ConfigError` if something is missing or does not match. Only `accept_losses` changes files. A node with seeds
 joins an existing cluster, so nothing is created for it.
 """
 
@@ -9,6 +9,8 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
@@ -26,7 +28,10 @@ from sprawl.config.identity import (
 from sprawl.config.members import directory_of
 from sprawl.quorum.features import INITIAL_KEY
 from sprawl.runtime import Runtime
-from sprawl.runtime.real import RealRuntime
+from sprawl.runtime.real import RealRuntime, run
+
+if TYPE_CHECKING:
+    from sprawl.storage.salvage import LogLoss
 
 
 def prepare(
@@ -107,6 +112,20 @@ def check_startable(config: BrokerConfig) -> None:
     with _locked(config, runtime):
         if missing := _missing_secret(config, runtime, None):
             runtime.files.write_atomic(config.secret_file, missing)
+
+
+def accept_losses(config: BrokerConfig, *, dry_run: bool) -> list[LogLoss]:
+    """Mends the damaged logs of a stopped node that have no other replica. Raises `ConfigError`, `OSError`."""
+    from sprawl.storage.salvage import salvage_logs
+
+    runtime = RealRuntime()
+    if not has_state(runtime, config.data_dir):
+        raise ConfigError("log.dirs", config.data_dir, "has no node's data. With --nodes, name the directory of one.")
+    if (owner := Path(config.data_dir).stat().st_uid) != os.geteuid():
+        reason = f"belongs to user {owner}. Run the command as this user, so that the node can open the new files."
+        raise ConfigError("log.dirs", config.data_dir, reason)
+    with _locked(config, runtime), closing(runtime):
+        return run(salvage_logs(runtime, config.data_dir, dry_run=dry_run))
 
 
 def read_secret(path: str) -> bytes:

@@ -14,18 +14,18 @@ from typing import Final
 
 from sprawl.runtime import FileSystem
 
-_RECORDS_LOST: Final = "records-lost"
+RECORDS_LOST: Final = "records-lost"
 _DAMAGE_FOUND: Final = "damage-found"
 _NO_OTHER_REPLICA: Final = "no-other-replica"
 
 
 def note_lost_records(files: FileSystem, directory: str, reason: str) -> None:
-    files.write_atomic(f"{directory}/{_RECORDS_LOST}", f"{reason}\n".encode())
+    files.write_atomic(f"{directory}/{RECORDS_LOST}", f"{reason}\n".encode())
 
 
 def lost_records(files: FileSystem, directory: str) -> str | None:
     """Returns the reason of `note_lost_records`; None if there is none."""
-    path = f"{directory}/{_RECORDS_LOST}"
+    path = f"{directory}/{RECORDS_LOST}"
     return files.read_bytes(path).decode(errors="replace").strip() if files.exists(path) else None
 
 
@@ -53,6 +53,6 @@ def only_replicas_epoch(files: FileSystem, directory: str) -> int | None:
 
 
 def forget_damage(files: FileSystem, directory: str) -> None:
-    for name in (_RECORDS_LOST, _NO_OTHER_REPLICA, _DAMAGE_FOUND):
+    for name in (RECORDS_LOST, _NO_OTHER_REPLICA, _DAMAGE_FOUND):
         if files.exists(f"{directory}/{name}"):
             files.remove(f"{directory}/{name}")

@@ -11,6 +11,7 @@ checkpoint on. Keys are the log's id (topic id and partition, 20 bytes), a lette
     n segment              -> the same of the file that takes the segment's place: a swap is under way
     d                      -> up to where the log is compacted
     a marker's offset      -> an aborted transaction: producer id, first offset, last stable offset
+    h                      -> high watermark, and the leader epoch of the record before it
     v                      -> when all closed segments were last found sound, in milliseconds
     c                      -> JSON: checkpoint (see `Checkpoint`)
     p                      -> producer states as of the checkpoint
@@ -275,6 +276,14 @@ class LogIndex:
         """0 where nothing is noted."""
         noted = self._store.get(self._id + b"d")
         return 0 if noted is None else int(_LONG.unpack(noted)[0])
+
+    def high_watermark(self) -> tuple[int, int]:
+        """Returns the stored high watermark, and the leader epoch of the record before it; (0, -1) if there is none."""
+        stored = self._store.get(self._id + b"h")
+        return (0, -1) if stored is None else _ENTRY.unpack(stored)
+
+    def committed(self, high_watermark: int, epoch: int) -> Change:
+        return self._id + b"h", _ENTRY.pack(high_watermark, epoch)
 
     def scrubbed_ms(self) -> int:
         """0: never."""

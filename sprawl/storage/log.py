@@ -36,7 +36,7 @@ from sprawl.runtime import FileSystem
 from sprawl.runtime.interface import is_full
 from sprawl.storage.damage_notes import forget_damage, note_damage_found, note_no_other_replica
 from sprawl.storage.directories import PartitionDirectory
-from sprawl.storage.index import Checkpoint
+from sprawl.storage.index import Change, Checkpoint
 from sprawl.storage.log_reader import LogReader
 from sprawl.storage.log_start_file import note_start, note_tier_start
 from sprawl.storage.log_state import LogState
@@ -123,6 +123,7 @@ class Log:
         "_budget",
         "_changed",
         "_checkpoint_is_wanted",
+        "_clock",
         "_direct_offset",
         "_events",
         "_in_trouble",
@@ -134,6 +135,7 @@ class Log:
         "_reading",
         "_refused_by_disk",
         "_state",
+        "_stored_high_watermark",
         "_storing_start",
         "_sync",
         "_write_ahead",
@@ -152,6 +154,7 @@ class Log:
         "failed",
         "full",
         "generation",
+        "high_watermark",
         "index",
         "is_cut_short",
         "log_end_offset",
@@ -228,6 +231,9 @@ class Log:
         self.log_end_offset = end
         self.written_offset = end
         self.durable_offset = end
+        self.high_watermark = 0
+        """End of the records that are known to be committed. The log's replica raises it, and the log stores it."""
+        self._stored_high_watermark = 0
         self.generation = write_ahead.generation_of(at, self.sync_logged)
         self._write_ahead = write_ahead
         self._logged_offset = 0
@@ -247,6 +253,7 @@ class Log:
         self._place = place
         self._events = LogEvents()
         self._state = state
+        self._clock = state.clock
         self._budget = budget
         self.tail = Tail(budget, self.write_logged)
         self._reading = LogFiles(segments, state.index, state.epochs, state.in_thread)
@@ -294,6 +301,19 @@ class Log:
     def _is_steady(self) -> bool:
         """Returns True if the log has not failed, is not damaged, and is not being truncated."""
         return self.failed is None and self.damaged is None and self.truncation.running is None
+
+    def restore_high_watermark(self, offset: int, epoch: int) -> None:
+        """Takes a stored high watermark, unless the records before it are no longer those that were committed."""
+        offset = min(offset, self.log_end_offset)
+        if self.config.durability is not Durability.STORE and self.epochs.epoch_of(offset - 1) == epoch >= 0:
+            self.high_watermark = offset
+
+    def high_watermark_changes(self) -> list[Change]:
+        """Returns the changes of the index that store the high watermark. The caller writes them."""
+        if self.high_watermark == self._stored_high_watermark or self.closed:
+            return []
+        self._stored_high_watermark = self.high_watermark
+        return [self.index.committed(self.high_watermark, self.epochs.epoch_of(self.high_watermark - 1))]
 
     def last_stable_offset(self, high_watermark: int) -> int:
         """Returns the offset below which every record is committed, and its transaction decided. Exclusive (KIP-98)."""
@@ -390,7 +410,7 @@ class Log:
         self._writer.add(header, batch, end)
         if header.producer_id >= 0:
             # A right clock would expire at once a producer that a wrong one dated.
-            heard_ms = self._state.clock.expiry_ms()
+            heard_ms = self._clock.expiry_ms()
             if not header.attributes & CONTROL:
                 self.producers.update(header, heard_ms)
             elif (aborted := self.producers.note(header, batch, 0, heard_ms)) is not None:
@@ -731,6 +751,7 @@ class Log:
         self.log_end_offset = self.written_offset = offset
         self._logged_offset = self._logged_durable = self._direct_offset = 0
         self.durable_offset = min(self.durable_offset, offset)
+        self.high_watermark = min(self.high_watermark, offset)
         if self.damaged is not None and offset <= self.damaged_from:
             log_.warning("%s: damaged part truncated; accepting records again from offset %d on", self, offset)
             self._is_sound()

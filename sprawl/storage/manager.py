@@ -28,6 +28,7 @@ from sprawl.runtime import FileSystem, KeyValueStore, Runtime
 from sprawl.runtime.interface import is_full, is_out_of_files
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all, side_by_side
+from sprawl.runtime.turns import TURN
 from sprawl.storage.damage_notes import lost_records, was_damage_found
 from sprawl.storage.directories import (
     DELETED,
@@ -70,6 +71,8 @@ _TOO_MANY_FILES: Final = (
 _SLOW_TICK_SECONDS: Final = 30.0
 """Time between looks at all logs. With 10,000 logs, a look takes tens of milliseconds."""
 _CHECKPOINT_SECONDS: Final = 30.0
+_HIGH_WATERMARK_SECONDS: Final = 5.0
+"""As `replica.high.watermark.checkpoint.interval.ms` of Kafka."""
 _HURRIED_SECONDS: Final = 2.0
 """Time between checks of retention while space is scarce."""
 _SCARCE: Final = 0.05
@@ -218,6 +221,7 @@ class LogManager:
         await self._disk.run(lambda: claim(self._files, path, topic_id))
         index = LogIndex(self._store, log_id(topic_id, partition))
         place = f"{self._boot_id} {self._files.identity(f'{path}/{METADATA_FILE}')}" if self._boot_id else None
+        high_watermark = index.high_watermark()  # first, because recovery may drop the log's index
         found, start = await self._recover(path, index, config, place)
         segments = Segments(self._files, path, found.segments)
         if not len(segments):
@@ -251,6 +255,7 @@ class LogManager:
             place=place,
             write_ahead=self._write_ahead,
         )
+        log.restore_high_watermark(*high_watermark)
         if found.read_bytes:
             log.checkpoint(may_wait=True)  # or a node that dies again and again reads more at each start
         if log.damaged is not None or was_damage_found(self._files, path):
@@ -344,6 +349,7 @@ class LogManager:
         try:
             await log.store_checkpoint()
             await log.generation.void()
+            log.index.write(log.high_watermark_changes())
             kept = KeptLog(log.topic_id, log.partition, log.last_epoch, log.log_end_offset, log.size_bytes)
             await self._disk.run(lambda: write_note(self._files, log.directory, kept))
         except (ApiError, OSError) as problem:
@@ -464,7 +470,7 @@ class LogManager:
 
     async def _watch_for_ever(self) -> None:
         clock = self._runtime.clock
-        next_slow_tick = 0.0
+        next_slow_tick = next_high_watermarks = 0.0
         while True:
             await sleep(_TICK_SECONDS)
             try:
@@ -479,6 +485,17 @@ class LogManager:
                 due = self.logs
             async for log in self._each(due):
                 self._tick(log, now_ms)
+            if now >= next_high_watermarks:
+                next_high_watermarks = now + _HIGH_WATERMARK_SECONDS
+                await self._store_high_watermarks()
+
+    async def _store_high_watermarks(self) -> None:
+        assert self._store is not None, "started"
+        logs = self.logs
+        for first in range(0, len(logs), TURN):
+            if changes := [change for log in logs[first : first + TURN] for change in log.high_watermark_changes()]:
+                self._store.write(changes)
+            await sleep(0)
 
     async def _retain_for_ever(self) -> None:
         clock = self._runtime.clock
@@ -597,6 +614,7 @@ class LogManager:
                 await store(log)
         else:
             await side_by_side(due, store, SYNCS_AT_STOP)
+        await self._store_high_watermarks()
         await self._store.flush()
 
     async def close(self) -> None:

@@ -195,7 +195,7 @@ async def test_records_of_a_later_leader_are_not_taken_from_the_former_one(tmp_p
 class Quiet(Leader):
     """Has no news for its follower, and changes the follower's log before the last of its answers."""
 
-    def __init__(self, answers: int, change: Callable[[], None]) -> None:
+    def __init__(self, answers: int, change: Callable[[], Any]) -> None:
         super().__init__()
         self._left = answers
         self._change = change
@@ -207,8 +207,8 @@ class Quiet(Leader):
             self.asked.set_result(len(self.requests))
             await asyncio.Event().wait()
         self._left -= 1
-        if not self._left:
-            self._change()
+        if not self._left and (changing := self._change()) is not None:
+            await changing
         return FetchResponse(session_id=5)
 
 
@@ -236,7 +236,13 @@ async def test_a_fetch_costs_nothing_for_partitions_without_changes(tmp_path: Pa
 
 async def test_the_leader_is_told_of_a_log_start_that_retention_has_moved(tmp_path: Path) -> None:
     clock = RealRuntime().clock
-    leader = Quiet(9, lambda: found.log.advance_log_start(1))
+
+    async def move_start() -> None:
+        found.log.advance_log_start(1)
+        assert found.replica.start_for_leader == 0, "a restart would bring the record back"
+        await found.log.until_start_is_stored()
+
+    leader = Quiet(9, move_start)
     throttle = ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)
     fetchers = ReplicaFetchers(1, lambda node: ReplicaFetcher(1, node, leader, clock, lambda: 7, throttle, FetchPace()))  # type: ignore[arg-type]
     async with partition(tmp_path, (1, 2), (1, 2), events=ReplicaEvents(log_changed=fetchers.log_changed)) as found:

@@ -54,6 +54,7 @@ async def test_deleting_records_that_are_only_in_memory_does_not_damage_the_log(
         append(log, 5)
         await written(log)
         log.advance_log_start(3)
+        await log.until_start_is_stored()
         after = disk.crashed()
     async with after.log() as log:
         assert log.damaged is None
@@ -176,8 +177,9 @@ def test_a_segment_whose_name_did_not_reach_the_disk_is_not_written_to_in_vain()
             append(log)
             await log.make_stable()
             node.disk.failing_syncs = 1
-            with pytest.raises(ApiError, match="cannot create a new segment"):
-                log.roll()
+            log.roll()
+            with pytest.raises(ApiError, match="sync failed"):
+                await log.make_stable()
             node.kill()
 
         async def go_on() -> None:

@@ -22,9 +22,11 @@ class Watched:
         self.waited: dict[str, set[int]] = {}
 
     def __getattr__(self, name: str) -> Any:
-        if name in ("sync_dir", "write_atomic", "remove_tree"):
+        def watched(*arguments: Any) -> Any:
             self.waited.setdefault(name, set()).add(threading.get_ident())
-        return getattr(self._files, name)
+            return getattr(self._files, name)(*arguments)
+
+        return watched if name in ("sync_dir", "write_atomic", "remove_tree") else getattr(self._files, name)
 
 
 async def test_logs_are_made_and_deleted_off_the_loop(disk: Disk) -> None:

@@ -53,7 +53,7 @@ def test_records_and_aborted_transactions_agree_across_the_tier_and_the_disk(see
             await tier.log.make_stable()
             await tier.upload()
             assert tier.catalog.end_offset <= tier.partition.last_stable_offset
-            tier.leave_disk(keep=rng.randrange(3))
+            await tier.leave_disk(keep=rng.randrange(3))
             until = tier.partition.last_stable_offset
             expected = [each for each in visible(tier.written, history.aborted) if each[0] < until]
             assert await tier.read_committed(reads=rng.randrange(1, 6)) == expected
@@ -74,7 +74,7 @@ def test_consumers_see_the_same_after_the_tier_is_compacted(seed: int) -> None:
             if rng.random() < 0.5:
                 await tier.compact_disk()
             await tier.upload()
-            tier.leave_disk(keep=rng.randrange(3))
+            await tier.leave_disk(keep=rng.randrange(3))
             await tier.compact_tier()
             before, after = visible(tier.written, history.aborted), await tier.read_committed(rng.randrange(1, 6))
             compacted = min(tier.catalog.compacted_until, tier.log.local_start_offset)
@@ -100,7 +100,7 @@ def test_the_abort_marker_may_lie_several_segments_behind_the_records() -> None:
         tier.append(marker(7, 0, commit=True))
         await tier.log.make_stable()
         await tier.upload()
-        tier.leave_disk(keep=0)
+        await tier.leave_disk(keep=0)
         assert 0 < tier.log.local_start_offset <= 61, "the marker is on the disk only"
         seen = await tier.read_committed(reads=100)
         assert [value for _, key, value in seen if key == b"a"] == [b"committed"]
@@ -190,7 +190,7 @@ def test_tombstones_leave_the_tier_after_their_time() -> None:
                 put(tier, b"b", b"%0100d" % n)
             await tier.log.make_stable()
             await tier.upload()
-            tier.leave_disk(keep=0)
+            await tier.leave_disk(keep=0)
             await tier.compact_tier()
             tombstones.append([offset for offset, key, _ in await tier.read_committed() if key == b"a"])
             await asyncio.sleep(2)
@@ -209,7 +209,7 @@ def test_markers_leave_the_tier_after_the_records_and_the_delete_horizon() -> No
             history.end_all()
             await tier.log.make_stable()
             await tier.upload()
-            tier.leave_disk(keep=0)
+            await tier.leave_disk(keep=0)
             await tier.compact_tier()
             await asyncio.sleep(2)
             sizes.append(tier.catalog.size_bytes)

@@ -100,7 +100,7 @@ class TieredPartition:
                 return
             assert await self.uploads.copy(self.partition, part, EPOCH, at_once)
 
-    def leave_disk(self, keep: int) -> None:
+    async def leave_disk(self, keep: int) -> None:
         """Drop what the tier has, but for so many segments."""
         tiered = [each for each in self.log.segments if each.next_offset <= self.catalog.end_offset]
         await self.log.drop_segments(max(len(tiered) - keep, 0), tiered=True)

@@ -92,6 +92,7 @@ async def _delete_records(stage: StorageStage, disk: SimulatedDisk) -> None:
     for start in (model.end // 2, model.end):
         model.starts = range(model.starts[0], start + 1)
         log.advance_log_start(start)
+        await log.until_start_is_stored()
         model.starts = range(start, start + 1)
         await stage.manager.retention.apply(log, stage.runtime.clock.wall_ms())
         await asyncio.sleep(0.05)

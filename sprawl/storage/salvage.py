@@ -1,0 +1,170 @@
+"""Makes damaged logs without another replica sound again, at the price of the damaged records. The node must be down.
+
+Every intact batch keeps its offsets. An empty batch takes the place of the lost ones, as after a compaction, so that
+consumers go on behind them. Offsets that are known to have been used are not used again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from sprawl.runtime import Buffer, FileSystem, Runtime
+from sprawl.storage.damage_notes import forget_damage, lost_records, only_replicas_epoch
+from sprawl.storage.directories import PartitionDirectory, partition_directories
+from sprawl.storage.index import IndexStore, LogIndex, log_id
+from sprawl.storage.log_start_file import noted_start
+from sprawl.storage.manager import INDEX_DIRECTORY
+from sprawl.storage.segment import base_offset_of, file_name, size_at
+from sprawl.storage.segments import MAX_OFFSET_DELTA
+from sprawl.storage.write_ahead_replay import Replay
+from sprawl_protocol.batches import empty_batch
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.records import HEADER_SIZE, MAGIC, BatchHeader, check_crc, read_header
+
+_MAGIC_AT: Final = 16
+
+
+@dataclass(frozen=True, slots=True)
+class LogLoss:
+    directory: PartitionDirectory
+    lost: list[range]
+    """Offsets without an intact batch."""
+    end_offset: int
+    may_lack_end: bool
+    """True if records from `end_offset` on may be lost, too. New records get their offsets."""
+
+
+async def salvage_logs(runtime: Runtime, directory: str, *, dry_run: bool) -> list[LogLoss]:
+    """Mends the logs that the node has found damaged, and that have no other replica. Raises `OSError`."""
+    files = runtime.files
+    epochs = {
+        log: epoch
+        for log in partition_directories(files, directory)
+        if (epoch := only_replicas_epoch(files, log.path)) is not None
+    }
+    if not epochs:
+        return []
+    replay = Replay(runtime, directory)
+    await replay.run()
+    store = IndexStore(lambda: runtime.open_kv(f"{directory}/{INDEX_DIRECTORY}"), runtime.in_disk_thread)
+    try:
+        losses = []
+        for log, epoch in epochs.items():
+            await replay.finish(log.path)  # or the next start would write to old positions
+            index = LogIndex(store, log_id(log.topic_id, log.partition))
+            checkpoint = index.last_checkpoint()
+            if not dry_run:
+                index.forget()
+                await index.flush()
+                if store.broken is not None:
+                    raise OSError(store.broken)
+            salvage = _LogSalvage(files, log, epoch, 0 if checkpoint is None else checkpoint[0].offset)
+            losses.append(await salvage.run(dry_run=dry_run))
+        return losses
+    finally:
+        await store.close()
+
+
+class _LogSalvage:
+    def __init__(self, files: FileSystem, log: PartitionDirectory, newest_epoch: int, stable_end: int) -> None:
+        """`stable_end` is the offset of the last checkpoint."""
+        self._files = files
+        self._log = log
+        self._newest_epoch = newest_epoch
+        self._least_end = max(stable_end, noted_start(files, log.path))
+        self._epoch = 0
+        """Leader epoch of the last intact batch."""
+        self._due = 0
+        """Offset behind the last batch."""
+        self._lost: list[range] = []
+        self._may_lack_end = lost_records(files, log.path) is not None
+
+    async def run(self, *, dry_run: bool) -> LogLoss:
+        files, directory = self._files, self._log.path
+        bases = sorted(base for name in files.list(directory) if (base := base_offset_of(name)) is not None)
+        if not bases:
+            self._lost.append(range(noted_start(files, directory), self._least_end))
+            bases = [self._least_end]
+        for base, following in zip(bases, [*bases[1:], None], strict=True):
+            path = f"{directory}/{file_name(base)}"
+            data = files.read_bytes(path) if files.exists(path) else b""
+            self._due = base
+            mended = b"".join(self._mended(data, following))
+            if dry_run:
+                continue
+            if mended != data or not mended:
+                files.write_atomic(path, mended)
+            else:  # without a checkpoint, the next start would take unsynced bytes for a torn end
+                file = files.open(path)
+                await file.sync()
+                file.close()
+        if not dry_run:
+            forget_damage(files, directory)
+            files.sync_dir(directory)
+        return LogLoss(self._log, [offsets for offsets in self._lost if offsets], self._due, self._may_lack_end)
+
+    def _mended(self, data: bytes, following: int | None) -> Iterator[Buffer]:
+        """Yields the batches of a segment. `following` is the base offset of the next segment."""
+        batches = list(_intact_batches(data))
+        headers: list[BatchHeader | None] = [header for _, header in batches]
+        kept_end = 0
+        for (position, header), behind in zip(batches, [*headers[1:], None], strict=False):
+            is_after_damage = position > kept_end
+            if self._is_in_place(header, behind, following, is_after_damage=is_after_damage):
+                yield from self._fill(header.base_offset, is_loss=is_after_damage)
+                yield memoryview(data)[position : position + header.size]
+                self._due = header.next_offset
+                self._epoch = header.partition_leader_epoch
+                kept_end = position + header.size
+        yield from self._fill(self._least_end if following is None else following, is_loss=True)
+        if following is None and kept_end < len(data):
+            self._may_lack_end = True
+
+    def _is_in_place(
+        self, header: BatchHeader, behind: BatchHeader | None, following: int | None, *, is_after_damage: bool
+    ) -> bool:
+        """Returns whether the neighbours agree with a batch's offset and leader epoch, which no checksum covers."""
+        epoch = header.partition_leader_epoch
+        if not self._epoch <= epoch <= self._newest_epoch:
+            return False
+        if behind is not None and self._epoch <= behind.partition_leader_epoch < epoch:
+            return False
+        if header.base_offset <= self._due:
+            return header.base_offset == self._due
+        if behind is not None:
+            return header.next_offset <= behind.base_offset
+        if following is not None:
+            return header.next_offset <= following
+        return is_after_damage or header.next_offset == self._least_end
+
+    def _fill(self, end: int, *, is_loss: bool) -> Iterator[Buffer]:
+        """Yields empty batches up to the offset `end`."""
+        if is_loss:
+            self._lost.append(range(self._due, end))
+        while self._due < end:
+            start, self._due = self._due, min(end, self._due + MAX_OFFSET_DELTA)
+            yield empty_batch(start, self._due, self._epoch)
+
+
+def _intact_batches(data: bytes) -> Iterator[tuple[int, BatchHeader]]:
+    """Yields position and header of each batch whose checksum is right."""
+    view = memoryview(data)
+    position = 0
+    while (magic_at := data.find(MAGIC, position + _MAGIC_AT)) >= 0:
+        position = magic_at - _MAGIC_AT
+        header = _intact_header(view, position)
+        if header is not None:
+            yield position, header
+        position += 1 if header is None else header.size
+
+
+def _intact_header(view: memoryview, position: int) -> BatchHeader | None:
+    if not HEADER_SIZE <= size_at(view, position) <= len(view) - position:
+        return None
+    try:
+        header = read_header(view, position)
+    except ProtocolError:
+        return None
+    return header if check_crc(view, position, header) else None
