@@ -5,8 +5,12 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from tests.test_reassignment_simulated import Operator, under_load
-from tools.simulate.clients import TOPIC
+from tools.simulate.clients import TOPIC, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulated_runtime import Simulation
 
@@ -66,3 +70,40 @@ def test_a_leader_that_thinks_one_is_enough_commits_nothing_alone_if_the_control
         cluster = SimulatedCluster(world, 4, {"min.insync.replicas": "2"})
         cluster.members[4].config["min.insync.replicas"] = "1"
         world.run(under_load(world, cluster, [4, 1], leader_alone), limit=120)
+
+
+async def fetch_at(operator, offset):
+    wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
+    request = FetchRequest(max_wait_ms=100, min_bytes=1, topics=[FetchTopic(topic=TOPIC, partitions=[wanted])])
+    answer = await (await operator.links.to("n1")).request(request, version=12, expect=FetchResponse)
+    return answer.responses[0].partitions[0]
+
+
+@pytest.mark.parametrize("ending", ["stop", "kill"])
+def test_restarted_leader_without_enough_replicas_serves_committed_records_and_claims_no_end(ending):
+    async def restart_alone(operator, cluster):
+        leader, follower = cluster.members[1], cluster.members[4]
+        await operator.set(_TOPIC_RESOURCE, TOPIC, "min.insync.replicas", "2")
+        follower.kill()
+        await operator.until(lambda now: now.isr_nodes == [1])
+        committed = high_watermark(leader)
+        assert leader.node.services.records.partitions.find(TOPIC, 0).log.log_end_offset > committed > 0
+        if ending == "stop":
+            await leader.stop()
+        else:
+            await asyncio.sleep(6)
+        leader.restart()
+        while leader.node is None or not leader.node.ready:
+            await asyncio.sleep(0.1)
+        if ending == "stop":  # after a kill, the controller waits for the other replica
+            await operator.until(lambda now: now.leader_id == 1)
+            records = await read_whole(operator.links, 0, committed)
+            assert [offset for offset, _ in records] == list(range(committed))
+            at_end = await fetch_at(operator, committed)
+            assert (at_end.error_code, at_end.high_watermark) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)
+        assert high_watermark(leader) == committed
+        follower.start()
+
+    with Simulation(14, strict=False) as world:
+        cluster = SimulatedCluster(world, 4)
+        world.run(under_load(world, cluster, [1, 4], restart_alone), limit=120)

@@ -47,6 +47,7 @@ from sprawl.quorum.settings import ClusterSettings
 from sprawl.quorum.voters import Address, state_in
 from sprawl.reporting.metrics import Registry
 from sprawl.runtime import Runtime, SmallState
+from sprawl.runtime.deferred_state import DeferredState
 from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Principal
@@ -276,6 +277,7 @@ class BrokerNode:
             await feature.start()
         if state.get(_BOOT_ID) != runtime.boot_id:  # each write waits for ten syncs
             state[_BOOT_ID] = runtime.boot_id  # only now: an interrupted recovery must be repeated in the same way
+            await state.until_stored()
         self._undo.push_async_callback(self._drain, logs)
 
         if config.uses_tls:
@@ -369,7 +371,11 @@ class BrokerNode:
         state = open_kept_twice(self._runtime, self._config.data_dir)
         self._undo.callback(state.close)
         node_id = self._config.id if self._config.id_given else None
-        return establish(state, self._runtime, node_id=node_id), state
+        identity = establish(state, self._runtime, node_id=node_id)
+        deferred = DeferredState(state, self._runtime)
+        self._undo.push_async_callback(deferred.until_idle)
+        self._run(_completed(deferred.failed), "the watch of the node's state")
+        return identity, deferred
 
     def _speaks_tls(self, host: str, port: int) -> bool:
         """Returns True if the listener for nodes at an address speaks TLS. An unknown one is like the own."""

@@ -280,11 +280,13 @@ class VoteRequests:
         replica = self._replica
         request = requests.vote_request(replica.cluster_id, replica.me, asked)
         try:
+            if not asked.pre_vote:
+                await replica.until_stored()
             response = await self._peers.request(
                 asked.voter.node_id, request, expect=VoteResponse, timeout=PATIENCE, lane=_LANE
             )
             answer = requests.vote_answer(response)
-        except (ClientError, ValueError) as problem:
+        except (ApiError, ClientError, ValueError) as problem:
             log.debug("metadata quorum: voter %s did not answer a vote request: %s", asked.voter, problem)
             return
         await replica.mended.wait()

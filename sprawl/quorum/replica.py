@@ -22,7 +22,7 @@ from sprawl.quorum.raft import Raft, RaftTimeouts, Role
 from sprawl.quorum.snapshots import Snapshot
 from sprawl.quorum.voters import NOBODY, QuorumState, ReplicaKey, Voters, keep, state_in
 from sprawl.runtime import Clock, SmallState
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode
 
 R = TypeVar("R")
 log = logging.getLogger(__name__)
@@ -86,7 +86,7 @@ class QuorumReplica:
     def decide(self, event: Callable[[Raft, float], R]) -> R:
         """Passes one event to the state machine, and carries out the effects before its answer is used.
 
-        Raises `OSError` if the state could not be made durable. The node has failed then.
+        A new vote is durable only after `until_stored`. Raises `OSError` if the node has failed to store it.
         """
         raft, now = self.raft, self.clock.monotonic()
         slept, self._decided_at = now - self._decided_at, now
@@ -94,6 +94,13 @@ class QuorumReplica:
         answer = event(raft, now)
         self._carry_out()
         return answer
+
+    async def until_stored(self) -> None:
+        """Waits until epoch and vote are durable. Other nodes must not learn of a vote before. Raises `ApiError`."""
+        try:
+            await self._state.until_stored()
+        except OSError as problem:
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, str(problem)) from None
 
     def note_begun(self) -> None:
         """The log has held a committed record: from now on an empty log is a lost log."""
@@ -211,7 +218,8 @@ async def _load(metadata_log: MetadataLog, kept: SmallState) -> tuple[LoadedMeta
             raise
         log.error("%s. Fetching it again from the other voters; until then this node does not vote", problem)
         state = replace(state, log_lost=True)
-        keep(kept, state)  # before anything is given up
+        keep(kept, state)
+        await kept.until_stored()  # before anything is given up
         await metadata_log.begin_anew()
         loaded = await metadata_log.load()
     return loaded, state

@@ -73,18 +73,19 @@ class QuorumService:
             raft = replica.raft
             return requests.vote_response(VoteAnswer(ErrorCode.INVALID_VOTER_KEY, False, raft.epoch, raft.leader_id))
         candidate = ReplicaKey(asked.replica_id, asked.replica_directory_id)
-        return requests.vote_response(
-            replica.decide(
-                lambda raft, now: raft.vote_requested(
-                    candidate,
-                    asked.replica_epoch,
-                    asked.last_offset_epoch,
-                    asked.last_offset,
-                    pre_vote=asked.pre_vote,
-                    now=now,
-                )
+        answer = replica.decide(
+            lambda raft, now: raft.vote_requested(
+                candidate,
+                asked.replica_epoch,
+                asked.last_offset_epoch,
+                asked.last_offset,
+                pre_vote=asked.pre_vote,
+                now=now,
             )
         )
+        if answer.granted and not asked.pre_vote:
+            await replica.until_stored()
+        return requests.vote_response(answer)
 
     def _meant(self, node_id: int, directory_id: UUID) -> bool:
         """Returns True if the request is for this voter, and not for a former voter whose disk was lost.
@@ -142,6 +143,8 @@ class QuorumService:
         return self._without_records(verdict)
 
     async def _fetch(self, request: FetchRequest, deadline: float) -> FetchResponse:
+        if self._replica.leading:
+            await self._replica.until_stored()  # a single voter leads at once, and must not lead its epoch twice
         replica = await self._ready(request.cluster_id)
         key, wanted = requests.fetched_partition(request)
         while True:

@@ -160,5 +160,5 @@ def state_in(state: SmallState) -> QuorumState:
 
 
 def keep(state: SmallState, quorum: QuorumState) -> None:
-    """Durable on return. Raises `OSError`."""
+    """Durable after `state.until_stored`. Raises `OSError`."""
     state[KEY] = asdict(quorum)

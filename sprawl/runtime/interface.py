@@ -232,10 +232,13 @@ class KeyValueStore(Protocol):
 class SmallState(MutableMapping[str, Any]):
     """JSON values by name, durable when set (SQLite). For what an operator may want to read with any SQLite tool.
 
-    Blocks; cold path only. Raises `OSError` if the file is damaged or the disk fails.
+    Blocks, so a serving node uses a `DeferredState`. Raises `OSError` if the file is damaged or the disk fails.
     """
 
     __slots__ = ()
+
+    async def until_stored(self) -> None:
+        """Waits until all values are durable, for a state that stores them later. Raises `OSError`."""
 
     @abstractmethod
     def close(self) -> None: ...

@@ -637,7 +637,7 @@ class LogManager:
         await self._store.close()
         self._store = None
         if in_order:
-            self._note_ends({name: end for name, end in ends.items() if end is not None})
+            await self._disk.run(self._note_ends, {name: end for name, end in ends.items() if end is not None})
 
     def _note_ends(self, ends: dict[str, int]) -> None:
         try:

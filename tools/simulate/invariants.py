@@ -34,6 +34,7 @@ from sprawl.quorum.raft import Role
 from sprawl.quorum.voter_changes import wanted_size
 from sprawl.quorum.voters import KEY as QUORUM_KEY
 from sprawl.quorum.voters import NOBODY, QuorumState, ReplicaKey, state_in
+from sprawl.runtime.deferred_state import DeferredState
 from sprawl.storage.generation import stored_generations
 from sprawl.storage.index import log_id
 from sprawl.storage.log import Log
@@ -123,8 +124,10 @@ class Invariants:
         replica = member.node.services.quorum._replica
         if not replica.started or replica._stopped:
             return
-        assert isinstance(replica._state, KeptTwice), "nodes of a simulated cluster keep their state twice"
-        looks = (replica, replica._state._rows.get(QUORUM_KEY), replica.raft.state, replica.raft.role)
+        assert isinstance(replica._state, DeferredState), "nodes store their state in a thread"
+        on_disk = replica._state._state
+        assert isinstance(on_disk, KeptTwice), "nodes of a simulated cluster keep their state twice"
+        looks = (replica, on_disk._rows.get(QUORUM_KEY), replica.raft.state, replica.raft.role)
         if self._quorum_looks.get(member.node_id) == looks:
             return
         self._quorum_looks[member.node_id] = looks
@@ -132,10 +135,10 @@ class Invariants:
         stores_only_votes = replica.raft.spares_disk and believed.voted_id == NOBODY
         if (believed.epoch, believed.voted_id) != (kept.epoch, kept.voted_id) and not stores_only_votes:
             raise InvariantError(
-                f"node {member.node_id} is in quorum epoch {believed.epoch} and voted for {believed.voted_id}; on its "
-                f"disk are epoch {kept.epoch} and {kept.voted_id}"
+                f"node {member.node_id} is in quorum epoch {believed.epoch} and voted for {believed.voted_id}; it "
+                f"stores epoch {kept.epoch} and {kept.voted_id}"
             )
-        self._look_at_vote(member, replica.me, kept)
+        self._look_at_vote(member, replica.me, state_in(on_disk))
         if replica.raft.role is Role.LEADER:
             epoch = replica.raft.epoch
             known = self._quorum_leaders.setdefault(epoch, member.node_id)
