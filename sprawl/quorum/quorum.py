@@ -233,8 +233,8 @@ class MetadataQuorum:
 
     def spare_disk(self, spares: bool) -> None:
         """Tells whether this node's disk is slow. The node then follows the metadata without waiting for the disk, and
-        leaves elections to other voters if they can do without it. Raises `OSError`."""
-        self._replica.spare_disk(spares)
+        leaves elections to other voters if they can do without it."""
+        self._replica.raft.spares_disk = spares
 
     def _resign(self, reason: str) -> Coroutine[Any, Any, None]:
         """Steps down at once. Returns a coroutine that informs the other voters, so that they need no timeout."""

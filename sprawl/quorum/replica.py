@@ -58,7 +58,6 @@ class QuorumReplica:
         self._timer_at = 0.0
         """Time of the timer, because handles of uvloop do not always know it."""
         self._stopped = False
-        self._is_state_stored = True
 
     @property
     def raft(self) -> Raft:
@@ -124,24 +123,7 @@ class QuorumReplica:
                     self._act(effect)
         self._set_timer()
 
-    def spare_disk(self, spares: bool) -> None:
-        """Lets a replica with a slow disk store only its votes, because each write blocks the event loop.
-
-        A forgotten epoch without a vote does no harm: the voters who elected its leader remember it, and so does the
-        log once it has records of that epoch. Raises `OSError`.
-        """
-        self.raft.spares_disk = spares
-        if not spares and not self._is_state_stored:
-            self._keep(self.raft.state)
-
-    def _has_new_vote(self, state: QuorumState) -> bool:
-        stored = state_in(self._state)
-        return state.voted_id != NOBODY and (state.epoch, state.voted_id) != (stored.epoch, stored.voted_id)
-
     def _keep(self, state: QuorumState) -> None:
-        self._is_state_stored = not self.raft.spares_disk or self._has_new_vote(state)
-        if not self._is_state_stored:
-            return
         try:
             keep(self._state, state)
         except OSError as problem:

@@ -143,7 +143,7 @@ class QuorumService:
         return self._without_records(verdict)
 
     async def _fetch(self, request: FetchRequest, deadline: float) -> FetchResponse:
-        if self._replica.leading:
+        if self._replica.leading and len(self._replica.history.voters) == 1:
             await self._replica.until_stored()  # a single voter leads at once, and must not lead its epoch twice
         replica = await self._ready(request.cluster_id)
         key, wanted = requests.fetched_partition(request)

@@ -29,7 +29,7 @@ CRASH_MUTANTS: Final = (
     CrashMutant(
         Mutant(
             "the checkpoint stays in a segment that compaction replaces",
-            "sprawl.storage.segment_replacement:SegmentReplacement.swap",
+            "sprawl.storage.segment_replacement:SegmentReplacement._prepare",
             "self._move_checkpoint_to(run[-1].next_offset)",
             "pass",
             also=Mutant("", "sprawl.storage.recovery:_fits", "if following is None:", "if True:"),

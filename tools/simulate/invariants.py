@@ -132,8 +132,7 @@ class Invariants:
             return
         self._quorum_looks[member.node_id] = looks
         kept, believed = state_in(replica._state), replica.raft.state
-        stores_only_votes = replica.raft.spares_disk and believed.voted_id == NOBODY
-        if (believed.epoch, believed.voted_id) != (kept.epoch, kept.voted_id) and not stores_only_votes:
+        if (believed.epoch, believed.voted_id) != (kept.epoch, kept.voted_id):
             raise InvariantError(
                 f"node {member.node_id} is in quorum epoch {believed.epoch} and voted for {believed.voted_id}; it "
                 f"stores epoch {kept.epoch} and {kept.voted_id}"

@@ -2,7 +2,7 @@
 
 A world is several lives of a process. In each, tasks append small and large batches to some logs, and truncate, reset,
 compact, trim and delete them. The disk fills up, slowly or at once, and syncs fail. A life ends with a clean stop, a
-kill or a power failure, also during its start. After a kill, a bit of the write-ahead log may flip.
+kill or a power failure, also during its start. After a kill, a file of the write-ahead log may be damaged or cut.
 
 Each start is compared with what the logs have acknowledged. The names W1 to W8 are those of the invariants in
 `docs/inside/storage-design.md`.
@@ -288,7 +288,7 @@ class _LogWorld:
         durabilities = [Durability.FSYNC] * self._rng.randint(2, 5) + [Durability.DISK]
         self._expected = [_Expected(durability) for durability in durabilities]
         self._recovered_boot = node.runtime.boot_id
-        self._has_flip = False
+        self._has_damage = False
         self._has_started = False
         self._has_crashed_at_work = False
         """True if the next start has something to replay."""
@@ -308,8 +308,8 @@ class _LogWorld:
         if ending is _Ending.STOP:
             await asyncio.wait({life})
         else:
-            # After a power failure during the start, a flipped bit could pass for a torn end.
-            if self._has_flip or rng.random() < (0.4 if self._has_crashed_at_work else 0.9):
+            # After a power failure during the start, damage could pass for a torn end.
+            if self._has_damage or rng.random() < (0.4 if self._has_crashed_at_work else 0.9):
                 while not self._has_started and not life.done():
                     await asyncio.sleep(0.01)
                 await asyncio.wait({life}, timeout=rng.random() * rng.choice((0.3, 0.5, 1, 5)))
@@ -330,16 +330,21 @@ class _LogWorld:
         if names.exists(_LAPS) and any(inode.data for inode in names.below(_LAPS)):
             assert names.exists(f"{_ROOT}/{GUARD_FILE}"), "W6: an earlier release would start without the records"
             if ending is _Ending.KILL and not has_stopped and self._recovered_boot == node.runtime.boot_id:
-                self._flip()
+                self._damage_lap()
 
-    def _flip(self) -> None:
-        name = self._rng.choice(self._node.disk.names.entries(_LAPS))
+    def _damage_lap(self) -> None:
+        names = self._node.disk.names
+        name = self._rng.choice([name for name in names.entries(_LAPS) if names.get(f"{_LAPS}/{name}").data])
         lap, data = LapName.parse(name), self._node.disk.names.get(f"{_LAPS}/{name}").data
         assert lap is not None
         if (size := data.rfind(lap.salt)) > 0:
-            self._node.disk.corrupt(f"{_LAPS}/{name}", self._rng.randrange(max(size - 3000, 0), size))
-            self._has_flip = True
-            self.counts["flipped bits"] += 1
+            position = self._rng.randrange(max(size - 3000, 0), size)
+            if self._rng.random() < 0.5:
+                self._node.disk.corrupt(f"{_LAPS}/{name}", position)
+            else:
+                self._node.disk.names.get(f"{_LAPS}/{name}").replace(bytes(data[:position]))
+            self._has_damage = True
+            self.counts["damaged laps"] += 1
             for expected in self._expected:
                 expected.may_be_damaged = True
 
@@ -354,7 +359,7 @@ class _LogWorld:
             await user.open()
             await user.compare(power_failed=power_failed)
         self._recovered_boot = runtime.boot_id
-        self._has_flip = False
+        self._has_damage = False
         self._has_started = True
         (fault,) = rng.choices((None, self._fill_slowly, self._fill_at_once, self._fail_sync), (6, 2, 1, 1))
         only_appends = rng.random() < 0.3  # so that laps fill up, and no change of a log syncs it
