@@ -15,7 +15,9 @@ from sprawl.config.definitions import compile_pattern
 from sprawl.schemas.errors import SchemaError, SlowPattern, needs_extra
 
 _SECONDS: Final = 1.0
-"""Longest search for one pattern in one text."""
+"""Longest search for one pattern in a short text."""
+_SECONDS_PER_CHARACTER: Final = 30e-6
+"""The library counts the CPU time of all threads, and waits for the interpreter lock now and then in a long text."""
 _MOST_PARTS: Final = 10_000
 """`regex` compiles `a{1000}` to a thousand parts, of some hundred bytes each."""
 _ESCAPE: Final = r"\\(?:Q.*?(?:\\E|\Z)|ud[89ab]..\\ud[c-f]..|[upx]\{[^{}]*\}|u[0-9a-f]{4}|c[a-z]|k<\w+>|.)"
@@ -54,11 +56,12 @@ def _backtracking_matcher(pattern: str) -> Callable[[str], bool]:
         raise SchemaError(f"the pattern {pattern!r:.200} cannot be checked: {problem}") from None
 
     def matches(text: str) -> bool:
+        seconds = _SECONDS + len(text) * _SECONDS_PER_CHARACTER
         try:
-            return compiled.search(text, concurrent=True, timeout=_SECONDS) is not None
+            return compiled.search(text, concurrent=True, timeout=seconds) is not None
         except (TimeoutError, MemoryError):
             raise SlowPattern(
-                f"the pattern {pattern!r:.200} takes more than {_SECONDS:g} s for one text: simplify the pattern"
+                f"the pattern {pattern!r:.200} takes more than {seconds:.0f} s for one text: simplify the pattern"
             ) from None
 
     return matches
