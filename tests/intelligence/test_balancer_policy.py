@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from sprawl.intelligence.balancer.cluster import FOLLOWER, NOBODY, ClusterArrays, leader_moves
+from sprawl.intelligence.balancer.cluster import FOLLOWER, NOBODY, ClusterArrays, leader_moves, replica_moves
 from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, MoveKind, PlannedMove
 from sprawl.intelligence.balancer.policy import BalancingPolicy, NodeResource, PolicySettings
 from sprawl.intelligence.balancer.projection import Expected, Margin
@@ -227,3 +227,19 @@ def test_the_margin_survives_a_time_without_partitions() -> None:
     margin.renumber(np.zeros(0, dtype=np.int64))
     margin.renumber(np.array([-1, -1]))
     margin.learn(np.ones(2), np.eye(2), Expected(np.ones((1, 2)), np.ones((1, 2))))
+
+
+def test_no_replica_moves_onto_the_machine_of_another_or_into_a_fuller_rack() -> None:
+    """Nodes 0 to 3 are in one rack, on two machines. Nodes 4 and 5 are in the other rack."""
+    cluster = ClusterArrays(
+        replicas=np.array([[0, 2, 4]]),
+        leader=np.array([0]),
+        in_sync=np.ones((1, 3), np.bool_),
+        racks=np.array([0, 0, 0, 0, 1, 1]),
+        alive=np.ones(6, np.bool_),
+        capacity=np.ones(6),
+        disk=np.ones(1),
+        disk_capacity=np.full(6, 100.0),
+        machines=np.array([0, 0, 1, 1, 2, 3]),
+    )
+    assert [replica_moves(0.9)(cluster, source).targets.tolist() for source in (0, 4)] == [[1, 5], [5]]

@@ -42,6 +42,8 @@ class ClusterArrays:
     """[partition]: bytes of one replica."""
     disk_capacity: Array
     """[node]"""
+    machines: Integers | None = None
+    """[node]; None if each node has its own."""
 
     @property
     def under_replicated(self) -> bool:
@@ -112,7 +114,7 @@ def leader_moves(cluster: ClusterArrays, source: int) -> Candidates:
 
 def replica_moves(disk_limit: float) -> Finder:
     """Finds moves of replicas to live nodes with enough disk space, in a rack without another replica of the
-    partition."""
+    partition. With too few racks for that, no move brings more replicas together in a rack or on a machine."""
 
     def find(cluster: ClusterArrays, source: int) -> Candidates:
         held = np.flatnonzero((cluster.replicas == source).any(axis=1))
@@ -124,11 +126,23 @@ def replica_moves(disk_limit: float) -> Finder:
             fit &= nodes != there
             if len(np.unique(cluster.racks)) >= cluster.replicas.shape[1]:
                 fit &= (cluster.racks != cluster.racks[there]) | (there == source) | (there == NOBODY)
+        for labels in (cluster.racks, cluster.machines):
+            if labels is not None:
+                beside = _replicas_beside(cluster.replicas[held], source, labels)
+                fit &= beside <= beside[:, source, None]
         rows, targets = np.nonzero(fit)
         share = np.where(cluster.leader[held[rows]] == source, 1.0, FOLLOWER)
         return Candidates(MoveKind.REPLICA, held[rows], targets, share, share**2)
 
     return find
+
+
+def _replicas_beside(replicas: Integers, source: int, labels: Integers) -> Integers:
+    """Returns `[partition, node]`: the replicas with the node's label, without the replica on `source`."""
+    counts = np.zeros((len(replicas), len(labels)), np.int64)
+    for there in replicas.T:
+        counts += (labels == labels[there, None]) & ((there != NOBODY) & (there != source))[:, None]
+    return counts
 
 
 def rack_move(cluster: ClusterArrays, disk_limit: float, resting: Mask) -> PlannedMove | None:

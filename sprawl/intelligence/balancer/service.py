@@ -203,6 +203,7 @@ class BalancerService:
             broker.rack or host_label(broker),
             weight_of(image, broker.id, static.sprawl_weight),
             setting_of(image, broker.id, CAPACITY, static.sprawl_capacity_network_bytes),
+            host_label(broker),
         )
 
     async def _make(self, moves: Iterable[BalancerMove]) -> PlanResult:

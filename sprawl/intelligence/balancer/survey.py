@@ -36,6 +36,7 @@ class NodeFacts:
     weight: float
     network: float
     """Bytes per second that the node can carry; 0: unknown."""
+    machine: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +80,7 @@ def survey(
         leader=leader,
         in_sync=in_sync,
         racks=_numbered([facts[id_].label if id_ in facts else f"gone {id_}" for id_ in nodes]),
+        machines=_numbered([f"{facts[id_].label} {facts[id_].machine}" if id_ in facts else "" for id_ in nodes]),
         alive=alive,
         capacity=np.ones(len(nodes)),
         disk=sizes,
