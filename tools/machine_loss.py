@@ -1,0 +1,204 @@
+"""Takes whole machines or racks away from nine real nodes: `python -m tools.machine_loss [--racks]`.
+
+Three machines with three nodes each, or nine single nodes in three racks, join with one command each. The topic is
+created before the last ones join. Each machine or rack then loses power in turn: its processes are frozen, so that no
+connection closes, and killed later. At last all are restarted in turn under a default producer.
+
+Exit code 0: all partitions took records and a topic was created within 20 s of each loss, and no record failed.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import secrets
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import psutil
+import typer
+from confluent_kafka import Producer
+
+from tools.ports import free_ports
+
+_BIN: Final = Path(sys.executable).parent
+_PARTITIONS: Final = 9
+_LIMIT: Final = 20.0
+_PATIENCE: Final = 300
+_RECORD_PAUSE: Final = 0.005
+
+
+class TrialMachine:
+    """One `sprawl start`."""
+
+    def __init__(self, directory: Path, name: str, nodes: int, options: list[str]) -> None:
+        self.address = f"127.0.0.1:{free_ports(nodes)}"
+        self._log = directory / f"{name}.log"
+        self._command = [str(_BIN / "sprawl"), "start", "--data-dir", str(directory / name), "--http", "", *options]
+        self._command += ["--listeners", f"PLAINTEXT://{self.address}", "--set", f"sprawl.host={name}"]
+        self._command += ["--nodes", str(nodes)] if nodes > 1 else []
+        self.start()
+
+    def start(self) -> None:
+        with self._log.open("a") as log:
+            self._process = psutil.Popen(self._command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def freeze(self) -> None:
+        for process in self._family():
+            process.suspend()
+
+    def kill(self) -> None:
+        for process in self._family():
+            process.kill()
+        self._process.wait()
+
+    def begin_stop(self) -> None:
+        self._process.terminate()
+
+    def wait(self) -> int:
+        return int(self._process.wait(_PATIENCE))
+
+    def _family(self) -> list[psutil.Process]:
+        return [self._process, *self._process.children(recursive=True)] if self._process.poll() is None else []
+
+
+def admin(machines: list[TrialMachine], *words: str) -> str:
+    """Returns the output of `sprawl-admin`. Repeats the command until it succeeds."""
+    command = [str(_BIN / "sprawl-admin"), *words, "-o", "json", "-b", _bootstrap(machines)]
+    deadline = time.monotonic() + _PATIENCE
+    while (done := subprocess.run(command, capture_output=True, text=True, check=False)).returncode:
+        if time.monotonic() > deadline:
+            raise SystemExit(f"{' '.join(words)}: exit code {done.returncode}: {done.stdout}{done.stderr}")
+        time.sleep(0.5)
+    return done.stdout
+
+
+def _bootstrap(machines: list[TrialMachine]) -> str:
+    return ",".join(machine.address for machine in machines)
+
+
+def until_active(machines: list[TrialMachine], nodes: int) -> None:
+    deadline = time.monotonic() + _PATIENCE
+    while (active := len(json.loads(admin(machines, "cluster", "describe"))["brokers"])) < nodes:
+        if time.monotonic() > deadline:
+            raise SystemExit(f"only {active} of {nodes} nodes are active")
+        time.sleep(1)
+
+
+def lose_power(struck: list[TrialMachine], others: list[TrialMachine], topic: str) -> bool:
+    """Creates `topic` meanwhile."""
+    producer = Producer({"bootstrap.servers": _bootstrap(others), "log_level": 0})
+    _write_to_all(producer)
+    began = time.monotonic()
+    for machine in struck:
+        machine.freeze()
+    taken = _write_to_all(producer)
+    written = time.monotonic() - began
+    admin(others, "topic", "create", topic, "--if-not-exists")
+    created = time.monotonic() - began
+    print(f"  {taken} of {_PARTITIONS} partitions took a record in {written:.1f} s; new topic after {created:.1f} s")
+    for machine in struck:
+        machine.kill()
+    return taken == _PARTITIONS and created <= _LIMIT
+
+
+def _write_to_all(producer: Producer) -> int:
+    errors: list[object] = []
+    for partition in range(_PARTITIONS):
+        producer.produce("orders", b"x", partition=partition, on_delivery=lambda error, _: errors.append(error))
+    producer.flush(_PATIENCE)
+    return errors.count(None)
+
+
+@contextmanager
+def producing(machines: list[TrialMachine], failures: list[object], waits: list[float]) -> Iterator[None]:
+    producer = Producer({"bootstrap.servers": _bootstrap(machines), "log_level": 0})
+    over = threading.Event()
+
+    def note(error: object, message: Any) -> None:
+        if error is None:
+            waits.append(message.latency())
+        else:
+            failures.append(error)
+
+    def produce() -> None:
+        while not over.wait(_RECORD_PAUSE):
+            producer.produce("orders", b"x" * 100, key=secrets.token_bytes(4), on_delivery=note)
+            producer.poll(0)
+
+    thread = threading.Thread(target=produce)
+    thread.start()
+    try:
+        yield
+    finally:
+        over.set()
+        thread.join()
+    failures += ["not delivered"] * producer.flush(_PATIENCE)
+
+
+def _set_up(directory: Path, ending: ExitStack, *, racks: bool) -> dict[str, list[TrialMachine]]:
+    """Returns the three machines or racks by name."""
+    secret = directory / "cluster.secret"
+    secret.write_bytes(base64.b64encode(secrets.token_bytes(32)))
+    common = ["--secret-file", str(secret), "-s", "default.replication.factor=3", "-s", "min.insync.replicas=2"]
+    units: dict[str, list[TrialMachine]] = {}
+    seeds: list[str] = []
+    for unit in "abc":
+        units[unit] = []
+        for name in [f"{unit}{number}" for number in (1, 2, 3)] if racks else [unit]:
+            options = [*common, *seeds, *(["-s", f"broker.rack={unit}"] if racks else [])]
+            machine = TrialMachine(directory, name, 1 if racks else 3, options)
+            ending.callback(machine.kill)
+            units[unit].append(machine)
+            seeds = seeds or ["--seeds", machine.address]
+        until_active(units["a"], 3 * len(units))
+        admin(units["a"], "topic", "create", "orders", "--partitions", str(_PARTITIONS), "--if-not-exists")
+    return units
+
+
+def main(
+    racks: Annotated[bool, typer.Option("--racks", help="Nine single nodes in three racks.")] = False,
+    logs: Annotated[Path | None, typer.Option(help="Keep data and logs in this new directory.")] = None,
+) -> None:
+    kind = "rack" if racks else "machine"
+    with ExitStack() as ending:
+        directory = logs or Path(ending.enter_context(tempfile.TemporaryDirectory()))
+        directory.mkdir(exist_ok=logs is None)
+        units = _set_up(directory, ending, racks=racks)
+        everyone = [machine for machines in units.values() for machine in machines]
+
+        def until_may_stop(name: str) -> None:
+            until_active(everyone, 9)
+            admin(everyone, "cluster", "doctor", f"--{kind}", name)
+
+        in_time = []
+        for name, struck in units.items():
+            until_may_stop(name)
+            print(f"{kind} {name} loses power", flush=True)
+            in_time.append(lose_power(struck, [machine for machine in everyone if machine not in struck], f"no-{name}"))
+            for machine in struck:
+                machine.start()
+        failures: list[object] = []
+        waits: list[float] = []
+        with producing(everyone, failures, waits):
+            for name, stopping in units.items():
+                until_may_stop(name)
+                for machine in stopping:
+                    machine.begin_stop()
+                failures += [f"exit code {code}" for machine in stopping if (code := machine.wait())]
+                for machine in stopping:
+                    machine.start()
+            until_may_stop("a")
+        print(f"rolling restart: {len(waits)} records, the slowest in {max(waits):.1f} s; failures: {failures[:5]}")
+    raise typer.Exit(0 if all(in_time) and not failures else 1)
+
+
+if __name__ == "__main__":
+    typer.run(main)
