@@ -71,6 +71,7 @@ SHELL |= {
     "sprawl/server/data_directory.py",
     "sprawl/server/supervisor.py",
     "sprawl/server/child.py",
+    "sprawl/server/node_status.py",
     "sprawl/config/named_files.py",
 }
 """The process around a node: command line, environment, signals, its own memory and CPU time; several of them."""

@@ -44,6 +44,13 @@ def members_of(config: BrokerConfig, nodes: int, host: str) -> tuple[BrokerConfi
     return tuple(_member(config, k, addresses, host) for k in range(nodes))
 
 
+def with_first_id(config: BrokerConfig, node_id: int) -> BrokerConfig:
+    """Returns the settings with this id for the node, or for the first of several. An id that was set stays."""
+    if config.id_given:
+        return config
+    return BrokerConfig.of({**config.given, "node.id": str(node_id)}, config.sources)
+
+
 def _has_room(config: BrokerConfig, http_port: int, nodes: int) -> bool:
     """Returns True if the HTTP ports of all nodes exist, and are none of their other ports."""
     others = [address.port for address in (*config.all_endpoints, config.registry_http) if address is not None]

@@ -12,7 +12,7 @@ from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.brokers import BrokerHandlers
 from sprawl.handlers.cluster import ClusterHandlers, QuorumHandlers
 from sprawl.handlers.configs import ConfigHandlers
-from sprawl.handlers.forwarder import InternalRpc
+from sprawl.handlers.forwarder import InternalRpc, ask_controller
 from sprawl.handlers.leader_hints import LeaderHints
 from sprawl.handlers.metadata import MetadataHandlers
 from sprawl.handlers.reassignments import HANDOVER, LeaderHandover, ReassignmentHandlers
@@ -22,12 +22,13 @@ from sprawl.quorum.addresses import host_label
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.controller_client import AnyController, ControllerClient
 from sprawl.quorum.image import TopicIdPartition
+from sprawl.quorum.node_ids import RESERVE_NODE_IDS, reserve
 from sprawl.quotas.client_quotas import ClientQuotas, MutationQuota
 from sprawl.routing.common_topic import TopicDependencies
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints
 from sprawl.routing.events import Audit, EventLog, EventTopic
 from sprawl.routing.healing import RingPlacement, weight_of
-from sprawl.security.access import AllowAll, Authorizer
+from sprawl.security.access import AllowAll, Authorizer, Requester
 from sprawl.security.authorizer import AclAuthorizer
 
 log = logging.getLogger(__name__)
@@ -48,6 +49,7 @@ class MetadataFeature(NodeFeature):
         self.any_controller = AnyController(quorum, self.controller, self.controller_client)
         self.internal_rpc = InternalRpc(lambda: quorum.leading)
         self.internal_rpc.add(HANDOVER, handover.serve, any_node=True)
+        self.internal_rpc.add(RESERVE_NODE_IDS, self._reserve_node_ids, any_node=True)
         self.endpoints = Endpoints(
             node.image, any_node=config.sprawl_routing is Routing.ANY, advertised=_advertised(config)
         )
@@ -83,6 +85,16 @@ class MetadataFeature(NodeFeature):
             ReassignmentHandlers(controller, image, access),
             TopicHandlers(controller, image, node.settings, access, settled, mutations, check_may_grow),
         )
+
+    async def _reserve_node_ids(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
+        """Returns the first id. The joining machine knows only this node. Raises `ApiError`, `ClientError`."""
+        quorum, count = self._node.quorum, int(fields["count"])
+        if not quorum.leading:
+            return await ask_controller(self.controller_client, requester.principal, "", RESERVE_NODE_IDS, count=count)
+        quorum.check_in_charge()
+        first, record = reserve(quorum.proposed, count)
+        await quorum.propose([record])
+        return first
 
     def _authorizer(self) -> Authorizer:
         config, quorum = self._node.config, self._node.quorum

@@ -25,7 +25,7 @@ from sprawl.config.members import members_of
 from sprawl.config.pitfalls import pitfalls
 from sprawl.quorum.features import initial_levels
 from sprawl.server import health_check
-from sprawl.server.data_directory import accept_losses, prepare, prepare_all, read_secret
+from sprawl.server.data_directory import accept_losses, has_single_node, prepare, prepare_all, read_secret
 from sprawl.server.options import (
     HTTP_ADDRESS,
     HTTP_VARIABLE,
@@ -105,6 +105,9 @@ def start(
         list[str] | None,
         typer.Option(help="Addresses of other nodes of the cluster; may be repeated.", metavar="HOST:PORT[,...]"),
     ] = None,
+    secret_file: Annotated[
+        Path | None, typer.Option(help="The cluster's secret, the same file on all machines.", metavar="FILE")
+    ] = None,
     follow: Annotated[
         str | None,
         typer.Option(
@@ -135,8 +138,8 @@ def start(
     and 9094, with their data in /var/lib/sprawl/node-1 and so on. `--nodes auto` runs one for each core, and restarts
     dead ones.
 
-    Join a cluster, after `sprawl format` has written the cluster's id and secret to the data directory:
-    `sprawl start --data-dir /var/lib/sprawl --seeds 192.0.2.7:9092`
+    Join a cluster, which chooses the ids of the new nodes:
+    `sprawl start --nodes auto --data-dir /var/lib/sprawl --seeds 192.0.2.7:9092 --secret-file cluster.secret`
     """
     if restart and nodes is None:
         fail("--restart needs --nodes: a single node is restarted by its service manager.", USAGE)
@@ -148,10 +151,18 @@ def start(
         http=http,
         node_id=_text(node_id),
         seeds=",".join(seeds) if seeds else None,
+        secret_file=_text(secret_file),
         follow=follow,
         follow_config=_text(follow_config),
         insecure="true" if insecure else None,
     )
+    if nodes == "auto" and has_single_node(loaded.config):
+        typer.echo(
+            f"Warning: {loaded.config.data_dir} holds the data of a single node, so only that node runs. To use all "
+            "cores, join with an empty directory, and drain this node.",
+            err=True,
+        )
+        nodes = None
     if nodes is None:
         from sprawl.server.process import run
 

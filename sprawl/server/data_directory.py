@@ -1,12 +1,13 @@
 """Prepares a data directory before its node runs: the node's identity and the cluster's secret.
 
 Raises a `ConfigError` if something is missing or does not match. Only `accept_losses` changes files. A node with seeds
-joins an existing cluster, so nothing is created for it.
+joins an existing cluster, so nothing is created for it (`joining.py`).
 """
 
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -25,8 +26,9 @@ from sprawl.config.identity import (
     open_kept_twice,
     secret_in,
 )
-from sprawl.config.members import directory_of
+from sprawl.config.members import directory_of, with_first_id
 from sprawl.quorum.features import INITIAL_KEY
+from sprawl.quorum.node_ids import first_of_block
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
 
@@ -96,6 +98,31 @@ def prepare_all(
         cluster_id = cluster_id or next((each.cluster_id for each in (*known, *identities)), "")
         identities.append(prepare(one, cluster_id, secret, levels))
     return identities
+
+
+def has_single_node(config: BrokerConfig) -> bool:
+    """Returns True if the data directory is that of one node, and not the parent of the directories of several."""
+    return has_state(RealRuntime(), config.data_dir)
+
+
+def with_ids_of_directories(config: BrokerConfig) -> BrokerConfig:
+    """Gives several nodes the block of ids that their directories have, unless `node.id` is set. Raises `OSError`."""
+    ids = _ids_below(config, RealRuntime())
+    return with_first_id(config, first_of_block(min(ids))) if ids else config
+
+
+def must_join(config: BrokerConfig) -> bool:
+    """Returns True if there are seeds and a secret, but no node's directory yet. Raises `OSError`."""
+    runtime = RealRuntime()
+    if not config.seeds or not runtime.files.exists(config.secret_file):
+        return False
+    directories = [directory_of(config.data_dir, node_id) for node_id in _ids_below(config, runtime)]
+    return not any(has_state(runtime, directory) for directory in (config.data_dir, *directories))
+
+
+def _ids_below(config: BrokerConfig, runtime: Runtime) -> list[int]:
+    names = runtime.files.list(config.data_dir) if runtime.files.exists(config.data_dir) else []
+    return [int(match[1]) for name in names if (match := re.fullmatch(r"node-([0-9]+)", name))]
 
 
 def check_startable(config: BrokerConfig) -> None:
@@ -192,7 +219,8 @@ def _not_in_cluster(config: BrokerConfig) -> ConfigError:
         "sprawl.seeds",
         ",".join(config.sprawl_seeds),
         "this directory lacks the id and secret of the cluster that the node should join. "
-        f"Copy {SECRET_FILE} from the data directory of a node in that cluster, and run: "
+        f"Copy {SECRET_FILE} from the data directory of a node in that cluster, and add --secret-file {SECRET_FILE}. "
+        "To prepare a node while that cluster is down, run: "
         f"sprawl format --data-dir {config.data_dir} --node-id N --cluster-id ID --secret-file {SECRET_FILE}",
         config.sources.get("sprawl.seeds", ""),
     )

@@ -41,6 +41,7 @@ KEYS: Final = {
     "http": "sprawl.http.listener",
     "node_id": "node.id",
     "seeds": "sprawl.seeds",
+    "secret_file": "sprawl.cluster.secret.file",
     "follow": "sprawl.follow",
     "follow_config": "sprawl.follow.config",
     "insecure": "sprawl.insecure",

@@ -36,7 +36,8 @@ from sprawl.runtime.real import RealRuntime
 from sprawl.runtime.real import run as run_on_loop
 from sprawl.runtime.real.network import notifier
 from sprawl.runtime.tasks import unless_stopped
-from sprawl.server.data_directory import check_startable
+from sprawl.server.data_directory import check_startable, must_join
+from sprawl.server.node_status import notifier_of_supervisor
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
 from sprawl.storage.reserve import DiskReserve
@@ -74,6 +75,10 @@ def run(loaded: Loaded, lifeline: int | None = None) -> int:
     if config.exposed:
         log.warning(_BANNER, "; ".join(config.exposed))
     try:
+        if must_join(config):
+            from sprawl.server.joining import join  # only the first start needs it
+
+            join(config, None)
         check_startable(config)
     except (ConfigError, OSError) as problem:
         log.error("cannot start: %s", problem)
@@ -159,7 +164,7 @@ class _NodeProcess:
         """The reason why a start waits."""
         self._http_server = HttpServer(self._node, config, runtime, counts.loop_use, os.environ)
         self._pages: StatusServer | None = None
-        send = None if lifeline is not None else notifier(os.environ)  # the supervisor speaks for its nodes
+        send = notifier(os.environ) if lifeline is None else notifier_of_supervisor(os.environ)
         self._manager = ServiceManager(send, watchdog_seconds(os.environ, os.getpid()), lambda: not self._failed)
         self._telling = asyncio.create_task(tell_long_start(self._step, runtime.clock))
 

@@ -2,7 +2,8 @@
 
 The exit code is 0 if every node ended cleanly, else 1. The supervisor prepares the directories and checks that the
 ports are free. It then relays the output of the nodes, each line with the node's name. It reports how a node ended, and
-restarts it if configured. A node with exit code 0 was stopped on purpose and stays stopped.
+restarts it if configured. It speaks to systemd for all nodes, and kills a node that hangs. A node
+with exit code 0 was stopped on purpose and stays stopped.
 
 Each node reads a pipe from the supervisor as its standard input. The pipe carries the settings, and its end means that
 the supervisor is gone, so no node outlives it for long. Nodes have process groups of their own. Ctrl-C therefore
@@ -21,7 +22,7 @@ import socket
 import sys
 from asyncio.subprocess import PIPE, STDOUT, Process
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final, Literal
 
@@ -32,9 +33,12 @@ from sprawl.config.listeners import address
 from sprawl.config.loading import Loaded
 from sprawl.config.members import directory_of, handover, members_of
 from sprawl.reporting import logs
+from sprawl.reporting.service_manager import ServiceManager, watchdog_seconds
 from sprawl.runtime.pauses import Backoff, set_within
+from sprawl.runtime.real.network import notifier
 from sprawl.runtime.tasks import cancel_all
-from sprawl.server.data_directory import prepare_all
+from sprawl.server.data_directory import must_join, prepare_all, with_ids_of_directories
+from sprawl.server.node_status import NodeStatusPipe
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
 
@@ -52,11 +56,20 @@ _LOUD: Final = {"unlimited": True}
 def run(loaded: Loaded, nodes: int | Literal["auto"], *, restart: bool = False) -> int:
     """Runs several nodes until a stop is requested. With `auto`, there is one for each core, and dead ones are
     restarted. Returns the exit code. Raises `ConfigError` for invalid settings."""
-    config = loaded.config
+    logs.configure(loaded.config.sprawl_log_level)
+    restart = restart or nodes == "auto"
+    try:
+        config = with_ids_of_directories(loaded.config)
+        if must_join(config):
+            from sprawl.server.joining import join  # only the first start needs it
+
+            config = join(config, cores() if nodes == "auto" else nodes)
+    except (ConfigError, OSError) as problem:
+        log.error("cannot start: %s", problem)
+        return 1
     if nodes == "auto":
-        nodes, restart = nodes_for_cores(config.data_dir, config.id, cores()), True
+        nodes = nodes_for_cores(config.data_dir, config.id, cores())
     members = [with_start_command(each) for each in members_of(config, nodes, os.uname().nodename)]
-    logs.configure(config.sprawl_log_level)
     if loaded.warning:
         log.warning("%s", loaded.warning)
     if len(members[0].controller_endpoints) < len(config.controller_endpoints):
@@ -101,6 +114,12 @@ class Supervisor:
         self._write = write or _to_stderr
         self._stop = asyncio.Event()
         self._kill = asyncio.Event()
+        self._watchdog = watchdog_seconds(os.environ, os.getpid())
+        self._manager = ServiceManager(notifier(os.environ), self._watchdog, lambda: True)
+        self._starting = {member.id for member in members}
+        """Nodes that have neither become ready nor ended yet."""
+        self._has_served = False
+        self._is_ready = False
 
     async def run(self) -> int:
         """Runs until SIGTERM or SIGINT, or until no node is left. The second signal kills the nodes."""
@@ -109,6 +128,7 @@ class Supervisor:
             loop.add_signal_handler(number, self._on_signal, number)
         log.info("starting %s", ", ".join(f"{_name(one)} on {','.join(one.listeners)}" for one in self._members))
         clean = await asyncio.gather(*(self._keep(one) for one in self._members))
+        self._manager.close()
         if not self._stop.is_set():
             log.error("no node is left")
         else:
@@ -122,13 +142,24 @@ class Supervisor:
         else:
             log.info("%s: stopping the nodes", number.name)
             self._stop.set()
+            self._manager.stopping()
+
+    def _note_start(self, member: BrokerConfig, *, ready: bool) -> None:
+        """Reports readiness when no node is starting. A node that cannot start must not take the others with it."""
+        self._starting.discard(member.id)
+        self._has_served |= ready
+        if self._has_served and not self._starting and not self._is_ready and not self._stop.is_set():
+            self._is_ready = True
+            self._manager.ready(f"{len(self._members)} nodes")
 
     async def _keep(self, member: BrokerConfig) -> bool:
         """Runs a node until it is no longer needed. Returns True if its last run ended cleanly."""
         name, backoff, loop = _name(member), self._backoff(), asyncio.get_running_loop()
         while True:
             began = loop.time()
-            code = await self._once(member)
+            with closing(NodeStatusPipe(self._watchdog)) as status:
+                code = await self._once(member, status)
+            self._note_start(member, ready=False)
             if self._stop.is_set():
                 # A signal that arrives before the node handles it ends the process, which has changed nothing by then.
                 return code in (0, -signal.SIGTERM)
@@ -145,7 +176,7 @@ class Supervisor:
             if await set_within(self._stop, delay):
                 return False
 
-    async def _once(self, member: BrokerConfig) -> int:
+    async def _once(self, member: BrokerConfig, status: NodeStatusPipe) -> int:
         """Starts a node and waits for its end. Returns its exit code, or the negative number of the signal that ended
         it."""
         name = _name(member)
@@ -158,13 +189,15 @@ class Supervisor:
                 stdout=PIPE,
                 stderr=STDOUT,
                 process_group=0,
-                pass_fds=_pipe_of_users(member),
+                pass_fds=(status.node_end, *_pipe_of_users(member)),
+                env=status.environment(os.environ),
             )
         except OSError as problem:
             log.error("%s cannot be started: %s", name, problem, extra=_LOUD)
             return 1
         assert node.stdin is not None and node.stdout is not None, "both are pipes"
         log.debug("%s is process %d", name, node.pid)
+        status.watch(lambda: self._note_start(member, ready=True), lambda: self._kill_hung(node, member))
         relaying = asyncio.create_task(self._relay(node.stdout, f"{name} | ".encode()))
         try:
             node.stdin.write(handover(member))
@@ -174,6 +207,11 @@ class Supervisor:
             node.stdin.close()
             await asyncio.wait([relaying], timeout=1.0)
             relaying.cancel()  # another process may still hold the pipe
+
+    def _kill_hung(self, node: Process, member: BrokerConfig) -> None:
+        log.error("%s gave no sign of life for %g s; killing it", _name(member), self._watchdog, extra=_LOUD)
+        with suppress(ProcessLookupError):
+            node.kill()
 
     async def _until_ended(self, node: Process, member: BrokerConfig) -> None:
         """Returns when the process has ended by itself, or was stopped or killed on request."""

@@ -26,6 +26,7 @@ def ready_sign(command: str) -> str | None:
 
 class Server:
     def __init__(self, command: str, sign: str) -> None:
+        command = command.replace("--nodes auto", "--nodes 1")  # the machines of a page share the cores of this one
         nodes = _NODES.search(command)
         self.said: deque[str] = deque(maxlen=60)
         self.sign, self._left = sign, int(nodes[1]) if nodes else 1

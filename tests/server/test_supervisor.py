@@ -10,6 +10,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -294,6 +295,41 @@ def test_nodes_notice_that_their_parent_was_killed() -> None:
                 for node in nodes:
                     node.close()
                 parent.kill()
+
+
+NOTIFYING = """
+os.write(int(os.environ["NODE_STATUS_FD"]), b"READY=1")
+serve()
+"""
+
+
+def test_systemd_hears_of_readiness_although_one_node_cannot_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(str(tmp_path / "notify"))
+        systemd.settimeout(START_SECONDS)
+        messages: list[bytes] = []
+
+        def stop_when_ready() -> None:
+            messages.append(systemd.recv(4096))
+            stop()
+
+        listening = threading.Thread(target=stop_when_ready)
+        listening.start()
+        Watched(f"if name == 'node-2': sys.exit(1){NOTIFYING}").run()
+        listening.join()
+        messages.append(systemd.recv(4096))
+    assert [message.split()[0] for message in messages] == [b"READY=1", b"STOPPING=1"]
+
+
+def test_a_node_without_signs_of_life_is_killed_and_restarted(
+    monkeypatch: pytest.MonkeyPatch, logged: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setenv("WATCHDOG_USEC", "500000")
+    Watched(f"say('begun'){NOTIFYING}", 1, restart=True).when("begun", stop, times=2).run()
+    assert "node-1 gave no sign of life for 0.5 s; killing it" in logged.text
 
 
 def test_backoff_grows_to_a_limit_and_starts_over_after_a_long_life() -> None:

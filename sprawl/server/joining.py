@@ -1,0 +1,115 @@
+"""Prepares the empty data directory of a machine that joins a cluster. Needs only a seed and the cluster's secret.
+
+The seed proves that it has the secret too, and tells the cluster's id. Unless `node.id` is set, the controller reserves
+ids for the machine's nodes.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio.tasks import sleep
+from typing import Final
+
+from sprawl.config.broker import BrokerConfig
+from sprawl.config.definitions import ConfigError
+from sprawl.config.identity import secret_in
+from sprawl.config.listeners import Seed
+from sprawl.config.members import members_of, with_first_id
+from sprawl.handlers.forwarder import envelope_of, result_of
+from sprawl.quorum.node_ids import RESERVE_NODE_IDS
+from sprawl.runtime import Runtime
+from sprawl.runtime.real import RealRuntime, run
+from sprawl.security.access import Principal
+from sprawl.security.peers import PeerIdentity
+from sprawl.server.data_directory import prepare, prepare_all, read_secret
+from sprawl.wire.certificates import Certificates
+from sprawl.wire.client import ClientError
+from sprawl.wire.node_encryption import NodeEncryption
+from sprawl.wire.peers import PeerConnections, PeerRefusedError
+from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.messages import EnvelopeResponse
+from sprawl_protocol.primitives import INT32_MAX
+
+log = logging.getLogger(__name__)
+
+_NEWCOMER: Final = PeerIdentity(INT32_MAX, "", "")
+"""The identity of a machine that has neither node ids nor the cluster's id yet."""
+_PATIENCE: Final = 300.0
+"""Seconds for which the seeds may be down, because machines that are set up together start in any order."""
+_PAUSE: Final = 1.0
+_REQUEST_TIMEOUT: Final = 15.0
+
+
+def join(config: BrokerConfig, nodes: int | None) -> BrokerConfig:
+    """Formats the directories of `nodes` nodes, or of a single one. Returns the settings with the first node's id.
+
+    Raises `ConfigError`, `OSError`.
+    """
+    secret = read_secret(config.secret_file)
+    cluster_id, first_id = run(ask_seeds(config, RealRuntime(), secret_in(secret, config.secret_file), nodes or 1))
+    config = with_first_id(config, first_id)
+    if nodes is None:
+        prepare(config, cluster_id, secret)
+    else:
+        prepare_all(config, members_of(config, nodes, ""), cluster_id, secret)
+    log.info("joining cluster %s with node ids from %d on", cluster_id, first_id)
+    return config
+
+
+async def ask_seeds(config: BrokerConfig, runtime: Runtime, secret: bytes, nodes: int) -> tuple[str, int]:
+    """Returns the cluster's id and the id of the first node. Raises `ConfigError`."""
+    peers = PeerConnections(runtime, _NEWCOMER, secret, lambda _: None, _encryption(config, runtime))
+    deadline = runtime.clock.monotonic() + _PATIENCE
+    problems: dict[Seed, str] = {}
+    try:
+        while runtime.clock.monotonic() < deadline:
+            for seed in config.seeds:
+                try:
+                    return await _ask(config, peers, seed, nodes)
+                except (ApiError, ClientError) as problem:
+                    if _is_final(problem):
+                        raise _not_joined(config, str(problem)) from problem
+                    if problems.get(seed) != str(problem):
+                        log.warning("seed %s: not joined yet, retrying: %s", seed, problem)
+                    problems[seed] = str(problem)
+            await sleep(_PAUSE)
+    finally:
+        await peers.close()
+    raise _not_joined(config, f"no answer for {_PATIENCE:g} s: {'; '.join(problems.values())}")
+
+
+async def _ask(config: BrokerConfig, peers: PeerConnections, seed: Seed, nodes: int) -> tuple[str, int]:
+    """Raises `ApiError`, `ClientError`."""
+    cluster_id = (await peers.identity_at(seed.host, seed.port)).cluster_id
+    if config.id_given:
+        return cluster_id, config.id
+    request = envelope_of(Principal("Node", "joining"), "", RESERVE_NODE_IDS, {"count": nodes})
+    answer = await peers.request_at(seed.host, seed.port, request, expect=EnvelopeResponse, timeout=_REQUEST_TIMEOUT)
+    return cluster_id, int(result_of(answer))
+
+
+def _encryption(config: BrokerConfig, runtime: Runtime) -> NodeEncryption | None:
+    """Shows the certificate of the first listener, as the nodes will. Raises `ConfigError`."""
+    if not runtime.network.encrypts:
+        return None
+    first = config.endpoints[0]
+    if not first.encrypted:
+        return NodeEncryption()
+    own = Certificates(config, runtime).of_listener(first.name, config.asks_for_certificate(first))
+    return NodeEncryption(lambda: own, lambda *_: True)
+
+
+def _is_final(problem: ApiError | ClientError) -> bool:
+    """Returns True for a wrong secret or address, and for a cluster that cannot reserve ids."""
+    if isinstance(problem, ApiError):
+        return problem.code is ErrorCode.INVALID_REQUEST
+    return isinstance(problem, PeerRefusedError)
+
+
+def _not_joined(config: BrokerConfig, reason: str) -> ConfigError:
+    return ConfigError(
+        "sprawl.seeds",
+        ",".join(config.sprawl_seeds),
+        f"cannot join the cluster: {reason.replace(str(_NEWCOMER), 'this machine')}",
+        config.sources.get("sprawl.seeds", ""),
+    )
