@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
 import msgspec
@@ -22,10 +22,12 @@ from sprawl.groups.health.facts import KeySample, NextRecord, OpenTransaction, U
 from sprawl.partitions.partition import Partition
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
-from sprawl.tiers.catalog import Entry
 from sprawl.transactions.coordinator import TransactionCoordinator
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.records import headers, records_of
+
+if TYPE_CHECKING:
+    from sprawl.tiers.catalog import Entry
 
 log: Final = logging.getLogger(__name__)
 
