@@ -328,6 +328,16 @@ def test_a_plan_is_carried_out_once_it_is_confirmed(page: Browser) -> None:
         assert cluster.changes == [("POST", "/v1/balancer/approve", {"plan": "p1"})]
 
 
+def test_brokers_that_share_machines_are_grouped_by_them(page: Browser) -> None:
+    cluster = PretendedCluster()
+    rows = [row | {"machine": f"<b>{row['id'] // 3}", "rack": "a"} for row in cluster.ask("/v1/brokers")]
+    rows[0] |= {"state": "fenced", "fenced": True}
+    cluster.answers["/v1/brokers"] = lambda: rows
+    with served(cluster) as url:
+        page.open(f"{url}/console/#/brokers")
+        page.shows("Machine <b>0", "rack a, 1 of 2 brokers running", "Machine <b>1", "3 of 3 brokers running")
+
+
 def test_each_trouble_is_named_with_its_remedy(page: Browser) -> None:
     """A lost broker, a full disk, a lagging group, a partition without a leader, and a wrong setting. The texts are
     those of the doctor and of the alerts."""
