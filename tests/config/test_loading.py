@@ -215,7 +215,7 @@ def test_every_broker_key_is_declared_once() -> None:
     assert not BROKER_DEFINITIONS.keys() & inert_definitions().keys()
     all_keys = [*BROKER_DEFINITIONS, *inert_definitions()]
     of_kafka_4_5 = "group.share.max.release.backoff.ms"
-    kafkas = [each for each in all_keys if not each.startswith("sprawl.") and "diskless" not in each]
+    kafkas = [each for each in all_keys if not each.startswith(("sprawl.", "confluent.")) and "diskless" not in each]
     kafkas.remove(of_kafka_4_5)
     only_while_running = [name for name in kafkas if name.endswith(".replication.throttled.rate")]
     of_the_authorizer = ["super.users", "allow.everyone.if.no.acl.found"]
