@@ -70,6 +70,7 @@ _SIZE_BYTES: Final = 5
 """Most bytes of the size in front of a record."""
 _UNASKED: Final = 4 * 1024 * 1024
 """Decompressed size up to which a batch is compared with its header although no setting needs that."""
+_NO_KEY: Final = "the record has no key, and compaction (cleanup.policy) would drop it: give every record a key"
 _MOST_TOLD: Final = 10_000
 """Number of wrong records that an error names. If there are more, the whole batch counts as wrong."""
 
@@ -273,6 +274,7 @@ def _check_contents(found: Contents, header: BatchHeader, rules: TopicRules, now
             f"record {keyless[0]} of the batch has no key, and compaction (cleanup.policy) would drop it: "
             "give every record a key",
             tuple(map(int, keyless)),
+            dict.fromkeys(map(int, keyless), _NO_KEY),
         )
     return newest if newest > NO_TIMESTAMP else NO_TIMESTAMP
 
@@ -290,10 +292,15 @@ def _refuse_times(found: Contents, base: int, rules: TopicRules, now_ms: int, ke
         if wrong[at] > now_ms
         else f"message.timestamp.before.max.ms={behind} behind"
     )
+    reason = (
+        f"the timestamp is more than message.timestamp.before.max.ms={behind} behind the broker's {now_ms}, or more "
+        f"than message.timestamp.after.max.ms={ahead} ahead"
+    )
     raise RecordsRefused(
         ErrorCode.INVALID_TIMESTAMP,
         f"record {at} of the batch has the timestamp {wrong[at]}, more than {excess} the broker's {now_ms}",
         tuple(sorted({*wrong, *keyless})),
+        dict.fromkeys(wrong, reason) | dict.fromkeys(keyless, _NO_KEY),
     )
 
 

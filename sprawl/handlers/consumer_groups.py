@@ -135,7 +135,7 @@ class ConsumerGroupHandlers(ApiHandlers):
             client_id=details.client_id,
             client_host=details.client_host,
             subscribed_topic_names=sorted(details.topics),
-            subscribed_topic_regex=details.regex or None,
+            subscribed_topic_regex=details.regex,
             assignment=described_assignment(self._image(), [*current.assigned, *current.revoking]),
             target_assignment=described_assignment(self._image(), state.target.get(member_id, ())),
             member_type=_CONSUMER if details.classic is None else _CLASSIC,

@@ -241,6 +241,15 @@ def test_cve_2023_34455_a_bomb_is_not_unpacked_where_no_setting_asks_for_that() 
         check(bomb, Rules(compacts=True))
 
 
+def test_each_refused_record_has_its_own_reason() -> None:
+    records = [Record(0, NOW, b"k", b""), Record(0, 2 * NOW, b"k", b""), Record(0, NOW, None, b"")]
+    for some, words in ((records, {1: "timestamp", 2: "no key"}), (records[::2], {1: "no key"})):
+        with pytest.raises(RecordsRefused) as refusal:
+            check(build_batch(some), Rules(compacts=True, message_timestamp_after_max_ms=1000))
+        assert refusal.value.wrong == tuple(words)
+        assert all(word in refusal.value.reasons[index] for index, word in words.items())
+
+
 def test_times_beyond_64_bits_are_refused() -> None:
     data = changed(build_batch([Record(0, 5, None, None), Record(1, 10, None, None)]), base_timestamp=2**63 - 1)
     with pytest.raises(ApiError) as refusal:
