@@ -60,6 +60,7 @@ async def test_member_joins_and_is_described(version: int) -> None:
         (member,) = group.members
         assert [(each.topic_name, each.partitions) for each in member.assignment.topic_partitions] == [("t", [0, 1])]
         assert member.target_assignment == member.assignment
+        assert member.subscribed_topic_regex == "", "Kafka never sends null"
         assert missing.error_code == ErrorCode.GROUP_ID_NOT_FOUND
 
 
