@@ -284,8 +284,8 @@ def link_lagging(readings: Readings) -> Iterator[ActiveCondition]:
 def link_stopped(readings: Readings) -> Iterator[ActiveCondition]:
     """Holds if a topic no longer follows another cluster, or may have missed deletions."""
     for topic, (link, reason) in readings.stopped_mirrors.items():
-        step = f"sprawl-admin link refresh {link} --topics {topic}"
-        text = f"{topic} differs from its source: {reason}. `{step}` copies it anew"
+        step = f"sprawl-admin link verify {link} --topics {topic} --quick"
+        text = f"{topic} differs from its source: {reason}. `{step}` names the remedy"
         yield ActiveCondition(topic, 1, text, step)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -11,6 +12,7 @@ import pytest
 from sprawl.links.verify.findings import LinkVerification, MoveStep
 from sprawl.operations.links import obstacles_of
 from sprawl.quorum.image import ConfigKind
+from sprawl.reporting.conditions import link_stopped
 from sprawl.security.access import Operation, ResourceType
 from sprawl_protocol import messages
 from sprawl_protocol.errors import ApiError
@@ -374,7 +376,8 @@ def test_no_advice_and_no_refresh_deletes_the_last_copy(is_archive: bool) -> Non
             await asyncio.sleep(LOOKS)
             (finding,) = await mattering(pair)
             assert "link failover" in finding
-            assert "link refresh" not in finding
+            (alert,) = link_stopped(SimpleNamespace(stopped_mirrors=services_of(pair).mirrors.service.stopped()))
+            assert "link refresh" not in finding + str(alert)
         with pytest.raises(ApiError, match="`link failover` keeps the records"):
             await pair.ask("refresh", topics=[TOPIC])
         assert await log_bounds(pair.at_copy, TOPIC, 0) == (0, 100)

@@ -218,7 +218,8 @@ def _compare_all(where: NodeTarget, name: str, scope: Mapping[str, Any], invento
     if time.monotonic() - began >= _QUIET_SECONDS:
         inventory = ask(where, "POST", f"{_path(name)}/verify", scope, least_seconds=_PATIENCE)
     findings = inventory["findings"] + [finding for finding in findings if finding not in inventory["findings"]]
-    return {**inventory, "findings": findings, "equal_records": equal, "unread": [], "outcomes": outcomes_in(findings)}
+    outcomes = {"outcomes": outcomes_in(findings)} if "outcomes" in inventory else {}
+    return {**inventory, "findings": findings, "equal_records": equal, "unread": [], **outcomes}
 
 
 def _offsets_in(ranges: Sequence[Mapping[str, Any]]) -> int:

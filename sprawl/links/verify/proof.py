@@ -32,6 +32,7 @@ from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.records import MetadataRecord
 from sprawl.routing.topic_client import BrokerRequests, Place
 from sprawl.runtime import Clock
+from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 
 _SECONDS: Final = 4.0
@@ -103,7 +104,7 @@ class RecordProof:
             elif offset >= known.start:
                 again.append(RangeComparison(RecordRange(*place, offset, offset + 1), compacted=False))
         needed = [self._comparison(at) for at in suspects if self._equal_ends.get((at.topic, at.partition)) != at.end]
-        optional = [self._comparison(at) for at in last]
+        optional = [self._comparison(at) async for at in in_turns(last)]
         comparisons = [*again, *needed, *optional]
         reading, findings = await self._read(source, comparisons)
         await self._controller.commit(lambda ground: self._changes(ground.image, comparisons, reading, gone))
@@ -130,7 +131,7 @@ class RecordProof:
         progress = results.progress_of(image, self._link, self._clock.wall_ms())
         topics = {offsets.topic for offsets in inventory.unread}
         unread = []
-        for offsets in inventory.unread:
+        async for offsets in in_turns(inventory.unread):
             topic = image.topics.get(offsets.topic)
             reached = 0 if topic is None else progress.get((topic.id, offsets.partition), 0)
             start = min(max(reached, offsets.start), offsets.end)
@@ -200,15 +201,16 @@ class RecordProof:
         gone: Iterable[RecordDifference] = (),
     ) -> list[MetadataRecord]:
         """Stores new differences. Forgets a stored one only if its record was compared, and is equal."""
+        stored = {
+            (image.topics_by_id[difference.topic_id].name, difference.partition): difference
+            for difference in results.differences_of(image, self._link)
+        }
         ended = list(gone)
-        for difference in results.differences_of(image, self._link):
-            place = image.topics_by_id[difference.topic_id].name, difference.partition
-            if any(
-                (comparison.offsets.topic, comparison.offsets.partition) == place
-                and comparison.offsets.start <= difference.offset < comparison.equal_until
-                and comparison not in reading.deleted_here
-                for comparison in comparisons
-            ):
+        for comparison in comparisons:
+            difference = stored.get((comparison.offsets.topic, comparison.offsets.partition))
+            if difference is None or comparison in reading.deleted_here:
+                continue
+            if comparison.offsets.start <= difference.offset < comparison.equal_until:
                 ended.append(difference)
         return results.change_differences(image, self._link, _differences_in(image, comparisons), ended)
 
