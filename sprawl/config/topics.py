@@ -45,6 +45,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)
 
+WAIT_GROUPS: Final = "sprawl.retention.wait.groups"
 FOREVER: Final = 2**63 - 1
 _DISKLESS_SEGMENT_BYTES: Final = 64 * 1024 * 1024
 """Largest segment of a diskless topic. A new leader reads as many bytes of each partition."""
@@ -234,6 +235,15 @@ class TopicConfig(_Derives):
         False,
         "Refuses requests that delete the topic or its records. Retention and compaction go on. Internal topics and "
         "`_schemas` have the default true.",
+    )
+    sprawl_retention_wait_groups: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "Consumer groups that retention waits for: it deletes no record that one of them has not read, unless "
+        "`sprawl.retention.wait.bytes` is exceeded or less than 10 % of the disk is free.",
+    )
+    sprawl_retention_wait_bytes: int = setting(
+        LONG, 1024**3, "Size of each partition up to which retention waits for these groups.", at_least(0)
     )
     sprawl_link: str = setting(
         STRING,

@@ -22,6 +22,7 @@ from sprawl.groups.health.facts import KeySample, NextRecord, OpenTransaction, U
 from sprawl.partitions.partition import Partition
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
+from sprawl.storage.log_retention import wait_of
 from sprawl.transactions.coordinator import TransactionCoordinator
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.records import headers, records_of
@@ -138,7 +139,9 @@ class UnreadQueries:
         ]
         active = here.segments.active
         began_ms = active.first_timestamp if active.first_timestamp > 0 else active.created_ms
-        return retention_facts([*cold, *local], here.log_start_offset, offset, config, began_ms + config.closing_ms)
+        return retention_facts(
+            [*cold, *local], here.log_start_offset, offset, config, began_ms + config.closing_ms, wait_of(here)
+        )
 
     async def _keys(self, partition: Partition) -> KeySample:
         """Raises `ApiError`, `ProtocolError`."""

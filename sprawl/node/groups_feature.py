@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine, Iterable, Mapping
-from typing import Any
+from typing import Any, Final
 
+from sprawl.config.topics import WAIT_GROUPS
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.consumer_lag import ConsumerLag
 from sprawl.groups.records import TOPIC
+from sprawl.groups.retention_waits import RetentionWaits
 from sprawl.groups.service import GroupService
 from sprawl.groups.settings import GroupSettings
 from sprawl.handlers.api import ApiHandlers
@@ -23,9 +25,12 @@ from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.transactions_feature import TransactionsFeature
+from sprawl.routing.common_topic import NodeLane
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.routing.topic_client import EARLIEST, LATEST
 from sprawl.share.settings import ResetPoint
+
+_NODE_SECONDS: Final = 5.0
 
 
 class GroupsFeature(NodeFeature):
@@ -60,6 +65,18 @@ class GroupsFeature(NodeFeature):
             metadata.topic_dependencies,
             runtime.clock.monotonic,
         )
+        files, directory = runtime.files, node.logs.directory
+        self.retention_waits = RetentionWaits(
+            NodeLane(metadata.topic_dependencies, "retention", _NODE_SECONDS),
+            self.service.topic.leader_of,
+            records.partitions.find,
+            lambda: 0.0 if node.logs.full else files.free_bytes(directory) / max(files.total_bytes(directory), 1),
+            metadata.events.note,
+        )
+
+    async def _let_retention_wait(self) -> None:
+        await self._node.until_topic(lambda settings: settings.get(WAIT_GROUPS))
+        await self.retention_waits.run()
 
     def _share_group_begins_at(self, group_id: str) -> int | None:
         begins: Mapping[ResetPoint, int] = {ResetPoint.EARLIEST: EARLIEST, ResetPoint.LATEST: LATEST}
@@ -98,4 +115,7 @@ class GroupsFeature(NodeFeature):
         await self.service.topic.stop()
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
-        return {"positions in added partitions": self.service.start_added_partitions()}
+        return {
+            "positions in added partitions": self.service.start_added_partitions(),
+            "retention that waits for groups": self._let_retention_wait(),
+        }

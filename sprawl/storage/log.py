@@ -171,6 +171,7 @@ class Log:
         "topic_id",
         "truncation",
         "unstored",
+        "waits_from",
         "was_full",
         "written_offset",
     )
@@ -204,6 +205,8 @@ class Log:
         self.segments = segments = state.segments
         self.index = state.index
         self.epochs = state.epochs
+        self.waits_from: int | None = 0
+        """First offset that a group of `sprawl.retention.wait.groups` has not read; None while the disk fills."""
         self.producers = state.producers
         self.aborted = state.aborted
         self.log_start_offset = log_start_offset

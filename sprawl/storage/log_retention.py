@@ -120,6 +120,7 @@ class LogRetention:
             high_watermark=until,
             log_start_offset=log.log_start_offset,
             lacking=None if local else self._limits.unwritten(log),
+            wait=None if local else wait_of(log),
         )
         return 0 if count == 1 and log.segments.active.is_empty and len(log.segments) == 1 else count
 
@@ -227,6 +228,21 @@ class Extent(Protocol):
     def next_offset(self) -> int: ...
 
 
+@dataclass(frozen=True, slots=True)
+class GroupWait:
+    """Retention keeps the records from `offset` on, as long as the log is no larger than `most_bytes`."""
+
+    offset: int
+    most_bytes: int
+
+
+def wait_of(log: Log) -> GroupWait | None:
+    """Returns None if retention waits for no group."""
+    if not log.config.sprawl_retention_wait_groups or log.waits_from is None:
+        return None
+    return GroupWait(log.waits_from, log.config.sprawl_retention_wait_bytes)
+
+
 def expired(
     segments: Sequence[Extent],
     *,
@@ -236,6 +252,7 @@ def expired(
     high_watermark: int,
     log_start_offset: int,
     lacking: int | None = None,
+    wait: GroupWait | None = None,
 ) -> int:
     """Returns the number of oldest segments to delete. -1 means no limit.
 
@@ -245,7 +262,7 @@ def expired(
     A segment is deleted if all its records are too old, if the log is large enough without it, or if DeleteRecords
     moved the start behind it; but never before all of it is committed.
     """
-    total = sum(segment.size for segment in segments) if retention_bytes >= 0 else 0
+    total = sum(segment.size for segment in segments) if retention_bytes >= 0 or wait is not None else 0
     count = 0
     for segment in segments:
         age_ms = now_ms - segment.newest_ms
@@ -254,7 +271,8 @@ def expired(
         too_much = retention_bytes >= 0 and total - segment.size >= retention_bytes
         too_much = too_much and not (waits and age_ms <= WAITS_FOR_TABLE_MS)
         cut_off = segment.next_offset <= log_start_offset
-        if segment.next_offset > high_watermark or not (too_old or too_much or cut_off):
+        is_awaited = wait is not None and segment.next_offset > wait.offset and total <= wait.most_bytes
+        if segment.next_offset > high_watermark or not (cut_off or ((too_old or too_much) and not is_awaited)):
             break
         total -= segment.size
         count += 1

@@ -54,6 +54,9 @@ _ENDED: Final = struct.Struct(">qq")
 _MARKERS_RAISE_EPOCH: Final = 2
 """First transaction version whose markers raise the epoch (KIP-1228)."""
 _LARGEST_EPOCH: Final = 2**15 - 1
+MOST_SHORT_LIVED: Final = 1000
+SHORT_LIVED_MS: Final = 600_000
+"""Twice the time for which librdkafka repeats a batch by default, and five times that of Java's producer."""
 _NONE: Final = -1
 _ENTRY: Final = struct.Struct(">qhiqB")
 _BATCH: Final = struct.Struct(">iqiq")
@@ -318,12 +321,20 @@ class ProducerStates:
 
         Dumps of earlier versions hold the records' time instead of the broker's: where that is missing, the producer
         counts as heard of now.
+
+        Some applications make a producer for each record. So of the producers that have sent only a few batches, all
+        but the latest thousand are forgotten once they have been silent for longer than clients repeat a batch.
         """
         waiting = {producer_id for _, producer_id, _ in self._undo}
-        for producer_id, producer in list(self._producers.items()):
+        short_lived = 0
+        for producer_id, producer in reversed(list(self._producers.items())):
+            kept_ms = expiration_ms
+            if len(producer.batches) < REMEMBERED_BATCHES and producer.coordinator_epoch == _NONE:
+                short_lived += 1
+                kept_ms = expiration_ms if short_lived <= MOST_SHORT_LIVED else min(expiration_ms, SHORT_LIVED_MS)
             if producer.heard_ms <= 0:
                 self._producers[producer_id] = replace(producer, heard_ms=now_ms)
-            elif producer.is_silent_since(now_ms - expiration_ms) and producer_id not in waiting:
+            elif producer.is_silent_since(now_ms - kept_ms) and producer_id not in waiting:
                 del self._producers[producer_id]
 
     def clear(self) -> None:

@@ -35,7 +35,7 @@ from sprawl.runtime.tasks import cancel_all
 from sprawl.storage.epochs import LeaderEpochs
 from sprawl.storage.log import Log
 from sprawl.storage.log_reader import ClosedPart
-from sprawl.storage.log_retention import expired
+from sprawl.storage.log_retention import GroupWait, expired, wait_of
 from sprawl.storage.segment import Segment
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Catalog, Entry, SegmentState
@@ -247,7 +247,7 @@ class Archiver:
         end = catalog.end_offset
         untiered = sum(segment.size for segment in here.segments if segment.next_offset > end)
         lacking = self._dependencies.unwritten(here)
-        start = start_after_retention(catalog.chain, untiered, config, now_ms, start, lacking)
+        start = start_after_retention(catalog.chain, untiered, config, now_ms, start, lacking, wait_of(here))
         return min(start, self.partition.high_watermark)
 
     @property
@@ -362,6 +362,7 @@ def start_after_retention(
     now_ms: int,
     log_start: int,
     lacking: int | None = None,
+    wait: GroupWait | None = None,
 ) -> int:
     """Returns the new start of the log; `log_start` if nothing is past retention.
 
@@ -380,6 +381,7 @@ def start_after_retention(
         high_watermark=end,
         log_start_offset=log_start,
         lacking=lacking,
+        wait=wait,
     )
     return max(log_start, extents[count - 1].next_offset) if count else log_start
 

@@ -161,6 +161,15 @@ def test_silent_producers_expire_unless_a_batch_of_theirs_waits() -> None:
     assert sorted(known(some)) == [2]
 
 
+def test_producers_of_single_records_are_forgotten_early_but_the_latest_and_steady_ones_stay() -> None:
+    steady = [batch(sequence, offset=sequence, producer=1, time=1) for sequence in range(REMEMBERED_BATCHES)]
+    some = states(*steady, *(batch(0, offset=number, producer=number, time=1) for number in range(10, 3010)))
+    some.expire(600_001, 86_400_000)
+    assert len(some) == 3001, "a client may still repeat its batch"
+    some.expire(600_002, 86_400_000)
+    assert sorted(known(some)) == [1, *range(2010, 3010)]
+
+
 def test_a_producer_whose_time_was_not_noted_counts_as_heard_of_now() -> None:
     """Earlier versions noted the records' time, which may be missing."""
     some = ProducerStates()

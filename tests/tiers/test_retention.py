@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from sprawl.config.topics import TopicConfig
+from sprawl.storage.log_retention import GroupWait
 from sprawl.tiers.archiver import start_after_retention
 from sprawl.tiers.catalog import Entry, SegmentState
 from tests.tiers.test_catalog import segment
@@ -29,6 +30,12 @@ def test_retention_waits_a_day_for_the_table_of_a_topic() -> None:
     small = replace(CONFIG, retention_ms=-1, retention_bytes=0)
     assert start_after_retention(chain, 0, small, 10_000, 0, lacking=15) == 10
     assert start_after_retention(chain, 0, small, 2_001 + day, 0, lacking=15) == 20
+
+
+def test_retention_waits_for_a_group_until_the_log_is_too_large() -> None:
+    chain = [entry(0, 1_000, 1_000), entry(10, 2_000, 2_000)]
+    assert start_after_retention(chain, 500, CONFIG, 10_000, 0, wait=GroupWait(15, 2**30)) == 10
+    assert start_after_retention(chain, 500, CONFIG, 10_000, 0, wait=GroupWait(15, 500)) == 20
 
 
 def test_records_without_a_time_count_from_their_upload() -> None:

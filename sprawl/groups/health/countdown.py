@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from math import inf
 
 from sprawl.config.topics import TopicConfig
-from sprawl.storage.log_retention import Extent
+from sprawl.storage.log_retention import Extent, GroupWait
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +31,10 @@ class RetentionFacts:
     """Time at which `segment.ms` closes the segment; None if it is closed."""
     room_bytes: int = 0
     """Bytes after which `segment.bytes` closes it."""
+    waits_for: tuple[str, ...] = ()
+    """Groups that the topic names for its retention to wait for."""
+    wait_bytes: int | None = None
+    """Size of the log up to which retention waits for them; None if it does not wait."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +46,12 @@ class Countdown:
 
 
 def retention_facts(
-    segments: Sequence[Extent], start: int, offset: int, config: TopicConfig, closes_ms: int
+    segments: Sequence[Extent],
+    start: int,
+    offset: int,
+    config: TopicConfig,
+    closes_ms: int,
+    wait: GroupWait | None = None,
 ) -> RetentionFacts | None:
     """Returns None if retention never deletes the record at `offset`.
 
@@ -63,10 +72,12 @@ def retention_facts(
         retention_bytes=config.retention_bytes,
         closes_ms=closes_ms if is_active else None,
         room_bytes=max(config.max_segment_bytes - segment.size, 0) if is_active else 0,
+        waits_for=config.sprawl_retention_wait_groups,
+        wait_bytes=None if wait is None else wait.most_bytes,
     )
 
 
-def countdown(facts: RetentionFacts, now_ms: int, arrival_rate: float) -> Countdown | None:
+def countdown(facts: RetentionFacts, now_ms: int, arrival_rate: float, group: str = "") -> Countdown | None:
     """Returns the earlier of both ends, if records go on to arrive at this rate per second; None if there is none."""
     byte_rate = arrival_rate * facts.record_bytes
 
@@ -85,4 +96,8 @@ def countdown(facts: RetentionFacts, now_ms: int, arrival_rate: float) -> Countd
     if facts.retention_bytes >= 0:
         seconds = closing + until_arrived(facts.retention_bytes - facts.later_bytes)
         ends.append(Countdown(seconds, until_arrived(facts.retention_bytes), "retention.bytes"))
+    if group in facts.waits_for and facts.wait_bytes is not None:
+        seconds = until_arrived(facts.wait_bytes - facts.later_bytes - facts.segment_bytes)
+        if any(seconds > end.seconds for end in ends):
+            ends = [Countdown(seconds, until_arrived(facts.wait_bytes), "sprawl.retention.wait.bytes")]
     return min((end for end in ends if end.seconds < inf), key=lambda end: end.seconds, default=None)

@@ -23,6 +23,7 @@ from dataclasses import dataclass, field, replace
 from math import inf
 from typing import Final
 
+from sprawl.config.topics import WAIT_GROUPS
 from sprawl.groups.health.countdown import Countdown, countdown
 from sprawl.groups.health.facts import BEHIND_SECONDS, NEAR_OFFSETS, GroupFacts, MemberFacts, PartitionLag
 from sprawl.groups.health.member_stays import MemberStays, slow_window
@@ -414,14 +415,16 @@ class _LossCase:
             kind=loss.kind,
             level=_WARNING,
             message=f"{loss.message}. It {cause.message.removeprefix(f'group {case.group} ')}",
-            remedy=f"{loss.remedy}. Also {cause.remedy}",
+            remedy=f"{loss.remedy}. Also {cause.remedy}" if cause.command else f"{cause.remedy}. Also {loss.remedy}",
+            command=cause.command or loss.command,
             loses_in_seconds=loss.loses_in_seconds,
         )
 
     def _is_abandoned(self, deleted: list[PartitionProgress]) -> bool:
         """A loss is a warning for a day. One that began before the first look is as old as the oldest record."""
         case = self._case
-        if case.members or case.is_moving:
+        retentions = (part.lag.unread.retention for part in case.behind if part.lag.unread is not None)
+        if case.members or case.is_moving or any(facts and case.group in facts.waits_for for facts in retentions):
             return False
         idle = case.idle_seconds()
         return idle > _ABANDONED_SECONDS or any(
@@ -502,15 +505,27 @@ class _LossCase:
             return replace(cause, message=message, loses_in_seconds=end.seconds)
         message = f"loses {place} {when}, when {end.setting} deletes them"
         step = "handle records faster" if case.members or case.is_moving else "start its consumers"
-        verdict = case.says(VerdictKind.ABOUT_TO_LOSE, _WARNING, message, f"{step}, or raise {end.setting}")
+        command = self._wait_command(part)
+        remedy = f"{step}, or raise {end.setting}" + (", or let retention wait for the group" if command else "")
+        verdict = case.says(VerdictKind.ABOUT_TO_LOSE, _WARNING, message, remedy, command)
         return replace(verdict, loses_in_seconds=end.seconds)
+
+    def _wait_command(self, part: PartitionProgress) -> str | None:
+        """Returns None if retention waits for the group already, or cannot."""
+        case = self._case
+        assert part.lag.unread is not None and part.lag.unread.retention is not None, "the part has a countdown"
+        named = part.lag.unread.retention.waits_for
+        if case.group in named or "," in case.group or case.facts.is_share:
+            return None
+        setting = f"{WAIT_GROUPS}={','.join([*named, case.group])}"
+        return shlex.join(["sprawl-admin", "config", "alter", "topic", case.topic, "--set", setting])
 
     def _countdown(self, part: PartitionProgress) -> Countdown | None:
         """Returns None if the group is faster than retention, or if its pace is not known yet."""
         case, lag = self._case, part.lag
         if lag.unread is None or lag.unread.retention is None or part.done is None:
             return None
-        end = countdown(lag.unread.retention, case.facts.wall_ms, lag.arrival_rate or 0.0)
+        end = countdown(lag.unread.retention, case.facts.wall_ms, lag.arrival_rate or 0.0, case.group)
         if end is None:
             return None
         if not case.is_moving or not part.is_moving(self._now):

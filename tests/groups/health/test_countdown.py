@@ -8,10 +8,11 @@ import pytest
 
 from sprawl.config.topics import TopicConfig
 from sprawl.groups.health.countdown import countdown, retention_facts
-from sprawl.storage.log_retention import expired
+from sprawl.storage.log_retention import GroupWait, expired
 
 RECORD_BYTES = 10_000
 MIB = 2**20
+WAITING = {"retention.ms": "600000", "segment.ms": "60000", "sprawl.retention.wait.groups": "billing"}
 
 
 @dataclass
@@ -31,10 +32,13 @@ class GrowingSegment:
         ({"retention.ms": "600000", "segment.bytes": str(2 * MIB)}, "retention.ms"),
         ({"retention.bytes": str(5 * MIB), "segment.bytes": str(2 * MIB)}, "retention.bytes"),
         ({"retention.bytes": str(5 * MIB), "retention.ms": "-1", "segment.ms": "30000"}, "retention.bytes"),
+        ({**WAITING, "sprawl.retention.wait.bytes": str(10 * MIB)}, "sprawl.retention.wait.bytes"),
+        ({**WAITING, "sprawl.retention.wait.bytes": str(MIB)}, "retention.ms"),
     ],
 )
 def test_a_record_is_deleted_when_its_countdown_ends(settings: dict[str, str], setting: str, asked_at: int) -> None:
     config, segments, offset = TopicConfig.of(settings), [GrowingSegment(0)], 100
+    wait = GroupWait(offset, config.sprawl_retention_wait_bytes) if config.sprawl_retention_wait_groups else None
     for second in range(3000):
         now_ms = second * 1000
         if now_ms - segments[-1].began_ms > config.roll_ms or segments[-1].size + RECORD_BYTES > config.segment_bytes:
@@ -42,10 +46,10 @@ def test_a_record_is_deleted_when_its_countdown_ends(settings: dict[str, str], s
         active = segments[-1]
         active.size, active.newest_ms, active.next_offset = active.size + RECORD_BYTES, now_ms, second + 1
         if second == asked_at:
-            facts = retention_facts(segments, 0, offset, config, active.began_ms + config.roll_ms)
-            foreseen = countdown(facts, now_ms, 1.0)
+            facts = retention_facts(segments, 0, offset, config, active.began_ms + config.roll_ms, wait)
+            foreseen = countdown(facts, now_ms, 1.0, "billing")
         limits = {"retention_ms": config.retention_ms, "retention_bytes": config.retention_bytes}
-        count = expired(segments, **limits, now_ms=now_ms, high_watermark=second + 1, log_start_offset=0)
+        count = expired(segments, **limits, now_ms=now_ms, high_watermark=second + 1, log_start_offset=0, wait=wait)
         if count and segments[count - 1].next_offset > offset:
             break
     assert (foreseen.setting, foreseen.seconds) == (setting, pytest.approx(second - asked_at, abs=2))

@@ -154,6 +154,7 @@ def test_a_group_whose_consumer_is_gone_is_warned_before_its_loss_and_told_after
     soon = app.run(8 * HOUR - 10 * MINUTE)
     assert soon.kind is VerdictKind.ABOUT_TO_LOSE
     assert "loses records of orders-0 in about 2 hours" in soon.message
+    assert soon.command == "sprawl-admin config alter topic orders --set sprawl.retention.wait.groups=billing"
     assert not app.losses
     assert app.run(2 * HOUR).kind is VerdictKind.LOST
     assert [str(loss) for loss in app.losses] == ["offsets 600 to 3,599 of orders-0"]
