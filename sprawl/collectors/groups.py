@@ -15,6 +15,7 @@ from typing import Final
 
 from sprawl.collectors.unread_records import UnreadPart, UnreadRecords
 from sprawl.groups.consumer_lag import ConsumerLag, LagMeasurement, NextRead, PartitionKey
+from sprawl.groups.health.arrivals import HOUR, HourlyEnds
 from sprawl.groups.health.facts import BEHIND_SECONDS, PartitionLag, UnreadFacts
 from sprawl.partitions.partition import Partition
 from sprawl.reporting.metrics import Registry, Rows
@@ -23,8 +24,6 @@ from sprawl.runtime.turns import in_turns
 from sprawl.share.dead_letter_queue import DeadLetterQueue
 from sprawl.share.share_partitions import SharePartitions
 from sprawl.transactions.coordinator import TransactionCoordinator
-
-_RATE_SECONDS: Final = 3600.0
 
 
 class GroupLagMetrics:
@@ -78,7 +77,9 @@ class GroupLagMetrics:
         for key in self._timelines.keys() - asked:
             del self._timelines[key]
         async for key, end in in_turns(found.ends.items()):
-            self._timelines.setdefault(key, Timeline()).note(found.at, end)
+            if key not in self._timelines:
+                self._timelines[key] = Timeline()
+            self._timelines[key].note(found.at, end)
         self.members, self.unknown = found.members, found.unknown
         self._ends_before = {
             (each.group, each.key): self._ends_before.get((each.group, each.key), found.ends[each.key])
@@ -125,8 +126,8 @@ class GroupLagMetrics:
             seconds = 0.0 if arrived is None else now - arrived
             if record.time_ms is not None and record.time_ms > 0 and not timeline.knows(record.offset):
                 seconds = max(seconds, (self._wall_ms() - record.time_ms) / 1000)
-        rate = timeline.rate(_RATE_SECONDS)
-        return replace(lag, records=records, seconds=seconds, unread=unread, arrival_rate=rate)
+        arrivals = timeline.hourly.arrivals(now, timeline.rate(HOUR) or 0.0)
+        return replace(lag, records=records, seconds=seconds, unread=unread, arrivals=arrivals)
 
     def _lag(self, read: NextRead, measurement: LagMeasurement) -> PartitionLag:
         """Groups with `auto.offset.reset=latest` pass over the records that were there before them, and some groups
@@ -279,15 +280,17 @@ class Timeline:
     bound of the age.
     """
 
-    __slots__ = ("_ends", "_times")
+    __slots__ = ("_ends", "_times", "hourly")
 
     def __init__(self) -> None:
         self._times = array("d")
         self._ends = array("q")
+        self.hourly = HourlyEnds()
 
     def note(self, now: float, end: int) -> None:
         """Adds a sample. `now` never goes back. An end that goes back means lost records, so earlier samples are
         dropped."""
+        self.hourly.note(now, end)
         if self._ends and end < self._ends[-1]:
             del self._times[:]
             del self._ends[:]

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from math import inf
 
 from sprawl.config.topics import TopicConfig
+from sprawl.groups.health.arrivals import Arrivals
 from sprawl.storage.log_retention import Extent, GroupWait
 
 
@@ -77,24 +78,24 @@ def retention_facts(
     )
 
 
-def countdown(facts: RetentionFacts, now_ms: int, arrival_rate: float, group: str = "") -> Countdown | None:
-    """Returns the earlier of both ends, if records go on to arrive at this rate per second; None if there is none."""
-    byte_rate = arrival_rate * facts.record_bytes
+def countdown(facts: RetentionFacts, now_ms: int, arrivals: Arrivals, group: str = "") -> Countdown | None:
+    """Returns the earlier of both ends; None if there is none."""
 
     def until_arrived(size: float) -> float:
-        return 0.0 if size <= 0 else size / byte_rate if byte_rate else inf
+        return arrivals.seconds_for(size / facts.record_bytes) if facts.record_bytes else inf
 
     closing, newest = 0.0, (facts.newest_ms - now_ms) / 1000
-    if facts.closes_ms is not None and byte_rate:
+    if facts.closes_ms is not None and any(arrivals.rates):
         closing = max(min((facts.closes_ms - now_ms) / 1000, until_arrived(facts.room_bytes)), 0.0)
         if now_ms - facts.newest_ms < facts.retention_ms / 2:  # new records keep the active segment young
             newest = closing
+    in_segment = min(arrivals.records_in(closing) * facts.record_bytes, facts.room_bytes)
     ends = []
     if facts.retention_ms >= 0:
         span = facts.retention_ms / 1000
         ends.append(Countdown(max(newest + span, 0.0), span, "retention.ms"))
     if facts.retention_bytes >= 0:
-        seconds = closing + until_arrived(facts.retention_bytes - facts.later_bytes)
+        seconds = max(closing, until_arrived(in_segment + facts.retention_bytes - facts.later_bytes))
         ends.append(Countdown(seconds, until_arrived(facts.retention_bytes), "retention.bytes"))
     if group in facts.waits_for and facts.wait_bytes is not None:
         seconds = until_arrived(facts.wait_bytes - facts.later_bytes - facts.segment_bytes)

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from sprawl.groups.health.arrivals import Arrivals
 from sprawl.groups.health.countdown import RetentionFacts
 from sprawl.partitions.reader_notes import ReaderReset
 
@@ -81,8 +82,8 @@ class PartitionLag:
     committed_ms: int | None = None
     unread: UnreadFacts | None = None
     """None if the leader was not asked, or has not answered."""
-    arrival_rate: float | None = None
-    """Records per second in the last hour. Known only with `unread`."""
+    arrivals: Arrivals | None = None
+    """Known only with `unread`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,6 +37,8 @@ _LOOK_SECONDS: Final = 15.0
 _REPEATED: Final = 3
 _RESTART_SECONDS: Final = 600.0
 """Longest pause between two starts of a crash loop. Kubernetes waits up to five minutes."""
+_START_SECONDS: Final = 200.0
+"""Time that a member may take until its first commit."""
 _RESTORE_SECONDS: Final = 1800.0
 """Time that a task of Kafka Streams may take to restore its state."""
 _UNASSIGNED_SECONDS: Final = 600.0
@@ -165,7 +167,7 @@ class _TopicCase:
             return self.says(VerdictKind.PAUSED, _ADVICE, message, remedy, self.command("describe", "--members"))
         if self.is_moving and all(self._waits_for_commit(part) for part in self.behind):
             return self.says(VerdictKind.WELL, _OK, f"kept up with {self.topic} at its latest commit")
-        if self.rates is None:
+        if self.rates is None or not any(part.is_moving(self.now) for part in self.behind):
             return self.says(
                 VerdictKind.UNKNOWN, _OK, f"is behind in {self.topic}, at no known pace: {self._backlog()}"
             )
@@ -281,13 +283,16 @@ class _TopicCase:
         for part in still:
             owner = owners.get(part.lag.partition)
             others_have_moved = third_last_move > self.now - part.still_for(self.now)
-            if others_have_moved and getattr(owner, "id", None) not in busy and not self._is_starting(part):
-                return self._stalled_at(part, owner, len(still) - 1)
+            if others_have_moved and getattr(owner, "id", None) not in busy:
+                verdict = self._stalled_at(part, owner, len(still) - 1)
+                if verdict is None or not self._is_starting(part):
+                    return verdict
+                return replace(verdict, level=_ADVICE, message=f"{verdict.message}. The member may still be starting")
         return None
 
     def _is_starting(self, part: PartitionProgress) -> bool:
         """Returns True if a member may have got the partition lately, and prepares to read it."""
-        allowed = _RESTORE_SECONDS if self.facts.is_streams else 2 * STILL_SECONDS
+        allowed = _RESTORE_SECONDS if self.facts.is_streams else _START_SECONDS
         changed_at = self._stays.changed_at
         return changed_at >= part.moved_at - _LOOK_SECONDS and self.now - changed_at < allowed
 
@@ -501,8 +506,9 @@ class _LossCase:
         when = f"in about {duration_text(end.seconds)}" if end.seconds >= 1 else "any moment"
         horizon = min(end.span / 4, _DAY) if end.span > 3600 else end.span / 2
         if end.seconds > horizon:
-            message = f"{cause.message}. At this pace, {end.setting} deletes unread {place} {when}"
-            return replace(cause, message=message, loses_in_seconds=end.seconds)
+            is_worth_saying = cause.kind is VerdictKind.IDLE or end.seconds < 2 * _DAY
+            outlook = f". At this pace, {end.setting} deletes unread {place} {when}" if is_worth_saying else ""
+            return replace(cause, message=cause.message + outlook, loses_in_seconds=end.seconds)
         message = f"loses {place} {when}, when {end.setting} deletes them"
         step = "handle records faster" if case.members or case.is_moving else "start its consumers"
         command = self._wait_command(part)
@@ -523,9 +529,9 @@ class _LossCase:
     def _countdown(self, part: PartitionProgress) -> Countdown | None:
         """Returns None if the group is faster than retention, or if its pace is not known yet."""
         case, lag = self._case, part.lag
-        if lag.unread is None or lag.unread.retention is None or part.done is None:
+        if lag.unread is None or lag.unread.retention is None or lag.arrivals is None or part.done is None:
             return None
-        end = countdown(lag.unread.retention, case.facts.wall_ms, lag.arrival_rate or 0.0, case.group)
+        end = countdown(lag.unread.retention, case.facts.wall_ms, lag.arrivals, case.group)
         if end is None:
             return None
         if not case.is_moving or not part.is_moving(self._now):

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from itertools import count
 
+from sprawl.groups.health.arrivals import Arrivals
 from sprawl.groups.health.countdown import RetentionFacts
 from sprawl.groups.health.facts import (
     BEHIND_SECONDS,
@@ -162,7 +163,7 @@ class Application:
                 unread = replace(unread, **log.told)
             lag = PartitionLag("billing", "orders", index, log.committed, end - offset, seconds, log.start, end)
             yield replace(
-                lag, committed_ms=int(log.committed_at * 1000), unread=unread, arrival_rate=log.rate(self.now)
+                lag, committed_ms=int(log.committed_at * 1000), unread=unread, arrivals=Arrivals((log.rate(self.now),))
             )
 
     def _segment(self, log: ModelLog, offset: int) -> RetentionFacts | None:

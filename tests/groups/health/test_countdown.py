@@ -7,6 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from sprawl.config.topics import TopicConfig
+from sprawl.groups.health.arrivals import HOUR, Arrivals, HourlyEnds
 from sprawl.groups.health.countdown import countdown, retention_facts
 from sprawl.storage.log_retention import GroupWait, expired
 
@@ -47,7 +48,7 @@ def test_a_record_is_deleted_when_its_countdown_ends(settings: dict[str, str], s
         active.size, active.newest_ms, active.next_offset = active.size + RECORD_BYTES, now_ms, second + 1
         if second == asked_at:
             facts = retention_facts(segments, 0, offset, config, active.began_ms + config.roll_ms, wait)
-            foreseen = countdown(facts, now_ms, 1.0, "billing")
+            foreseen = countdown(facts, now_ms, Arrivals((1.0,)), "billing")
         limits = {"retention_ms": config.retention_ms, "retention_bytes": config.retention_bytes}
         count = expired(segments, **limits, now_ms=now_ms, high_watermark=second + 1, log_start_offset=0, wait=wait)
         if count and segments[count - 1].next_offset > offset:
@@ -58,3 +59,19 @@ def test_a_record_is_deleted_when_its_countdown_ends(settings: dict[str, str], s
 @pytest.mark.parametrize("settings", [{"cleanup.policy": "compact"}, {"retention.ms": "-1"}])
 def test_a_topic_that_keeps_its_records_has_no_countdown(settings: dict[str, str]) -> None:
     assert retention_facts([GrowingSegment(0, 10, 1, 5)], 0, 0, TopicConfig.of(settings), 0) is None
+
+
+def office_hours(now: float) -> int:
+    """Returns the end of a partition that gets ten records per second from 8 to 16 o'clock."""
+    days, seconds = divmod(now, 24 * HOUR)
+    return int(10 * (days * 8 * HOUR + min(max(seconds - 8 * HOUR, 0), 8 * HOUR)))
+
+
+@pytest.mark.parametrize(("recent_rate", "hours"), [(10, 18), (100, 0.2)], ids=["as yesterday", "a flood"])
+def test_arrivals_follow_the_daily_cycle_while_it_holds(recent_rate: float, hours: float) -> None:
+    history, now = HourlyEnds(), (24 + 15.5) * HOUR
+    for at in range(0, int(now) + 1, 600):
+        history.note(at, office_hours(at))
+    arrivals = history.arrivals(now, recent_rate)
+    assert arrivals.seconds_for(20 * HOUR) == pytest.approx(hours * HOUR)
+    assert arrivals.records_in(hours * HOUR) == pytest.approx(20 * HOUR)

@@ -1,0 +1,75 @@
+"""Foresees how many records arrive in a partition during the next hours.
+
+Traffic with a daily cycle repeats yesterday's hours. Other traffic goes on at the rate of the last hour. The forecasts
+of the balancer reach only half an hour. `python -m tools.forecast.countdown` measures the errors on real traces.
+"""
+
+from __future__ import annotations
+
+from array import array
+from dataclasses import dataclass
+from itertools import pairwise
+from math import inf
+from typing import Final
+
+HOUR: Final = 3600.0
+_HOURS: Final = 24
+_ALIKE: Final = 2.0
+"""Factor within which the last hour must resemble the same hour of yesterday."""
+
+
+@dataclass(frozen=True, slots=True)
+class Arrivals:
+    rates: tuple[float, ...]
+    """Records per second in this hour and the next ones. They repeat."""
+    elapsed: float = 0.0
+    """Seconds of this hour that have passed."""
+
+    def records_in(self, seconds: float) -> float:
+        """Returns the number of records that arrive from now on in so much time."""
+        hours, rest = divmod(seconds + self.elapsed, HOUR)
+        cycles, hour = divmod(int(hours), len(self.rates))
+        whole_hours = (cycles * sum(self.rates) + sum(self.rates[:hour])) * HOUR
+        return whole_hours + self.rates[hour] * rest - self.rates[0] * self.elapsed
+
+    def seconds_for(self, records: float) -> float:
+        """Returns the time in which so many records arrive; infinity if they never do."""
+        per_cycle = sum(self.rates) * HOUR
+        if records <= 0 or per_cycle <= 0:
+            return 0.0 if records <= 0 else inf
+        cycles, left = divmod(records + self.rates[0] * self.elapsed, per_cycle)
+        seconds = cycles * len(self.rates) * HOUR - self.elapsed
+        for rate in self.rates:
+            if left < rate * HOUR:
+                return seconds + left / rate
+            left -= rate * HOUR
+            seconds += HOUR
+        return seconds
+
+
+class HourlyEnds:
+    """The end of a partition at each of the last hours."""
+
+    __slots__ = ("_ends", "_hour_began", "_yesterday")
+
+    def __init__(self) -> None:
+        self._ends = array("q")
+        self._hour_began = -inf
+        self._yesterday: tuple[float, ...] | None = None
+
+    def note(self, now: float, end: int) -> None:
+        """Begins anew after a gap, or if the end has gone back."""
+        if now - self._hour_began >= 2 * HOUR or end < self._ends[-1]:
+            self._ends, self._hour_began, self._yesterday = array("q", [end]), now, None
+        elif now - self._hour_began >= HOUR:
+            self._ends, self._yesterday = self._ends[-_HOURS - 1 :] + array("q", [end]), None
+            self._hour_began += HOUR
+
+    def arrivals(self, now: float, recent_rate: float) -> Arrivals:
+        ends = self._ends
+        if len(ends) == _HOURS + 2:
+            then, last = ends[1] - ends[0], ends[-1] - ends[-2]
+            if max(last, recent_rate * HOUR) <= _ALIKE * max(then, ends[2] - ends[1]) and then <= _ALIKE * last:
+                self._yesterday = self._yesterday or tuple((end - begin) / HOUR for begin, end in pairwise(ends[1:]))
+                return Arrivals(self._yesterday, now - self._hour_began)
+        return Arrivals((recent_rate,))
