@@ -16,6 +16,7 @@ from sprawl.config.topics import WAIT_GROUPS
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.routing.common_topic import NodeLane
+from sprawl.routing.events import STOPS_WAITING
 from sprawl.routing.topic_client import check
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
@@ -88,7 +89,7 @@ class RetentionWaits:
         if self._is_filling and not was_filling:
             names = ", ".join(topics[:_NAMED_MOST]) + (" and others" if len(topics) > _NAMED_MOST else "")
             reason = f"{free:.0%} of the disk is free, so retention no longer waits for the groups of {names}"
-            self._note("retention-stops-waiting", f"node {self._cluster.node_id}", f"{reason}: free or add disk space")
+            self._note(STOPS_WAITING, f"node {self._cluster.node_id}", f"{reason}: free or add disk space")
 
     async def _positions_of(self, group: str) -> GroupPositions:
         """Returns the former offsets if the coordinator does not answer."""

@@ -67,8 +67,6 @@ class _Event:
 
 
 RECORDS_DELETED: Final = "records-deleted"
-RECORDS_SKIPPED: Final = "records-skipped"
-UNREAD_DELETED: Final = "unread-records-deleted"
 OFFSETS_MOVED: Final = "offsets-moved"
 OFFSETS_DELETED: Final = "offsets-deleted"
 GROUPS_DELETED: Final = "groups-deleted"
@@ -78,6 +76,11 @@ LOSSES: Final = frozenset(
     {RECORDS_DELETED, OFFSETS_MOVED, OFFSETS_DELETED, GROUPS_DELETED, SCHEMAS_DELETED, SCHEMA_RULES_CHANGED}
 )
 """Acts of clients after which records are gone, are read again or never, or may become unreadable."""
+RECORDS_SKIPPED: Final = "records-skipped"
+UNREAD_DELETED: Final = "unread-records-deleted"
+STOPS_WAITING: Final = "retention-stops-waiting"
+_GRAVE: Final = LOSSES | {"alert", RECORDS_SKIPPED, UNREAD_DELETED, STOPS_WAITING}
+"""Events for which even a single node creates the topic."""
 
 
 class EventLog:
@@ -150,7 +153,7 @@ class EventLog:
         if self._topic.exists:
             return True
         worth_a_topic = any(each.own or each.kind not in FORMING for each in self._waiting)
-        grave = any(each.kind == "alert" or each.kind in LOSSES for each in self._waiting)
+        grave = any(each.kind in _GRAVE for each in self._waiting)
         return worth_a_topic and (self._audits or grave or len(self._quorum.image.brokers) > 1)
 
     @property
