@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from inspect import isawaitable
 from pathlib import Path
 
 import pytest
@@ -28,9 +27,7 @@ class Stage:
     async def start_after_retention(self) -> int:
         log = self.services.records.partitions.find("orders", 0).log
         await self.services.groups.retention_waits.look()
-        applied = self.services.logs.retention.apply(log, self.world.runtime.clock.wall_ms())
-        if isawaitable(applied):
-            await applied
+        await self.services.logs.retention.apply(log, self.world.runtime.clock.wall_ms())
         return log.log_start_offset
 
 
