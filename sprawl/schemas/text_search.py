@@ -15,6 +15,9 @@ _ESCAPES: Final = re.compile(r"""(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])++""")
 _NEVER_ESCAPED: Final = re.compile(r"[a-z0-9 ._:,@#-]*")
 _DEEPEST: Final = 3
 """Levels of JSON inside texts of JSON."""
+_PART_BYTES: Final = 256 * 1024
+_LONGEST_SPELLING: Final = 64
+"""Bytes of one letter with its accents, as escapes at the deepest level."""
 
 
 class TextSearch:
@@ -22,8 +25,16 @@ class TextSearch:
         self._text = folded(text)
         self._bytes = text.encode("utf-8", "replace").lower()
         self._has_one_spelling = text.isascii() and _NEVER_ESCAPED.fullmatch(self._text) is not None
+        self._overlap = _LONGEST_SPELLING * len(text)
 
     def is_in(self, data: bytes) -> bool:
+        """Searches large data in parts, because undoing escapes takes 30 times the memory of a text."""
+        if len(data) <= _PART_BYTES:
+            return self._is_in_part(data)
+        starts = range(0, len(data), _PART_BYTES)
+        return any(self._is_in_part(data[start : start + _PART_BYTES + self._overlap]) for start in starts)
+
+    def _is_in_part(self, data: bytes) -> bool:
         if self._bytes in data.lower():
             return True
         if self._has_one_spelling or (data.isascii() and b"\\" not in data and not self._text.isascii()):

@@ -40,3 +40,8 @@ def test_a_search_finds_each_spelling(text: str, data: bytes, expected: bool) ->
 @given(st.text(min_size=1), st.booleans())
 def test_any_text_is_found_in_its_json(text: str, escaped: bool) -> None:
     assert TextSearch(text).is_in(json.dumps({"field": f" {text} "}, ensure_ascii=escaped).encode())
+
+
+def test_a_text_is_found_across_the_parts_of_large_data(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sprawl.schemas.text_search._PART_BYTES", 8)
+    assert all(TextSearch("Björn").is_in(b"x" * before + b"Bj\\u00f6rn" + b"y" * 400) for before in range(400, 420))
