@@ -14,17 +14,33 @@ from sprawl.partitions.delayed_records import (
     postponement,
     without_delay_headers,
 )
+from sprawl.reading.batches import StoredBatches
 from sprawl.storage.reading import LogRead
 from sprawl.storage.transactions import AbortedBatches
 from sprawl_protocol.batches import TRANSACTIONAL, BatchHeader, pack_batch
 from sprawl_protocol.compression import Codec, compress
-from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.primitives import INT64_MAX, Buffer
 from sprawl_protocol.records import Record, build_batch, content_of, headers, read_varint, records_of, varint
 
 _MOVED: Final = varint(len(MOVED)) + MOVED.encode()
+_DECOMPRESSED_BYTES: Final = 4 * 1024 * 1024
 _ORDER_DIGITS: Final = 18
 _SHORTEST_RETRY_MS: Final = 5_000
 _LONGEST_RETRY_MS: Final = 600_000
+
+
+def is_compressed(read: LogRead) -> bool:
+    return any(header.codec_number for buffer in read.buffers for _, header in headers(buffer))
+
+
+def first_batches(read: LogRead, offset: int) -> LogRead:
+    """Returns the batches of a read whose records may be in memory together; one at least."""
+    batches = b"".join(read.buffers)
+    end, _ = StoredBatches(batches, offset).fitting(_DECOMPRESSED_BYTES, INT64_MAX)
+    for position, header in headers(batches):
+        if position and header.base_offset >= end:
+            return LogRead([batches[:position]], position, header.base_offset, read.aborted)
+    return read
 
 
 def delayed_in(read: LogRead, offset: int, after_ms: int) -> list[DelayedRecord]:

@@ -17,7 +17,15 @@ from math import inf
 from typing import Final, Protocol
 
 from sprawl.config.topics import TopicConfig
-from sprawl.delays.batches import copies_of, delayed_in, moved_batch, postponed_batch, waiting_in
+from sprawl.delays.batches import (
+    copies_of,
+    delayed_in,
+    first_batches,
+    is_compressed,
+    moved_batch,
+    postponed_batch,
+    waiting_in,
+)
 from sprawl.delays.copy_plan import Copies, CopyPlan, CopyProgress
 from sprawl.delays.copy_producer import CopyProducer
 from sprawl.delays.delay_index import DelayedRecord, DelayIndex
@@ -226,7 +234,7 @@ class DelayCopier:
         if not plan.may_clear(plan.early_until):
             return False
         target, config = self._target()
-        offset, read = await _piece(partition, plan.start(), plan.early_until)
+        offset, read = await self._piece(partition, plan.start(), plan.early_until)
         after_ms = partition.config.sprawl_deliver_after_ms
         records = await self._runtime.in_thread(partial(delayed_in, read, offset, after_ms))
         if copies := plan.clear(records, read.next_offset, _most_bytes(config, partition.config)):
@@ -239,7 +247,7 @@ class DelayCopier:
         Raises `ApiError`, `ClientError`."""
         if not plan.may_clear(self._move_until):
             return False
-        offset, read = await _piece(partition, plan.start(), self._move_until)
+        offset, read = await self._piece(partition, plan.start(), self._move_until)
         after_ms = partition.config.sprawl_deliver_after_ms
         waiting = await self._runtime.in_thread(partial(waiting_in, read, offset, after_ms, plan.progress.place))
         if copies := plan.clear([delayed for delayed, _ in waiting], read.next_offset, _most_bytes(partition.config)):
@@ -321,7 +329,7 @@ class DelayCopier:
         wanted = {record.key for record in records}
         keys: set[bytes | None] = set()
         while first < until:
-            offset, read = await _piece(partition, first, until)
+            offset, read = await self._piece(partition, first, until)
             later = await self._runtime.in_thread(partial(delayed_in, read, offset, 0))
             keys |= wanted.intersection(record.key for record in later)
             first = read.next_offset
@@ -332,9 +340,11 @@ class DelayCopier:
         after_ms = partition.config.sprawl_deliver_after_ms
         until = partition.last_stable_offset
         while plan.read_until < until and plan.may_read:
-            offset, read = await _piece(partition, plan.read_until, until)
+            offset, read = await self._piece(partition, plan.read_until, until)
             parse = partial(delayed_in, read, offset, after_ms)
-            records = parse() if read.size <= _FEW_BYTES else await self._runtime.in_thread(parse)
+            records = (
+                parse() if read.size <= _FEW_BYTES and not is_compressed(read) else await self._runtime.in_thread(parse)
+            )
             last = max(len(records) - 1, 0) // TURN * TURN
             for at in range(0, last, TURN):
                 plan.learn(records[at : at + TURN], records[at + TURN].offset)
@@ -342,6 +352,14 @@ class DelayCopier:
             plan.learn(records[last:], read.next_offset)
         self._is_read = plan.read_until >= until
         self._due_ms = plan.next_due_ms()
+
+    async def _piece(self, partition: Partition, first: int, until: int) -> tuple[int, LogRead]:
+        """Returns the first offset from `first` on that the log has, and batches from there. Raises `ApiError`."""
+        offset = max(first, partition.log.log_start_offset)
+        read = await partition.read(offset, _READ_BYTES, until, minimum_one=True, with_aborted=True)
+        if is_compressed(read):
+            read = await self._runtime.in_thread(partial(first_batches, read, offset))
+        return offset, read
 
     def _free_space(self, partition: Partition, plan: CopyPlan) -> None:
         """Deletes copied records, now and then. Raises `ApiError`.
@@ -360,12 +378,6 @@ class DelayCopier:
             self._move_until = max(filter(plan.is_sparse, (log.local_start_offset, *closed)), default=0)
         if plan.start() > log.log_start_offset:
             self._log_start = partition.delete_records(plan.start())
-
-
-async def _piece(partition: Partition, first: int, until: int) -> tuple[int, LogRead]:
-    """Returns the first offset that the log still has from `first` on, and batches from there. Raises `ApiError`."""
-    offset = max(first, partition.log.log_start_offset)
-    return offset, await partition.read(offset, _READ_BYTES, until, minimum_one=True, with_aborted=True)
 
 
 def _most_bytes(*topics: TopicConfig) -> int:

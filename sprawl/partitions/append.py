@@ -51,6 +51,8 @@ with small ones."""
 _SMALL: Final = 32 * 1024
 """Bytes of records that are decompressed, or compressed, on the event loop: a millisecond's work for the slowest codec.
 """
+_DELAYED_BYTES: Final = 32 * 1024 * 1024
+"""Decompressed size of a batch for a delay topic, whose leader has several copies of it during the delivery."""
 _LIKE: Final = 50
 """Looking at a record takes as long as decompressing so many bytes."""
 
@@ -131,7 +133,7 @@ def _check_delayed(
     stored, stored_header = _check_records(batch, header, partition, now_ms, checks, content)
     if content is None:
         try:
-            content = content_of(batch, 0, header)
+            content = content_of(batch, 0, header, max(_DELAYED_BYTES, header.size))
         except ProtocolError as problem:  # all that `check_records` lets through
             raise ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{problem}: send smaller batches") from None
     check_delays(content, header, config)

@@ -7,13 +7,16 @@ import json
 import pytest
 
 from sprawl.api import record_search, records
+from sprawl.delays.batches import first_batches
 from sprawl.schemas.avro import AvroCodec
 from sprawl.schemas.decoded_size import TooManyValues
 from sprawl.schemas.framing import Framed
 from sprawl.schemas.json_schema import JsonSchemaCodec
 from sprawl.schemas.protobuf import ProtobufCodec
+from sprawl.storage.reading import LogRead
+from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode
-from sprawl_protocol.records import varint
+from sprawl_protocol.records import Record, build_batch, varint
 from tests.api.asked import asked
 from tests.reading.producing import QUEUES, avro_record, framed, posted, received, register, searched, send
 
@@ -101,3 +104,27 @@ def test_no_format_turns_few_bytes_into_much_memory():
                 read(Framed(1, data))
     text = ProtobufCodec('syntax = "proto3"; message Page { string text = 1; }', {})
     assert len(text.decode(Framed(1, b"\0\x0a\x80\x80\x80\x04" + b"a" * 2**23))[0]["text"]) == 2**23
+
+
+def test_a_delay_topic_reads_few_batches_that_expand_much():
+    batches = [
+        build_batch([Record(0, 5, None, DOCUMENT)] * 5, base_offset=5 * at, compression=Codec.ZSTD) for at in range(9)
+    ]
+    read = first_batches(LogRead(batches, sum(map(len, batches)), 45), 2)
+    assert (b"".join(read.buffers), read.next_offset) == (b"".join(batches[:3]), 15)
+
+
+async def test_a_delay_topic_delivers_records_that_expand_much_and_refuses_larger_batches(tmp_path):
+    async with asked(tmp_path, **QUEUES) as api:
+        await api.world.create("jobs")
+        configs = {"sprawl.deliver.to": "jobs", "sprawl.deliver.after.ms": "1"}
+        await posted(api, "/v1/topics", {"name": "later", "configs": configs})
+        assert (await send(api, "later", *[(None, DOCUMENT)] * 120)).error_code == ErrorCode.MESSAGE_TOO_LARGE
+        for _ in range(5):
+            assert not (await send(api, "later", *[(None, DOCUMENT)] * 5)).error_code
+        offset = delivered = 0
+        while delivered < 25:
+            page = await api.get(f"/v1/topics/jobs/partitions/0/records?offset={offset}&wait_ms=30000")
+            assert all(record["value"] == DOCUMENT.decode() for record in page["records"])
+            offset, delivered = page["next_offset"], delivered + len(page["records"])
+        assert delivered == 25
