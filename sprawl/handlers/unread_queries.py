@@ -20,12 +20,14 @@ import msgspec
 from sprawl.groups.health.countdown import RetentionFacts, retention_facts
 from sprawl.groups.health.facts import KeySample, NextRecord, OpenTransaction, UnreadFacts
 from sprawl.partitions.partition import Partition
+from sprawl.reading.batches import StoredBatches
+from sprawl.reading.budget import ReadBudget
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.log_retention import wait_of
 from sprawl.transactions.coordinator import TransactionCoordinator
 from sprawl_protocol.errors import ApiError, ProtocolError
-from sprawl_protocol.records import headers, records_of
+from sprawl_protocol.records import Record, headers
 
 if TYPE_CHECKING:
     from sprawl.tiers.catalog import Entry
@@ -171,13 +173,9 @@ async def _next_record(partition: Partition, offset: int) -> NextRecord:
 
 def most_frequent_key(batches: bytes) -> KeySample:
     """Raises `ProtocolError`."""
-    records = (
-        record
-        for position, header in headers(batches)
-        if not header.is_control
-        for record in records_of(batches, position, _SAMPLE_CONTENT_BYTES)
-    )
-    keys = [None if record.key is None else bytes(record.key) for record in islice(records, _SAMPLE_RECORDS)]
+    budget = ReadBudget(_SAMPLE_CONTENT_BYTES, _SAMPLE_RECORDS)
+    records = (record for record in budget.fitting(StoredBatches(batches).records()) if isinstance(record, Record))
+    keys = [None if record.key is None else bytes(record.key) for record in records]
     counts = Counter(key for key in keys if key is not None)
     if len(keys) < _FEWEST_SAMPLED or not counts:
         return KeySample(None, 0.0)

@@ -156,6 +156,14 @@ def pieces_of(batch: memoryview, header: BatchHeader, largest: int) -> Iterator[
         yield damaged(header, following, problem)
 
 
+def whole_records(batch: memoryview, header: BatchHeader, largest: int) -> Iterator[Record]:
+    """Yields the records of one batch, for a caller that cannot do without any. Raises `ProtocolError`."""
+    for piece in pieces_of(batch, header, largest):
+        if isinstance(piece, LeftOut):
+            raise ProtocolError(f"offset {piece.offset}: {piece.problem}")
+        yield from piece.records()
+
+
 def damaged(header: BatchHeader, offset: int, problem: Exception) -> LeftOut:
     """Returns the note for the records of a batch from `offset` on."""
     reason = f"its batch, up to offset {header.last_offset}, cannot be read: {problem}"

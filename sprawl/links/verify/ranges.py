@@ -19,8 +19,10 @@ from typing import Final, NamedTuple
 from sprawl.links.fetcher import whole_batches
 from sprawl.links.old_formats import converted, has_old_format
 from sprawl.links.verify.findings import RecordRange
+from sprawl.reading.batches import whole_records
 from sprawl_protocol.batches import BatchHeader, check_crc, headers
-from sprawl_protocol.records import Record, records_of
+from sprawl_protocol.compression import MAX_DECOMPRESSED
+from sprawl_protocol.records import Record
 
 _MOST_UNMATCHED: Final = 100_000
 """Keys that one range remembers, in about 12 MB. With more, it first reads ahead until all of these are matched."""
@@ -86,7 +88,7 @@ class _SideBatches:
         }
 
     def records(self, end: int, skipped: set[int]) -> Iterator[_SideRecord]:
-        """Decompresses one batch at a time. `skipped`: base offsets. Raises `ProtocolError`."""
+        """Decompresses one piece at a time. `skipped`: base offsets. Raises `ProtocolError`."""
         markers: dict[int, int] = {}
         for position, header in self.batches:
             if header.base_offset >= end:
@@ -96,7 +98,8 @@ class _SideBatches:
             if header.base_offset in skipped or not header.record_count:
                 continue
             counts = not header.is_control and not self._is_aborted(header, markers)
-            for record in records_of(self._data, position):
+            batch = memoryview(self._data)[position : position + header.size]
+            for record in whole_records(batch, header, MAX_DECOMPRESSED):
                 if header.log_append_time:
                     record.timestamp = -1  # each cluster has its own time for a record that was written back
                 if self._start <= record.offset < end:

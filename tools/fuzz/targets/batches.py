@@ -16,6 +16,7 @@ from crc32c import crc32c
 
 from sprawl.partitions.append import check_import
 from sprawl.partitions.fetcher import append_fetched
+from sprawl.reading.batches import StoredBatches
 from sprawl_protocol.compression import Codec, TooLargeError, compress, decompress
 from sprawl_protocol.contents import read_contents
 from sprawl_protocol.errors import ApiError, ProtocolError
@@ -144,6 +145,7 @@ def _read_stored(data: bytes) -> None:
     """Reads batches in each way that the broker has, and compares."""
     batches = with_checksums(data)
     for position, header in headers(batches):
+        list(StoredBatches(batches[position : position + header.size], largest=_MOST_DECOMPRESSED).records())
         newest_timestamp(batches, position, header)
         if header.is_control:
             read_marker(batches, position, header)
