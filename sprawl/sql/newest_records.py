@@ -46,6 +46,10 @@ _NEWEST: Final = """
     ) GROUP BY key
 """
 """By offset within a partition, and by time if the key is in several partitions."""
+_AS_WRITTEN: Final = (
+    "SET disabled_optimizers = 'join_order,build_side_probe_side'; SET preserve_insertion_order = false"
+)
+"""DuckDB does not know the sizes of Arrow's tables, and would keep all records in memory to join them with no rows."""
 _ROWS_AT_ONCE: Final = 10_000
 
 
@@ -62,6 +66,7 @@ class KeyVersions:
     def __init__(self, files: Sequence[str], rows: pa.Table, hidden: pa.Table, memory_bytes: int) -> None:
         """`hidden` has the columns of `HIDDEN_KEYS`. Raises `duckdb.Error`."""
         self._connection = open_connection(memory_bytes)
+        self._connection.execute(_AS_WRITTEN)
         self._connection.register("records", rows)
         self._connection.register("hidden", hidden)
         self._connection.execute(_KEYS.format(rows=rows_of("records", files), header=RecordPart.KEY.header))
