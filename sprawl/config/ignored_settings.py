@@ -60,7 +60,7 @@ request.timeout.ms INT 30000
 socket.connection.setup.timeout.max.ms LONG 30000
 socket.connection.setup.timeout.ms LONG 10000
 """,
-    "a leader computes the high watermark again after a start, from the in-sync replicas": """
+    "a node stores high watermarks every 5 seconds": """
 replica.high.watermark.checkpoint.interval.ms LONG 5000
 """,
     "unclean elections are held at once, where they are allowed": """

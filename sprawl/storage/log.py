@@ -813,9 +813,10 @@ class Log:
             self.epochs.truncate_start(offset)
             self._changed = True
             self._events.changed()
-        is_storing = self._storing_start is not None and not self._storing_start.done()
-        if self.stored_start_offset < self.log_start_offset and not is_storing and not self.closed:
-            self._storing_start = asyncio.create_task(self._store_start(), name="store a log's start")
+        last = self._storing_start
+        if self.stored_start_offset < self.log_start_offset and not self.closed and (last is None or last.done()):
+            is_retry = last is not None and not last.cancelled() and last.result() is not None
+            self._storing_start = asyncio.create_task(self._store_start(is_retry=is_retry), name="store a log's start")
 
     async def until_start_is_stored(self) -> None:
         """Waits until a restart would find the present start. Raises `ApiError`."""
@@ -829,7 +830,7 @@ class Log:
             if not storing.cancelled() and (error := storing.result()) is not None:
                 raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: cannot store its new start offset: {error}")
 
-    async def _store_start(self) -> OSError | None:
+    async def _store_start(self, *, is_retry: bool) -> OSError | None:
         """Returns the error of a failed write."""
         while self.stored_start_offset < self.log_start_offset:
             async with self._state.lock:
@@ -837,7 +838,8 @@ class Log:
                 try:
                     await self._write_start(note_start, start)
                 except OSError as error:
-                    log_.error("%s: start offset %d not stored; a restart brings records back: %s", self, start, error)
+                    if not is_retry:
+                        log_.error("%s: new start not stored, so a restart brings records back: %s", self, error)
                     return error
                 self.stored_start_offset = start
             self._events.changed()

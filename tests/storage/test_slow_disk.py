@@ -103,3 +103,21 @@ def test_high_watermark_of_a_deleted_topic_comes_back_only_with_its_records(mach
         return (await machine.manager.open(TOPIC_ID, "restored", 0, config())).high_watermark
 
     assert machine.run(story()) == restored
+
+
+def test_new_start_that_the_disk_refuses_is_stored_at_the_next_try(machine):
+    async def trim():
+        (log,) = await machine.start()
+        await machine.append_one_by_one(log, 3)
+        disk = machine.node.disk
+        disk.capacity, capacity = disk.used, disk.capacity
+        log.advance_log_start(2)
+        with pytest.raises(ApiError, match="cannot store its new start"):
+            await log.until_start_is_stored()
+        assert log.stored_start_offset == 0
+        disk.capacity = capacity
+        await log.until_start_is_stored()
+
+    machine.run(trim())
+    machine.restart(power_failed=True)
+    assert machine.run(machine.start(power_failed=True))[0].log_start_offset == 2
