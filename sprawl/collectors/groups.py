@@ -10,8 +10,9 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sprawl.collectors.unread_records import UnreadPart, UnreadRecords
 from sprawl.groups.consumer_lag import ConsumerLag, LagMeasurement, NextRead, PartitionKey
@@ -93,14 +94,22 @@ class GroupLagMetrics:
 
     async def _with_unread(self, lags: list[PartitionLag], now: float) -> list[PartitionLag]:
         """Adds the facts of leaders where a group is behind, or where the age of its next record is unknown."""
-        behind = {place: lag async for place, lag in in_turns(enumerate(lags)) if self._is_doubted(lag)}
-        parts = {
-            place: UnreadPart(lag.topic, lag.partition, max(lag.committed or 0, lag.start))
-            async for place, lag in in_turns(enumerate(lags))
-            if place in behind or (lag.group, lag.topic, lag.partition) in self._were_behind
-        }
-        self._were_behind = {(lag.group, lag.topic, lag.partition) for lag in behind.values()}
-        facts = await self._unread.facts({part: lags[place].end for place, part in parts.items()}, now)
+        parts: dict[int, UnreadPart] = {}
+        ends: dict[UnreadPart, int] = {}
+        with_members = {group for group, members in self.members if members}
+        urgent: set[UnreadPart] = set()
+        were_behind, self._were_behind = self._were_behind, set()
+        async for place, lag in in_turns(enumerate(lags)):
+            name = lag.group, lag.topic, lag.partition
+            if self._is_doubted(lag):
+                self._were_behind.add(name)
+            elif name not in were_behind:
+                continue
+            part = parts[place] = UnreadPart(lag.topic, lag.partition, max(lag.committed or 0, lag.start))
+            ends[part] = lag.end
+            if lag.group in with_members:
+                urgent.add(part)
+        facts = await self._unread.facts(ends, now, urgent)
         async for place, part in in_turns(parts.items()):
             if part in facts:
                 lags[place] = self._corrected(lags[place], facts[part], now)
@@ -111,8 +120,9 @@ class GroupLagMetrics:
             return lag.records > 0 and (lag.seconds is None or lag.seconds >= BEHIND_SECONDS)
         if lag.committed < lag.start:
             return True
-        is_older = not self._timelines[lag.topic, lag.partition].knows(lag.committed)
-        return lag.records > 0 and (is_older or (lag.seconds or 0.0) >= BEHIND_SECONDS)
+        return lag.records > 0 and (
+            (lag.seconds or 0.0) >= BEHIND_SECONDS or not self._timelines[lag.topic, lag.partition].knows(lag.committed)
+        )
 
     def _corrected(self, lag: PartitionLag, unread: UnreadFacts, now: float) -> PartitionLag:
         """Takes the age from the next record, and leaves out the markers before it.

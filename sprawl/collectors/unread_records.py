@@ -31,6 +31,9 @@ _READS: Final = 50
 _SAMPLES: Final = 4
 """Limits for one look: questions, those for which the leader reads a few batches, and samples of keys."""
 _SAMPLE_SECONDS: Final = 120.0
+_NEW_SECONDS: Final = 600.0
+"""Age that an answer has in the line before the first question."""
+_URGENCY: Final = 100
 
 AskNode = Callable[[int, str, Mapping[str, Any]], Awaitable[Any]]
 """Calls an internal method of any node. Raises `ApiError`, `ClientError`."""
@@ -68,11 +71,15 @@ class UnreadRecords:
         self.wanted_keys: Container[tuple[str, int]] = ()
         """Partitions whose keys are to be sampled."""
 
-    async def facts(self, ends: Mapping[UnreadPart, int], now: float) -> dict[UnreadPart, UnreadFacts]:
-        """Takes the log end for each part. Leaves out parts about which no leader has answered yet."""
+    async def facts(
+        self, ends: Mapping[UnreadPart, int], now: float, urgent: Container[UnreadPart] = ()
+    ) -> dict[UnreadPart, UnreadFacts]:
+        """Takes the log end for each part. Leaves out parts about which no leader has answered yet.
+
+        The `urgent` parts are those of groups with members. Abandoned groups must not keep them waiting."""
         self._answers = {part: self._answers.get(part) or _UnreadAnswer() async for part in in_turns(ends)}
         self._keys = {key: sample for key, sample in self._keys.items() if key in self.wanted_keys}
-        questions = self._questions(ends, now)
+        questions = self._questions(ends, now, urgent)
         await asyncio.gather(*(self._ask_leader(node, some, now) for node, some in questions.items()))
         await self._find_transactions()
         return {
@@ -81,10 +88,18 @@ class UnreadRecords:
             if answer.facts is not None
         }
 
-    def _questions(self, ends: Mapping[UnreadPart, int], now: float) -> dict[int, list[UnreadQuestion]]:
+    def _questions(
+        self, ends: Mapping[UnreadPart, int], now: float, urgent: Container[UnreadPart]
+    ) -> dict[int, list[UnreadQuestion]]:
         by_leader: defaultdict[int, list[UnreadQuestion]] = defaultdict(list)
         topics, reads, samples = self._image().topics, 0, 0
-        for part in nsmallest(_QUESTIONS, self._answers, key=lambda part: self._answers[part].asked_at):
+
+        def turn_of(part: UnreadPart) -> float:
+            asked_at = self._answers[part].asked_at
+            waited = _NEW_SECONDS if asked_at == -inf else now - asked_at
+            return -waited * (_URGENCY if part in urgent else 1)
+
+        for part in nsmallest(_QUESTIONS, self._answers, key=turn_of):
             answer, topic = self._answers[part], topics.get(part.topic)
             read_from = answer.read_from(part, ends[part])
             reads += read_from is not None

@@ -50,6 +50,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("sprawl.monitoring.watch")  # the released name
 
 LOOK_SECONDS: Final = 10.0
+_MANY_LAGS: Final = 5000
+"""Partitions of all groups. A look at so many takes about a quarter of a second."""
 
 
 class Watch:
@@ -76,6 +78,7 @@ class Watch:
         self.client_metrics_export: ClientMetricsExport | None = None
         self._gossip = gossip
         self._installed = False
+        self._rests = False
         self._tasks: list[asyncio.Task[None]] = []
         self._starting: asyncio.Task[None] | None = None
         registry.gauge("sprawl_starting", "1 until the node serves clients.", lambda: int(self._starting is not None))
@@ -182,19 +185,11 @@ class Watch:
         self._services.monitoring.history.load = self.load.measure()
         await finish_in_turns(self.traffic.updating())
         self.traffic.forget_deleted(self._services.image())
-        lags = await self.lag.measure()
-        await self.health.judge([group for group, _ in self.lag.members], lags, self.lag.unknown)
-        self._unread.wanted_keys = self.health.wanted_keys
-        self._services.monitoring.verdicts.latest = self.health.verdicts
         self._services.monitoring.history.note_traffic(
             self._runtime.clock.wall_ms(),
             {name: (each.bytes_in, each.bytes_out, each.records_in) for name, each in self.traffic.topics.items()},
         )
-        self._services.monitoring.history.note_lags(
-            self._runtime.clock.wall_ms(),
-            ((each.group, each.topic, each.partition, each.records, each.seconds) for each in lags),
-            {group: len(partitions) for group, partitions in self.lag.unknown.items()},
-        )
+        await self._measure_groups()
         await self.transactions.measure()
         await self.quotas.measure()
         changes = self.alerts.evaluate(await self._readings())
@@ -202,6 +197,21 @@ class Watch:
         self._report(changes)
         for change in changes:
             self._record(change)
+
+    async def _measure_groups(self) -> None:
+        """Leaves out every second look on a large node, so that groups take less than a twentieth of its core."""
+        self._rests = len(self.lag.lags) > _MANY_LAGS and not self._rests
+        if self._rests:
+            return
+        lags = await self.lag.measure()
+        await self.health.judge([group for group, _ in self.lag.members], lags, self.lag.unknown)
+        self._unread.wanted_keys = self.health.wanted_keys
+        self._services.monitoring.verdicts.latest = self.health.verdicts
+        self._services.monitoring.history.note_lags(
+            self._runtime.clock.wall_ms(),
+            ((each.group, each.topic, each.partition, each.records, each.seconds) for each in lags),
+            {group: len(partitions) for group, partitions in self.lag.unknown.items()},
+        )
 
     def _report(self, changes: Sequence[AlertChange]) -> None:
         """Writes the changes to the log, and sends them to the webhook."""

@@ -16,9 +16,12 @@ import asyncio
 import contextlib
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 from uuid import UUID
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sprawl.groups.coordinator import GroupCoordinator, GroupListing
 from sprawl.groups.offsets import GroupOffsets
@@ -41,8 +44,7 @@ _TOPICS_PER_TURN: Final = 16
 PartitionKey = tuple[str, int]
 
 
-@dataclass(frozen=True, slots=True)
-class NextRead:
+class NextRead(Struct, frozen=True, gc=False):
     """The place where a group reads on in a partition."""
 
     group: str

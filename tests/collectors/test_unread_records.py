@@ -71,3 +71,10 @@ async def test_many_groups_are_asked_about_in_turn() -> None:
     for look in range(1, 20):
         await leader.unread.facts(ends, look * 10.0)
     assert sorted(leader.reads) == list(range(1000))
+
+
+async def test_a_group_with_members_does_not_wait_behind_abandoned_ones() -> None:
+    leader = Leader(RECORD)
+    ends = {UnreadPart("orders", 0, offset): 1000 for offset in range(1000)}
+    urgent = UnreadPart("orders", 0, 999)
+    assert (await leader.unread.facts(ends, 0.0, {urgent}))[urgent].next_record == RECORD

@@ -196,7 +196,7 @@ class TopicCase:
         if self.facts.is_share or self._is_catching_up():
             return None
         for part in self.behind:
-            starts = self._starts_at(part) if part.still_for(self.now) >= _FAR_SECONDS else []
+            starts = self._starts_at(part) if part.still_for(self.now) >= _FAR_SECONDS and _has_record(part.lag) else []
             if len(starts) < _REPEATED or self.now - starts[-_REPEATED] > _REPEATED * _RESTART_SECONDS:
                 continue
             if self.now - starts[-1] > _RESTART_SECONDS:
@@ -221,7 +221,7 @@ class TopicCase:
         return self._stays.outsiders(since) if fetches >= _REPEATED else []
 
     def _stalled(self) -> Verdict | None:
-        still = [part for part in self.behind if part.is_still(self.now) and part.lag.unread is not None]
+        still = [part for part in self.behind if part.is_still(self.now) and _has_record(part.lag)]
         if not still or not self.is_moving:
             return None
         owners = self._owners()
@@ -345,6 +345,12 @@ class TopicCase:
 def _is_behind(part: PartitionProgress) -> bool:
     lag = part.lag
     return lag.records > 0 and (lag.seconds or 0.0) >= BEHIND_SECONDS and not _has_only_aborted(lag)
+
+
+def _has_record(lag: PartitionLag) -> bool:
+    """Returns True if the leader has found a record to read, and not only markers or aborted ones."""
+    record = None if lag.unread is None else lag.unread.next_record
+    return record is not None and record.time_ms is not None
 
 
 def _has_only_aborted(lag: PartitionLag) -> bool:

@@ -6,6 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec import Struct
+
 from sprawl.groups.health.arrivals import Arrivals
 from sprawl.groups.health.countdown import RetentionFacts
 from sprawl.partitions.reader_notes import ReaderReset
@@ -64,8 +66,9 @@ class UnreadFacts:
     """Connections that have begun to fetch at this offset."""
 
 
-@dataclass(frozen=True, slots=True)
-class PartitionLag:
+class PartitionLag(Struct, frozen=True, gc=False):
+    """Is a struct because each look makes one for each partition of each group."""
+
     group: str
     topic: str
     partition: int

@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from itertools import count
 
+from msgspec import structs
+
 from sprawl.groups.health.arrivals import Arrivals
 from sprawl.groups.health.countdown import RetentionFacts
 from sprawl.groups.health.facts import (
@@ -162,7 +164,7 @@ class Application:
                 unread = UnreadFacts(end, None, None, self._segment(log, offset), NextRecord(offset, 1, offset), keys)
                 unread = replace(unread, **log.told)
             lag = PartitionLag("billing", "orders", index, log.committed, end - offset, seconds, log.start, end)
-            yield replace(
+            yield structs.replace(
                 lag, committed_ms=int(log.committed_at * 1000), unread=unread, arrivals=Arrivals((log.rate(self.now),))
             )
 
