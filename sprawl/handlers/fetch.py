@@ -289,10 +289,8 @@ class FetchHandlers(ApiHandlers):
         if partition is None:
             return answer
         if records is None:
-            is_at_end = fetch.replica is None and wanted.offset >= partition.readable_until(
-                fetch.request.isolation_level
-            )
-            if is_at_end and partition.leading and not partition.replica.established:
+            end_is_unknown = fetch.replica is None and not partition.replica.established and partition.leading
+            if end_is_unknown and wanted.offset >= partition.readable_until(fetch.request.isolation_level):
                 # Later records may be committed. The consumer must retry, not take this offset for the end.
                 answer.error_code = int(ErrorCode.NOT_LEADER_OR_FOLLOWER)
                 answer.high_watermark = answer.last_stable_offset = -1

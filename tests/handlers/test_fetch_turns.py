@@ -25,6 +25,7 @@ class Full:
 
     log_start_offset = local_start_offset = 0
     log_end_offset = high_watermark = 1000
+    established = True
     looks = 0
 
     def __init__(self) -> None:
@@ -52,7 +53,9 @@ class Full:
     def replica(self) -> Full:
         return self
 
-    insync = waiting
+    insync = readers = waiting
+
+    def began(self, *_: Any) -> None: ...
 
     def last_stable_offset(self, high_watermark: int) -> int:
         return high_watermark
