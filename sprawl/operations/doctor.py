@@ -166,6 +166,7 @@ SLOW: Final = ("damage", "disk", "lag")
 NOT_QUICK: Final = (*SLOW, "load")
 """Checks that a quick examination leaves out. It learns of an overload from the alert."""
 WAKE: Final = "see why there is no answer from "
+_SEE_DISK: Final = "see the slow disk of "
 PAGES: Final = {
     "silent": "docs/operations.md#a-node-hangs",
     "brokers": "docs/operations.md#a-node-died",
@@ -299,7 +300,8 @@ def _revival(facts: Facts, ailing: Iterable[Placed], otherwise: str) -> str:
 def _bring_back(facts: Facts, away: Collection[int]) -> str:
     """Returns the step for brokers that are away. A start does not help a broker whose process still runs."""
     running = {broker for broker in away if broker in facts.hung or broker in facts.silent}
-    steps = (("start ", set(away) - running), (WAKE, running))
+    slow = _slow_disk_alerts(facts).keys() & set(away).difference(running, facts.fenced)
+    steps = (("start ", set(away) - running - slow), (WAKE, running), (_SEE_DISK, slow))
     return ", and ".join(f"{step}{_brokers_named(brokers)}" for step, brokers in steps if brokers)
 
 
@@ -317,7 +319,7 @@ def _faster_disks_for(facts: Facts, ailing: Iterable[Placed]) -> str:
     missing = {broker for each in ailing for broker in each.replicas if broker not in each.in_sync}
     if not missing <= _slow_disk_alerts(facts).keys() - {*facts.fenced}:
         return ""
-    return f"see the slow disk of {_brokers_named(missing)}; the replicas return when it is well"
+    return f"{_SEE_DISK}{_brokers_named(missing)}; the replicas return when it is well"
 
 
 def _slow_disk_alerts(facts: Facts) -> dict[int, Mapping[str, Any]]:

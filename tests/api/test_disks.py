@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from sprawl.operations.disks import Disk
-from sprawl.operations.doctor import Level, diagnose
+from sprawl.operations.doctor import Level, VoterLag, diagnose
 from sprawl.reporting.alerts import Alerts, Readings
 from sprawl.reporting.conditions import DAY, built_in
 from sprawl.reporting.slow_disk import SlowDisk
@@ -47,6 +47,7 @@ def test_alert_and_doctor_name_the_slow_disk_beside_the_others():
     known = replace(
         facts((), {"orders": (1, (1, 2, 3), (1, 2))}),
         alerts=[{**alert, "severity": "warning", "docs": "docs/operations.md#sprawldiskslow"}],
+        voters=(VoterLag(1, 0), VoterLag(2, 0), VoterLag(3, 99_000)),
         disks={3: (Disk("/data", 100, 50, False, ()),)},
     )
     findings = {finding.check: finding for finding in diagnose(known)}
@@ -56,6 +57,7 @@ def test_alert_and_doctor_name_the_slow_disk_beside_the_others():
         "at 405 ms, and returns when it is well"
     )
     assert "slow disk of broker 3" in findings["under-replicated"].remedy
+    assert findings["controller"].remedy == "see the slow disk of broker 3"
 
 
 def test_slowness_of_all_disks_is_an_alert_after_a_minute():
