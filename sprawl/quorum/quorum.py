@@ -233,7 +233,7 @@ class MetadataQuorum:
 
     def spare_disk(self, spares: bool) -> None:
         """Tells whether this node's disk is slow. The node then follows the metadata without waiting for the disk, and
-        leaves elections to other voters if they can do without it."""
+        lets other voters stand for election first."""
         self._replica.raft.spares_disk = spares
 
     def _resign(self, reason: str) -> Coroutine[Any, Any, None]:

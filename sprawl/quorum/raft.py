@@ -24,8 +24,8 @@ Safety:
 Stability: pre-votes (KIP-996) keep a node that was cut off from disturbing the others. Check-quorum stops a leader that
 is cut off. Replicas wait longer for each other while some are slow (`Slowness`).
 
-A replica with a slow disk (`spares_disk`) leaves an election to the others for some seconds, because storing a vote
-blocks its event loop. It takes part afterwards, because the others may need it.
+A replica with a slow disk (`spares_disk`) stands for election only after some seconds without a leader, when the
+others seem unable to lead.
 
 Voters change one at a time. Each replica counts the voters of the newest record in its own log, committed or not
 (KIP-853). So replicas may count different voters for a while, and may need a replica that is no voter by its own log
@@ -58,7 +58,7 @@ from sprawl_protocol.identifiers import text_of, uuid_of
 
 _NOT_FETCHED: Final = -1
 _ABSTAIN_TIMEOUTS: Final = 5
-"""Fetch timeouts without a leader, after which a replica with a slow disk takes part in elections."""
+"""Fetch timeouts without a leader, after which a replica with a slow disk stands for election."""
 
 
 class Role(Enum):
@@ -232,8 +232,6 @@ class Raft:
             self._become_unattached(epoch, now)
         if self.state.log_lost:
             return self._vote(ErrorCode.NONE, False)  # the candidate may lack what this log had
-        if self._abstains(now):
-            return self._vote(ErrorCode.NONE, False)
         up_to_date = (last_epoch, end_offset) >= (self._log.last_epoch, self._log.end_offset)
         self._needed = self._needed or not up_to_date
         if pre_vote:

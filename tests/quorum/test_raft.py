@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from sprawl.quorum.raft import Role
-from sprawl.quorum.voters import NOBODY, Voters
+from sprawl.quorum.voters import Voters
 from tests.quorum.raft_world import World, key
 
 
@@ -345,25 +345,16 @@ def test_leader_of_slow_replicas_stays_but_may_have_a_successor() -> None:
     assert (raft.role, raft.surely_leads(world.now + 2)) == (Role.LEADER, False)
 
 
-def test_voter_with_slow_disk_stores_no_vote_while_the_others_can_elect_a_leader() -> None:
-    world = World(3)
-    world.settle(5)
-    slow = world.replicas[world.leader()].raft
-    slow.spares_disk = True
-    slow.resign("its disk is slow", world.now)
-    epoch = slow.epoch
-    world.settle(4)
-    assert slow.leader_id == world.leader() != slow.me.node_id
-    assert (slow.epoch > epoch, slow.state.voted_id) == (True, NOBODY)
-
-
-def test_voter_with_slow_disk_votes_after_some_seconds_if_it_is_needed() -> None:
+@pytest.mark.parametrize("other_can_lead", [True, False])
+def test_voter_with_slow_disk_votes_at_once_but_stands_last(other_can_lead: bool) -> None:
     world = World(3)
     world.settle(5)
     old = world.leader()
-    world.replicas[next(node for node in world.up if node != old)].raft.spares_disk = True
+    slow, other = (node for node in world.up if node != old)
+    world.replicas[slow].raft.spares_disk = True
+    world.replicas[other].log.writable = other_can_lead
     world.crash(old)
     world.settle(4)
-    assert world.leaders() == []
+    assert world.leaders() == ([other] if other_can_lead else [])
     world.settle(4)
-    assert len(world.leaders()) == 1
+    assert world.leader() == (other if other_can_lead else slow)

@@ -9,6 +9,7 @@ In worlds whose only faults are limps, one at a time:
 
 - Only a broker whose own disk limps steps aside. A slowness of all disks makes no broker step aside.
 - Within 20 s, the broker is not the controller, leads nothing that others could, and is in sync only where needed.
+- The broker joins no in-sync set that is large enough without it.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from typing import Final
 from sprawl.gossip.sync_times import FIRST_PROBATION, LONGEST_PROBATION
 from sprawl.quorum.image import MetadataImage, PartitionImage
 from sprawl.quorum.slow_disks import stepped_aside
-from tools.simulate.clients import ClientLinks, create
+from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.invariants import InvariantError, Invariants
 
@@ -33,10 +34,12 @@ RETURN_SECONDS: Final = LONGEST_PROBATION + 60.0
 _STEP_ASIDE_SECONDS: Final = 20.0
 _AFTERMATH: Final = 15.0
 """Seconds after a limp in which its reports may still count."""
+_NEWS_SECONDS: Final = 3.0
+"""Time after which all leaders know that a node has stepped aside."""
 _MIN_ISR: Final = 2
 _PAIRS: Final = "pairs"
 """A topic that needs both of its replicas."""
-_CHECKED_TOPICS: Final = (_PAIRS, "orders")
+_CHECKED_TOPICS: Final = (_PAIRS, TOPIC)
 
 
 class LimpKind(Enum):
@@ -197,6 +200,17 @@ class LimpingDisks:
         if before is not None and pairs is not None:
             for partition in pairs.partitions:
                 self._check_min_isr(image, before.partition(pairs.id, partition.index), partition)
+        orders = image.topics.get(TOPIC)
+        if before is not None and orders is not None and not (self._has_other_faults or image.is_diskless(TOPIC)):
+            for partition in orders.partitions:
+                self._check_joins(before.partition(orders.id, partition.index), partition)
+
+    def _check_joins(self, before: PartitionImage | None, after: PartitionImage) -> None:
+        if before is None or before.adding_replicas or len(before.isr) < _MIN_ISR:
+            return
+        for node in self._aside_since.keys() & set(after.isr).difference(before.isr):
+            if self._cluster.world.now - self._aside_since[node] > _NEWS_SECONDS:
+                self._problems.append(f"node {node} is aside, and joins {before.isr} in {TOPIC}-{after.index}")
 
     def _check_min_isr(self, image: MetadataImage, before: PartitionImage | None, after: PartitionImage) -> None:
         """Looks at single changes in which a slow leader was replaced. A follower may also leave because it lags."""
