@@ -604,6 +604,20 @@ def test_an_encoded_message_is_sent_again_as_it_was_or_by_its_schema(page: Brows
     assert sent == [stored, {"schema": "7", "text": '{\n  "people": 123456789012345678\n}'}]
 
 
+def test_messages_that_a_search_leaves_out_are_named(page: Browser) -> None:
+    cluster = PretendedCluster()
+    example = cluster.ask("/v1/topics/orders.placed/search")
+    huge = {"partition": 2, "offset": 7, "cause": "too_large", "problem": "it is <b>large"}
+
+    def search(name: str, order: str, **_: Any) -> Any:
+        return {**example, "records": [], "finished": True, "held_back": [0], "left_out": [huge] * (order == "newest")}
+
+    cluster.posts["/v1/topics/{name}/search"] = search
+    with served(cluster) as url:
+        page.open(f"{url}/console/#/topics/orders.placed")
+        page.shows("1 message could not be read", "offset 7: it is <b>large", "behind an open transaction")
+
+
 def test_live_messages_stay_up_to_date_when_producers_are_faster_than_the_page(page: Browser) -> None:
     cluster = PretendedCluster()
     example = cluster.ask("/v1/topics/orders.placed/search")
