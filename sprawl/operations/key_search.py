@@ -136,7 +136,8 @@ class KeySearch:
 
     async def _search_partition(self, part: Partition, leader: int, start: int, end: int) -> None:
         partition = part[1]
-        step = _FIRST_OFFSETS
+        quota = self._reader.quota
+        step = 1 if quota is not None and quota.is_limited else _FIRST_OFFSETS  # an unfinished step gives nothing
         async with self._turns:
             while partition not in self._full and end > (start := await self._first_needed(part, leader, start, end)):
                 if self._cluster.now_ms() > self._deadline_ms:

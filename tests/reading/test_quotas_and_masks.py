@@ -12,6 +12,7 @@ from sprawl.reading.reader import RecordReader
 from sprawl.reading.record_matching import RecordMatcher
 from sprawl.reading.topic_mask import TopicMask
 from sprawl.schemas.record_filter import RecordFilter
+from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record
 from tests.api.asked import RESTRICTED, asked
 from tests.reading.producing import QUEUES, framed, posted, register, send
@@ -74,3 +75,13 @@ def test_records_say_why_if_the_registry_is_slow_or_silent():
         assert "was not searched" in (await reader.run(lambda: matcher.match(records[0]))).problem
 
     play(registry, story)
+
+
+async def test_a_small_quota_is_enough_for_a_recent_key(tmp_path):
+    async with asked(tmp_path) as api:
+        await api.world.create("t")
+        for number in range(30):
+            await send(api, "t", (b"k", b"%5000d" % number), codec=Codec.NONE)
+        await posted(api, "/v1/quotas", {"entity": {"client-id": "http"}, "limits": {"consumer_byte_rate": 100}})
+        [record] = (await api.get("/v1/topics/t/keys/k"))["records"]
+        assert record["offset"] == 29
