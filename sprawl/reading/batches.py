@@ -23,8 +23,8 @@ from sprawl_protocol.transaction_markers import ReadCommitted
 _PIECE_BYTES: Final = 1024 * 1024
 _EDGE_BYTES: Final = 256 * 1024
 """Bytes at each end of a record that is too large, in which the walk looks for its key and its headers."""
-_MOST_HEADERS: Final = 100_000
-"""Headers of a record that is larger than a piece. An empty one takes 2 bytes in a batch, and 300 as objects."""
+_HEADER_BYTES: Final = 160
+"""Bytes that a header counts against the largest record. An empty one has 2 bytes in a batch, and 300 as objects."""
 _SHORT_BYTES: Final = 16 * 1024
 
 
@@ -133,7 +133,11 @@ class StoredBatches:
                         return
                     if record.offset >= self.start:
                         following = record.offset + 1
-                        yield record
+                        count = len(record.headers)
+                        if count * _HEADER_BYTES > self.largest:
+                            yield _with_many_headers(record.offset, record.timestamp, 0, count, self.largest)
+                        else:
+                            yield record
             except ProtocolError as problem:
                 yield damaged(piece.header, following, problem)
                 following = piece.header.next_offset
@@ -217,19 +221,22 @@ def _large_record(head: bytes, stream: DecompressedStream, header: BatchHeader, 
     size, body = read_varint(head, 0)
     offset, timestamp, key_at = _place(head, 0, header)
     missing = body + size - len(head)
-    beginning = None
     if size <= largest:
         content = head + stream.read(missing)
         _, _, headers_at = _key_and_value(content, key_at)
         count, _ = read_varint(content, headers_at)
-        if count <= _MOST_HEADERS:
+        if count * _HEADER_BYTES <= largest:
             return BatchPiece(header, memoryview(content), 1, offset + 1)
-        problem = f"it has {count:,} headers, and the limit is {_MOST_HEADERS:,}"
-    else:
-        tail = _last_bytes(stream, missing)
-        beginning = _beginning(Record(offset, timestamp, None, None), head[:_EDGE_BYTES], key_at, tail, body + size)
-        problem = f"it has {size:,} bytes when decompressed, and the limit is {largest:,}"
+        return _with_many_headers(offset, timestamp, size, count, largest)
+    tail = _last_bytes(stream, missing)
+    beginning = _beginning(Record(offset, timestamp, None, None), head[:_EDGE_BYTES], key_at, tail, body + size)
+    problem = f"it has {size:,} bytes when decompressed, and the limit is {largest:,}"
     return LeftOut(offset, offset + 1, timestamp, LeftOutCause.TOO_LARGE, problem, size, beginning)
+
+
+def _with_many_headers(offset: int, timestamp: int, size: int, count: int, largest: int) -> LeftOut:
+    problem = f"it has {count:,} headers, and the limit is {largest // _HEADER_BYTES:,}"
+    return LeftOut(offset, offset + 1, timestamp, LeftOutCause.TOO_LARGE, problem, size)
 
 
 def _last_bytes(stream: DecompressedStream, count: int) -> bytes:

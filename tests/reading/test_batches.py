@@ -49,10 +49,11 @@ def test_a_batch_takes_the_memory_of_one_piece_and_names_records_that_are_too_la
     assert (beginning.key, beginning.value[:5], beginning.headers) == (b"key", b"heada", [("trace", b"7")])
 
 
-def test_a_record_with_too_many_headers_is_too_large():
-    batch = build_batch([Record(0, 5, None, b"", [("", None)] * 600_000)], compression=Codec.ZSTD)
+@pytest.mark.parametrize("count", [110_000, 600_000])
+def test_a_record_with_too_many_headers_is_too_large(count):
+    batch = build_batch([Record(0, 5, None, b"", [("", None)] * count)], compression=Codec.ZSTD)
     [left_out] = StoredBatches(batch).records()
-    assert "600,000 headers" in left_out.problem
+    assert f"{count:,} headers" in left_out.problem
 
 
 @pytest.mark.parametrize("size", [10, 700_000])
