@@ -30,14 +30,15 @@ def until_in_sync(cluster: Cluster) -> None:
     until("all in sync", lambda: in_sync(cluster.bootstrap, "orders", 3), 60, pause=0.2)
 
 
-def replace_nodes(cluster: Cluster, load: Load, program: Path) -> None:
+def replace_nodes(cluster: Cluster, load: Load, program: Path, released_version: str) -> None:
     for node in cluster.nodes:
         load.flows()
         node.stop()
         node.program = program
         node.start()
         until_in_sync(cluster)
-        assert versions(cluster) == [__version__ if other.program == SPRAWL else "0.1.0" for other in cluster.nodes]
+        expected = [__version__ if other.program == SPRAWL else released_version for other in cluster.nodes]
+        assert versions(cluster) == expected
 
 
 @pytest.mark.parametrize("commit", RELEASED)
@@ -46,6 +47,7 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Pa
         released = earlier_version(commit, tmp_path / "released")
     except NoHistoryError as reason:
         pytest.skip(str(reason))
+    version = "0.2.0" if commit == "c6626e3" else "0.1.0"
     settings = {"default.replication.factor": "3", "min.insync.replicas": "2"}
     with Cluster(tmp_path / "cluster", settings, program=released) as cluster:
         create_topic(cluster.bootstrap, "orders", PARTITIONS)
@@ -53,12 +55,12 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Pa
             Witness(cluster.bootstrap, "orders", PARTITIONS) as witness,
             Load(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as load,
         ):
-            replace_nodes(cluster, load, SPRAWL)
+            replace_nodes(cluster, load, SPRAWL, version)
             if commit in RELEASED[-2:]:
                 crashed = cluster.nodes[0]
                 crashed.kill()  # what its recovery writes must suit the earlier version, too
                 crashed.start()
                 until_in_sync(cluster)
-                replace_nodes(cluster, load, released)
+                replace_nodes(cluster, load, released, version)
             load.flows()
         assert load.check(witness) > 100
