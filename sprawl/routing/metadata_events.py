@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from sprawl.quorum.history import Step
 from sprawl.quorum.image import BrokerImage, ConfigKind, MetadataImage, PartitionImage
+from sprawl.quorum.machines import machine_of
 from sprawl.quorum.records import (
     NO_CHANGE,
     NO_LEADER,
@@ -229,7 +230,7 @@ def _of_voters(step: Step) -> Iterator[MetadataEvent]:
         reason = f"replaces node {away[0]}: {_why_lost(brokers, _key(before.keys, away[0]))}" if away else ""
         yield _voter("voter-added", key, reason or "caught up with the metadata", after.ids)
     for key in sorted(before.keys - after.keys):
-        yield _voter("voter-removed", key, _why_lost(brokers, key) or "more voters than needed", after.ids)
+        yield _voter("voter-removed", key, _why_lost(brokers, key) or _why_spare(brokers, key, after.ids), after.ids)
 
 
 def _voter(kind: str, key: ReplicaKey, reason: str, voters: list[int]) -> MetadataEvent:
@@ -239,6 +240,15 @@ def _voter(kind: str, key: ReplicaKey, reason: str, voters: list[int]) -> Metada
 
 def _key(keys: Iterable[ReplicaKey], node_id: int) -> ReplicaKey:
     return next(key for key in keys if key.node_id == node_id)
+
+
+def _why_spare(brokers: Mapping[int, BrokerImage], key: ReplicaKey, voters: Iterable[int]) -> str:
+    own = machine_of(brokers[key.node_id])
+    machines = {machine_of(brokers[voter]) for voter in voters if voter in brokers}
+    racks = {machine.rack for machine in machines}
+    if own in machines and len(machines) > 1:
+        return "shares a machine with another voter"
+    return "shares a rack with another voter" if own.rack in racks and len(racks) > 1 else "more voters than needed"
 
 
 def _why_lost(brokers: Mapping[int, BrokerImage], key: ReplicaKey) -> str:

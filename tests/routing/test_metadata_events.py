@@ -9,11 +9,12 @@ from uuid import UUID
 import pytest
 
 from sprawl.quorum import brokers, elections, isr_changes
+from sprawl.quorum.addresses import HOST_LABEL
 from sprawl.quorum.brokers import BrokerRegistration
 from sprawl.quorum.delta import apply
 from sprawl.quorum.elections import Reassignment
 from sprawl.quorum.history import MetadataHistory, Step
-from sprawl.quorum.image import LOST, OFFLINE, ConfigKind, MetadataImage
+from sprawl.quorum.image import LOST, OFFLINE, ConfigKind, ListenerImage, MetadataImage
 from sprawl.quorum.isr_changes import alter_partition
 from sprawl.quorum.leadership import LeadershipRules
 from sprawl.quorum.records import ConfigRecord, MetadataBatch, MetadataRecord
@@ -184,6 +185,14 @@ def test_voter_change_events_name_reason_for_replacement() -> None:
     assert (removed.kind, removed.reason, removed.more["voters"]) == ("voter-removed", "fenced", [1, 2, 4])
     (spare,) = change(four, four.without(keys[3]), placed())
     assert spare.reason == "more voters than needed"
+    for machines, shared in (("abac", "a machine"), ("abcd", "a rack")):
+        nodes = {
+            node: replace(placed().brokers[1], id=node, rack=rack, directories=(), listeners=(label,))
+            for node, machine, rack in zip(keys, machines, "xyxz", strict=True)
+            for label in [ListenerImage(HOST_LABEL, machine, 0, 0)]
+        }
+        (crowded,) = change(four, four.without(keys[3]), replace(placed(), brokers=nodes))
+        assert crowded.reason == f"shares {shared} with another voter"
     assert change(Voters({}), three) == [], "a cluster is founded"
     other_disk = Voters.of([keys[1], keys[2], ReplicaKey(3, directory(9))])
     (removed,) = change(other_disk, other_disk.without(ReplicaKey(3, directory(9))), placed())
