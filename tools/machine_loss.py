@@ -33,6 +33,8 @@ _PARTITIONS: Final = 9
 _LIMIT: Final = 20.0
 _PATIENCE: Final = 300
 _RECORD_PAUSE: Final = 0.005
+_IMPATIENT: Final = {"socket.timeout.ms": 3000, "request.timeout.ms": 2500, "topic.metadata.refresh.interval.ms": 1000}
+"""Lets a producer measure the cluster. By default, librdkafka waits 60 s for the answer of a silent leader."""
 
 
 class TrialMachine:
@@ -94,7 +96,7 @@ def until_active(machines: list[TrialMachine], nodes: int) -> None:
 
 def lose_power(struck: list[TrialMachine], others: list[TrialMachine], topic: str) -> bool:
     """Creates `topic` meanwhile."""
-    producer = Producer({"bootstrap.servers": _bootstrap(others), "log_level": 0})
+    producer = Producer({"bootstrap.servers": _bootstrap(others), "log_level": 0, **_IMPATIENT})
     _write_to_all(producer)
     began = time.monotonic()
     for machine in struck:
@@ -165,6 +167,7 @@ def _set_up(directory: Path, ending: ExitStack, *, racks: bool) -> dict[str, lis
 
 def main(
     racks: Annotated[bool, typer.Option("--racks", help="Nine single nodes in three racks.")] = False,
+    count: Annotated[int, typer.Option(help="Machines or racks that fail and restart.", min=1, max=3)] = 3,
     logs: Annotated[Path | None, typer.Option(help="Keep data and logs in this new directory.")] = None,
 ) -> None:
     kind = "rack" if racks else "machine"
@@ -179,7 +182,7 @@ def main(
             admin(everyone, "cluster", "doctor", f"--{kind}", name)
 
         in_time = []
-        for name, struck in units.items():
+        for name, struck in list(units.items())[:count]:
             until_may_stop(name)
             print(f"{kind} {name} loses power", flush=True)
             in_time.append(lose_power(struck, [machine for machine in everyone if machine not in struck], f"no-{name}"))
@@ -188,14 +191,14 @@ def main(
         failures: list[object] = []
         waits: list[float] = []
         with producing(everyone, failures, waits):
-            for name, stopping in units.items():
+            for name, stopping in list(units.items())[:count]:
                 until_may_stop(name)
                 for machine in stopping:
                     machine.begin_stop()
                 failures += [f"exit code {code}" for machine in stopping if (code := machine.wait())]
                 for machine in stopping:
                     machine.start()
-            until_may_stop("a")
+            until_may_stop("c")
         print(f"rolling restart: {len(waits)} records, the slowest in {max(waits):.1f} s; failures: {failures[:5]}")
     raise typer.Exit(0 if all(in_time) and not failures else 1)
 
