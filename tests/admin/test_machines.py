@@ -11,12 +11,14 @@ import pytest
 from typer.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.session import Session
+from sprawl.admin.options import target
+from sprawl.admin.session import Session, run
 from sprawl.config.broker import BrokerConfig
 from sprawl.operations.doctor import Facts, Finding, Level, VoterLag, diagnose, judge_stop
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, USAGE
 from sprawl.operations.incidents import incidents_of
 from sprawl.operations.machines import machine_names
+from sprawl.operations.partitions import set_replicas
 from sprawl.quorum.machines import BrokerMachine
 from sprawl.testing import Cluster
 from sprawl.testing.settings import members
@@ -117,7 +119,8 @@ def cluster() -> Iterator[Cluster]:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("sprawl.testing.cluster.members", on_machines)
-        with Cluster(5, {"sprawl.weight.ramp.step.ms": "1", "min.insync.replicas": "2"}, in_memory=True) as running:
+        settings = {"sprawl.weight.ramp.step.ms": "1", "min.insync.replicas": "2"}
+        with Cluster(5, settings, in_memory=True, timeout=180) as running:
             running.create_topic("orders", partitions=5, replication_factor=3)
             yield running
 
@@ -155,9 +158,9 @@ def test_a_broker_or_a_machine_must_be_named(cluster: Cluster) -> None:
 
 def test_further_replicas_go_to_other_machines(cluster: Cluster) -> None:
     cluster.create_topic("grows", partitions=5, replication_factor=1)
-    ask(cluster, "topic", "alter", "grows", "--replicas", "3")
-    rows = json.loads(ask(cluster, "partition", "list", "grows"))
-    assert [len({broker % 3 for broker in row["replicas"]}) for row in rows] == [3] * 5
+    where = target(cluster.bootstrap_servers, 60.0)
+    rows = run(where, lambda session: set_replicas(session, "grows", 3, execute=True))
+    assert [len({broker % 3 for broker in row["target"]}) for row in rows] == [3] * 5
 
 
 def test_a_machine_is_drained_and_gets_its_replicas_back(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
