@@ -17,6 +17,6 @@ def test_a_power_failure_keeps_flushed_writes_and_a_part_of_the_others():
         image.write(0, b"c" * SIZE)
         image.flush()
         assert not image.has_power
-        image.power_on()
+        image.power_on((512, 4096))
         versions |= {image.data[start : start + 512] for start in range(0, SIZE, 512)}
     assert versions == {b"a" * 512, b"b" * 512, b"c" * 512}

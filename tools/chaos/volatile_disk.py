@@ -15,12 +15,18 @@ import select
 import struct
 import subprocess
 import time
+from collections.abc import Sequence
 from enum import IntEnum
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Final
 
-_FORMAT: Final = {"ext4": ("-q", "-F", "-m0", "-E", "nodiscard,lazy_journal_init=1"), "xfs": ("-q", "-f", "-K")}
+_FORMAT: Final = {
+    "ext4": ("-q", "-F", "-m0", "-E", "nodiscard,lazy_journal_init=1"),
+    "xfs": ("-q", "-f", "-K", "-ssize=4096"),
+}
+_SECTOR_BYTES: Final = {"ext4": (512, 4096), "xfs": (4096,)}
+"""Units in which writes are torn. XFS cannot always mount after a block of its metadata was torn."""
 FILE_SYSTEMS: Final = tuple(_FORMAT)
 _SIZE: Final = 2 << 30
 """Bytes of a disk. Only those that are written take memory."""
@@ -51,9 +57,10 @@ class VolatileImage:
             self._overwritten.clear()
             self.flushes_left = None if self.flushes_left is None else self.flushes_left - 1
 
-    def power_on(self) -> int:
+    def power_on(self, sector_sizes: Sequence[int]) -> int:
         """Lets each unflushed sector keep its writes up to a point of its own. Returns the number of lost writes."""
-        sector_bytes, kept_share = self._rng.choice((512, 4096)), self._rng.choice((0.0, 0.3, 0.5, 0.8, 0.95))
+        sector_bytes = self._rng.choice(sector_sizes)
+        kept_share = self._rng.choice((0.0, 0.3, 0.5, 0.8, 0.95))
         kept: set[int] = set()
         lost = 0
         for position, former in reversed(self._overwritten):
@@ -148,6 +155,7 @@ class VolatileDisk:
     def __init__(self, mount_point: Path, file_system: str, seed: int) -> None:
         """Formats a new disk, and mounts it."""
         self._mount_point = mount_point
+        self._file_system = file_system
         self._image = mount_point.with_suffix(".image")
         self._image.touch()
         device = os.open("/dev/fuse", os.O_RDWR)
@@ -181,12 +189,13 @@ class VolatileDisk:
     def power_on(self) -> int:
         """Mounts the file system again. Returns the number of sectors that lost a write. No file may be open."""
         self._unmount()
-        lost = self._order(VolatileImage.power_on)
+        lost = self._order(VolatileImage.power_on, _SECTOR_BYTES[self._file_system])
         self._mount()
         return lost
 
     def close(self) -> None:
-        self._unmount()
+        if self._mount_point.is_mount():
+            self._unmount()
         self._server.kill()
         subprocess.run(["umount", "--lazy", self._image], check=True)
 
