@@ -61,13 +61,14 @@ class SqlService:
         self._processes = QueryProcesses(runtime)
 
     async def answer(
-        self, query: str, access: TopicAccess, most_rows: int, most_records: int | None, quota: ReadQuota
+        self, query: str, access: TopicAccess, most_rows: int, most_records: int | None, quota: ReadQuota | None = None
     ) -> QueryAnswer:
         """Raises `QueryError`, `QuotaUsedUp`, and what `access` raises."""
         began = self._runtime.clock.monotonic()
         if asks_for_topics(query):
             query = list_of_topics(access.names())
-        await quota.admit()  # other queries need the process meanwhile
+        if quota is not None:
+            await quota.admit()  # other queries need the process meanwhile
         async with self._processes.one() as process:
             schemas = self._schemas()
             file_bytes = record_bytes(self._processes.memory_bytes)
@@ -75,7 +76,8 @@ class SqlService:
                 self._cluster, self._runtime.clock, schemas, await self._tables(), most_records, file_bytes, quota
             )
             rows, topics = await run_query(query, sources, process, access, most_rows)
-        quota.charge_answer(len(rows.rows))
+        if quota is not None:
+            quota.charge_answer(len(rows.rows))
         return QueryAnswer(rows, topics, self._runtime.clock.monotonic() - began)
 
     async def stop(self) -> None:
