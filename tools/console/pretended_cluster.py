@@ -290,6 +290,8 @@ class PretendedCluster:
             "records": records,
             "positions": positions,
             "ends": positions,
+            "left_out": [],
+            "held_back": [],
             "scanned": 600,
             "left": 2_200_000,
             "finished": False,

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import numpy as np
 
-from sprawl.groups.health.arrivals import HOUR, Arrivals, HourlyEnds
+from sprawl.groups.health.arrivals import HOUR, ExpectedArrivals, HourlyEnds
 from tools.forecast.traces import TraceFamily, read
 
 HORIZONS = (3, 12)
@@ -29,7 +29,7 @@ def errors_of(family: TraceFamily) -> dict[tuple[int, str], list[float]]:
         for hour, end in enumerate(ends[: -max(HORIZONS)]):
             history.note(hour * HOUR, end)
             rate = float(counts[hour]) / HOUR
-            methods = {"straight line": Arrivals((rate,)), "countdown": history.arrivals(hour * HOUR, rate)}
+            methods = {"straight line": ExpectedArrivals((rate,)), "countdown": history.arrivals(hour * HOUR, rate)}
             for hours in HORIZONS if hour > 24 else ():
                 for name, arrivals in methods.items() if ends[hour + hours] > end else ():
                     foreseen = min(arrivals.seconds_for(ends[hour + hours] - end) / HOUR, 96)

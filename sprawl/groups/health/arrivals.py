@@ -19,7 +19,7 @@ _ALIKE: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class Arrivals:
+class ExpectedArrivals:
     rates: tuple[float, ...]
     """Records per second in this hour and the next ones. They repeat."""
     elapsed: float = 0.0
@@ -65,11 +65,11 @@ class HourlyEnds:
             self._ends, self._yesterday = self._ends[-_HOURS - 1 :] + array("q", [end]), None
             self._hour_began += HOUR
 
-    def arrivals(self, now: float, recent_rate: float) -> Arrivals:
+    def arrivals(self, now: float, recent_rate: float) -> ExpectedArrivals:
         ends = self._ends
         if len(ends) == _HOURS + 2:
             then, last = ends[1] - ends[0], ends[-1] - ends[-2]
             if max(last, recent_rate * HOUR) <= _ALIKE * max(then, ends[2] - ends[1]) and then <= _ALIKE * last:
                 self._yesterday = self._yesterday or tuple((end - begin) / HOUR for begin, end in pairwise(ends[1:]))
-                return Arrivals(self._yesterday, now - self._hour_began)
-        return Arrivals((recent_rate,))
+                return ExpectedArrivals(self._yesterday, now - self._hour_began)
+        return ExpectedArrivals((recent_rate,))

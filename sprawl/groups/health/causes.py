@@ -111,7 +111,8 @@ class TopicCase:
             return stuck
         if not self.is_moving and not self.members:
             return self._idle()
-        if not self.is_moving and any(part.is_still(self.now) for part in self.behind):
+        has_just_begun = self.now - self._stays.changed_at < _FAR_SECONDS
+        if not self.is_moving and not has_just_begun and any(part.is_still(self.now) for part in self.behind):
             message = f"has members, but has committed no progress in {self.topic}: {self._backlog()}"
             remedy = "unless the consumers are paused on purpose, read their logs"
             return self.says(VerdictKind.PAUSED, _ADVICE, message, remedy, self.command("describe", "--members"))

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from math import inf
 
 from sprawl.config.topics import TopicConfig
-from sprawl.groups.health.arrivals import Arrivals
+from sprawl.groups.health.arrivals import ExpectedArrivals
 from sprawl.storage.log_retention import Extent, GroupWait
 
 
@@ -78,7 +78,7 @@ def retention_facts(
     )
 
 
-def countdown(facts: RetentionFacts, now_ms: int, arrivals: Arrivals, group: str = "") -> Countdown | None:
+def countdown(facts: RetentionFacts, now_ms: int, arrivals: ExpectedArrivals, group: str = "") -> Countdown | None:
     """Returns the earlier of both ends; None if there is none."""
 
     def until_arrived(size: float) -> float:

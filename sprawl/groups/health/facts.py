@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from sprawl.groups.health.arrivals import Arrivals
+from sprawl.groups.health.arrivals import ExpectedArrivals
 from sprawl.groups.health.countdown import RetentionFacts
 from sprawl.partitions.reader_notes import ReaderReset
 
@@ -85,7 +85,7 @@ class PartitionLag(Struct, frozen=True, gc=False):
     committed_ms: int | None = None
     unread: UnreadFacts | None = None
     """None if the leader was not asked, or has not answered."""
-    arrivals: Arrivals | None = None
+    arrivals: ExpectedArrivals | None = None
     """Known only with `unread`."""
 
 

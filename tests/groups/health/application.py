@@ -9,7 +9,7 @@ from itertools import count
 
 from msgspec import structs
 
-from sprawl.groups.health.arrivals import Arrivals
+from sprawl.groups.health.arrivals import ExpectedArrivals
 from sprawl.groups.health.countdown import RetentionFacts
 from sprawl.groups.health.facts import (
     BEHIND_SECONDS,
@@ -165,7 +165,10 @@ class Application:
                 unread = replace(unread, **log.told)
             lag = PartitionLag("billing", "orders", index, log.committed, end - offset, seconds, log.start, end)
             yield structs.replace(
-                lag, committed_ms=int(log.committed_at * 1000), unread=unread, arrivals=Arrivals((log.rate(self.now),))
+                lag,
+                committed_ms=int(log.committed_at * 1000),
+                unread=unread,
+                arrivals=ExpectedArrivals((log.rate(self.now),)),
             )
 
     def _segment(self, log: ModelLog, offset: int) -> RetentionFacts | None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from sprawl.config.topics import TopicConfig
-from sprawl.groups.health.arrivals import HOUR, Arrivals, HourlyEnds
+from sprawl.groups.health.arrivals import HOUR, ExpectedArrivals, HourlyEnds
 from sprawl.groups.health.countdown import countdown, retention_facts
 from sprawl.storage.log_retention import GroupWait, expired
 
@@ -48,7 +48,7 @@ def test_a_record_is_deleted_when_its_countdown_ends(settings: dict[str, str], s
         active.size, active.newest_ms, active.next_offset = active.size + RECORD_BYTES, now_ms, second + 1
         if second == asked_at:
             facts = retention_facts(segments, 0, offset, config, active.began_ms + config.roll_ms, wait)
-            foreseen = countdown(facts, now_ms, Arrivals((1.0,)), "billing")
+            foreseen = countdown(facts, now_ms, ExpectedArrivals((1.0,)), "billing")
         limits = {"retention_ms": config.retention_ms, "retention_bytes": config.retention_bytes}
         count = expired(segments, **limits, now_ms=now_ms, high_watermark=second + 1, log_start_offset=0, wait=wait)
         if count and segments[count - 1].next_offset > offset:

@@ -225,6 +225,13 @@ def test_rolling_deployments_are_no_trouble(speed: float, killed: bool) -> None:
     assert not app.warnings
 
 
+def test_a_job_that_has_just_begun_is_not_paused() -> None:
+    app = Application(5)
+    app.run(HOUR)
+    app.join(speed=0)
+    assert app.run(30).level is VerdictLevel.OK
+
+
 def test_a_paused_consumer_is_only_advice() -> None:
     app = running(daily, daily, daily, members=2, retention=7 * DAY)
     app.run(HOUR)
