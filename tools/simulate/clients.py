@@ -266,13 +266,13 @@ async def read_whole(links: ClientLinks, partition: int, until: int, *, topic: s
             await asyncio.sleep(PAUSE)
             continue
         records = bytes(data.records or b"")
-        for position, _ in headers(records):
+        for position, header in headers(records):
             found += [
                 (each.offset, int(bytes(each.value or b"")))
                 for each in records_of(records, position)
                 if each.offset >= offset
             ]
-        offset = found[-1][0] + 1 if found else offset
+            offset = max(offset, header.next_offset)  # compaction leaves batches without records
     return found
 
 
