@@ -774,10 +774,17 @@ class Log:
             return False
         return self.damaged is None or heals
 
-    def healed(self, base_offset: int) -> None:
-        """The damaged segment with this base offset was replaced by a sound one."""
+    async def healed(self, base_offset: int) -> None:
+        """Notes that the damaged segment with this base offset was replaced by a sound one. Raises `OSError`."""
         self.damaged_segments.discard(base_offset)
-        if not self.damaged_segments and not self.is_cut_short:
+        if self.damaged_segments or self.is_cut_short:
+            return
+        # If a power failure brought the note back, a torn write behind the repair would count as damage.
+        forget_damage(self._state.files, self.directory)
+        await self._state.sync_directory()
+        if self.damaged_segments:
+            self.update_damage_notes()  # a reader has found more meanwhile
+        else:
             log_.warning("%s: damaged segment replaced; accepting records again", self)
             self._is_sound()
 

@@ -151,6 +151,7 @@ class Truncation:
             self._cut_last_file(place)
             log.end_at(place.offset, place.producers)
             await place.segment.file.sync()
+            await self._sync.until_synced()  # notes of damage are gone for good before new records come
         except (OSError, ValueError) as error:
             log.refuse_if_beyond_use()
             raise self._half_done(error) from None

@@ -163,6 +163,7 @@ async def _damage(stage: StorageStage, disk: SimulatedDisk) -> None:
     try:
         await read_all(stage.log)
     except ApiError:
+        await stage.log.make_stable()  # until its note is synced, damage behind the checkpoint passes for a torn write
         return
     raise AssertionError("a flipped bit is not noticed")
 
