@@ -21,11 +21,15 @@ RUN apt-get update \
     && install --directory --owner sprawl --group sprawl --mode 0750 /var/lib/sprawl
 COPY --from=build /opt/sprawl /opt/sprawl
 COPY deploy/docker/entrypoint.py deploy/docker/kubernetes_secret.py deploy/docker/kubernetes_scale.py /opt/sprawl/
+# Testcontainers changes these scripts before it runs them.
+COPY deploy/docker/confluent /etc/confluent/docker
 # Health checks and scripts of compose files call Kafka's commands, there.
 RUN /opt/sprawl/bin/sprawl-admin shims install /opt/kafka/bin \
     && mkdir -p /etc/kafka/docker /etc/kafka/secrets \
     && ln -s /opt/sprawl/entrypoint.py /etc/kafka/docker/run \
-    && for name in kafka-server-start kafka-storage; do \
+    && chown --recursive 1000:1000 /etc/confluent/docker \
+    && ln -s /opt/sprawl/entrypoint.py /etc/confluent/docker/launch \
+    && for name in kafka-server-start kafka-storage zookeeper-server-start; do \
         ln -s /opt/sprawl/entrypoint.py "/opt/kafka/bin/$name" && ln -s "$name" "/opt/kafka/bin/$name.sh"; done
 ENV PATH=/opt/sprawl/bin:/opt/kafka/bin:$PATH \
     PYTHONUNBUFFERED=1 \

@@ -6,7 +6,8 @@ In: the environment, and the `server.properties` that those images would read. O
 default and Sprawl has not, an identity for the data directory, and then `sprawl start` in this process's place.
 
 A command after the name of the image runs instead, as in other images. `/etc/kafka/docker/run`,
-`kafka-server-start.sh` and `kafka-storage.sh` are this program, too.
+`/etc/confluent/docker/launch`, `kafka-server-start.sh`, `kafka-storage.sh` and `zookeeper-server-start.sh` are this
+program, too.
 
 Sprawl has no controllers of their own. A container with `KAFKA_PROCESS_ROLES=controller` runs a node that gets no
 partitions, and is open where that controller would be: there the other containers look for it.
@@ -35,13 +36,17 @@ MOUNTED = ("/mnt/shared/config/server.properties", "/bitnami/kafka/config/server
 """Where Kafka's image and Bitnami's look for settings."""
 SECRETS = "/etc/kafka/secrets"
 """Directory of key stores and of the files with their passwords, as in Kafka's image."""
-OWN_NAMES = ("run", "kafka-server-start.sh", "kafka-server-start", "kafka-storage.sh", "kafka-storage")
+OWN_NAMES = ("run", "launch", "kafka-server-start.sh", "kafka-server-start", "kafka-storage.sh", "kafka-storage")
 NO_ZONE = (
     "This pod has no zone, so broker.rack is not set, and all replicas of a partition may be in one zone. If the "
     "machines have zones, set the chart's zones.readNodes=true"
 )
 RUNNING = "Transitioning from RECOVERY to RUNNING"
 """Kafka's broker writes these words when it serves clients, and Testcontainers waits for them."""
+STARTED = "[KafkaServer id={}] started\nKafka Server started"
+"""Testcontainers waits for one of these lines where it expects Confluent's image."""
+CONFLUENT_SETTINGS = "/etc/kafka/kafka.properties"
+"""Confluent's image writes its variables to this file. This image does not have it."""
 TEMPORARY = os.environ.get("TMPDIR", "/tmp")
 FIRST_USERS = f"{TEMPORARY}/first.users"
 """Names and passwords for SCRAM, which the node reads when it creates the cluster."""
@@ -67,8 +72,8 @@ def settings(given: Mapping[str, str]) -> dict[str, str]:
     env.setdefault("SPRAWL_HTTP_LISTENER", "0.0.0.0:9644")
     env.setdefault("SPRAWL_INSECURE", "true")
     for name in ("KAFKA_LISTENERS", "KAFKA_ADVERTISED_LISTENERS"):
-        if not env.get(name):
-            env.pop(name, None)
+        if listeners := listed(env.pop(name, "")):  # Testcontainers for .NET ends its list with a comma
+            env[name] = ",".join(listeners)
     if "KAFKA_LISTENERS" not in env:
         advertised = env.setdefault("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://localhost:9092")
         env["KAFKA_LISTENERS"] = ",".join(map(anywhere, listed(advertised)))
@@ -276,6 +281,8 @@ def start_flags(name: str, words: Sequence[str]) -> tuple[str | None, list[str]]
 
 def main() -> None:
     name, words = os.path.basename(sys.argv[0]), sys.argv[1:]
+    if name.startswith("zookeeper-server-start"):
+        hold_zookeeper_port(words)
     if name == "run":  # Kafka's takes variables
         os.environ.update(word.split("=", 1) for word in words if "=" in word)
         words = []
@@ -301,8 +308,20 @@ def main() -> None:
         env.setdefault("SPRAWL_START_COMMAND", f"docker start {socket.gethostname()}")
     # They arrive once the command heeds them: process 1 ignores signals that it has no handler for.
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM, signal.SIGINT})
-    announce_running(env)
+    announce_running(env, f"{RUNNING}\n{STARTED.format(env['KAFKA_NODE_ID'])}" if name == "launch" else RUNNING)
     os.execvpe("sprawl", ["sprawl", "start", *(["--config", path] if path else []), *flags], env)
+
+
+def hold_zookeeper_port(words: Sequence[str]) -> NoReturn:
+    """Runs `zookeeper-server-start FILE`: it only accepts connections, because Testcontainers waits for that port."""
+    if not words or not os.path.isfile(words[-1]):
+        sys.exit("usage: zookeeper-server-start FILE")
+    with open(words[-1], encoding="utf-8") as file:
+        port = re.search(r"^clientPort=(\d+)", file.read(), re.MULTILINE)
+    with socket.create_server(("", int(port[1]) if port else 2181)) as server:
+        print("Sprawl needs no ZooKeeper: this process only keeps its port open", file=sys.stderr)
+        while True:
+            server.accept()[0].close()
 
 
 def format_storage(words: Sequence[str]) -> NoReturn:
@@ -324,6 +343,8 @@ def format_storage(words: Sequence[str]) -> NoReturn:
         sys.exit("--add-scram needs a name and a password: 'SCRAM-SHA-512=[name=admin,password=SECRET]'")
     if users:
         write_first_users({found[1]: found[2] for found in users if found})
+    if given.config == CONFLUENT_SETTINGS and not os.path.isfile(given.config):
+        sys.exit()  # `launch` follows, and formats the directory with CLUSTER_ID and the secret of all nodes
     file = ["--config", given.config] if given.config and os.path.isfile(given.config) else []
     levels = [f"--feature={each}" for each in given.feature]
     if given.release_version:
@@ -332,8 +353,8 @@ def format_storage(words: Sequence[str]) -> NoReturn:
     os.execvpe("sprawl", command, {"KAFKA_LOG_DIRS": DATA, **os.environ} if not file else dict(os.environ))
 
 
-def announce_running(env: dict[str, str]) -> None:
-    """Leaves a process behind that waits until the node is ready, and then writes `RUNNING`."""
+def announce_running(env: dict[str, str], lines: str) -> None:
+    """Leaves a process behind that waits until the node is ready, and then writes `lines`."""
     if env.get("NOTIFY_SOCKET"):
         return
     notices = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -344,7 +365,7 @@ def announce_running(env: dict[str, str]) -> None:
         return
     while b"READY=1" not in notices.recv(4096):
         pass
-    print(RUNNING, flush=True)
+    print(lines, flush=True)
     os._exit(0)
 
 
