@@ -7,9 +7,10 @@ commands that need a node import it themselves, because containers run `sprawl s
 from __future__ import annotations
 
 import enum
+import os  # noqa: TID251 - a temporary cluster takes the place of this process
 import sys
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Final, NoReturn
 
 import typer
 
@@ -126,6 +127,14 @@ def start(
         ),
     ] = None,
     restart: Annotated[bool, typer.Option("--restart", help="With --nodes: restart a node that has died.")] = False,
+    temporary: Annotated[
+        bool,
+        typer.Option(
+            "--temporary",
+            help="For tests: use free ports and a temporary directory, print the addresses as JSON, offer faults over "
+            "HTTP, and end with the parent process.",
+        ),
+    ] = False,
     insecure: Annotated[
         bool, typer.Option("--insecure", help="Allow listening beyond this machine without TLS and authentication.")
     ] = False,
@@ -141,6 +150,11 @@ def start(
     Join a cluster, which chooses the ids of the new nodes:
     `sprawl start --nodes auto --data-dir /var/lib/sprawl --seeds 192.0.2.7:9092 --secret-file cluster.secret`
     """
+    if temporary:
+        others = (data_dir, listeners, http, node_id, seeds, secret_file, follow, follow_config)
+        if restart or insecure or any(option is not None for option in others):
+            fail("--temporary takes only --nodes, --set and --config: it chooses ports and directories itself.", USAGE)
+        _run_temporary(nodes or "1", config, set_ or [])
     if restart and nodes is None:
         fail("--restart needs --nodes: a single node is restarted by its service manager.", USAGE)
     loaded = _load(
@@ -173,6 +187,14 @@ def start(
         fail(f"--nodes {nodes}: must be a number from 1 on, or `auto`.", USAGE)
     with wrong_usage(ConfigError):
         raise typer.Exit(supervisor.run(loaded, "auto" if nodes == "auto" else int(nodes), restart=restart))
+
+
+def _run_temporary(nodes: str, file: Path | None, pairs: list[str]) -> NoReturn:
+    """Replaces this process with a test cluster, because `sprawl.testing` lies above this package."""
+    if not (nodes.isdecimal() and int(nodes) > 0):
+        fail(f"--nodes {nodes}: with --temporary, it must be a number from 1 on.", USAGE)
+    program = [sys.executable, "-P", "-m", "sprawl.testing.temporary"]
+    os.execv(sys.executable, [*program, str(os.getppid()), nodes, _text(file) or "", *pairs])  # noqa: S606
 
 
 @app.command("format")

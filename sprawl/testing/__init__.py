@@ -3,8 +3,8 @@
     with Cluster(3) as cluster:
         producer = KafkaProducer(bootstrap_servers=cluster.bootstrap_servers)
 
-`docs/testing.md` describes the pytest fixtures and the faults. Importing this package imports no broker, because pytest
-imports it in every project with Sprawl installed, even if the project does not use it.
+`docs/testing.md` describes the pytest fixtures and the faults. `temporary.py` runs such a cluster for other languages.
+Importing this package imports no broker, because pytest imports it in every project with Sprawl installed.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from sprawl.testing.control import ClusterError, NodeFailedError, NotReadyError, RefusedError
     from sprawl.testing.faults import Fault, Faults
     from sprawl.testing.member import ClusterNode, GroupView
+    from sprawl.testing.records import RecordView
 
 __all__ = [
     "Cluster",
@@ -27,10 +28,18 @@ __all__ = [
     "GroupView",
     "NodeFailedError",
     "NotReadyError",
+    "RecordView",
     "RefusedError",
 ]
 
-_HOME = {"Cluster": "cluster", "ClusterNode": "member", "Fault": "faults", "Faults": "faults", "GroupView": "member"}
+_HOME = {
+    "Cluster": "cluster",
+    "ClusterNode": "member",
+    "Fault": "faults",
+    "Faults": "faults",
+    "GroupView": "member",
+    "RecordView": "records",
+}
 
 
 def __getattr__(name: str) -> Any:

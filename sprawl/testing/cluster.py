@@ -20,21 +20,30 @@ from uuid import UUID
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import new_secret
+from sprawl.quorum.image import SCHEMAS_TOPIC
 from sprawl.quorum.voter_changes import wanted_size
+from sprawl.routing.topic_client import LED_ELSEWHERE
 from sprawl.runtime.real import RealRuntime
 from sprawl.server.data_directory import prepare, read_secret
 from sprawl.testing.control import ClusterError, ClusterView, Control, NotReadyError, PartitionView, RefusedError
 from sprawl.testing.faults import Faults
 from sprawl.testing.killable import SystemClock
 from sprawl.testing.member import ClusterNode, GroupView
+from sprawl.testing.records import RecordView, new_records, read_records, write_records
 from sprawl.testing.settings import HOST, ReservedPort, given, members
 from sprawl.wire.client import ClientError
+from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import new_uuid, text_of
 
 R = TypeVar("R")
 
 _ASK_TIMEOUT: Final = 15.0
 _LOOK_SECONDS: Final = 0.01
+_READ_AGAIN: Final = LED_ELSEWHERE | {
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.UNKNOWN_TOPIC_ID,
+    ErrorCode.OFFSET_OUT_OF_RANGE,
+}
 _CLOCK: Final = SystemClock()
 _IN_MEMORY: Final = Path("/dev/shm")  # noqa: S108 - a directory of its own is made in it
 _ENOUGH_MEMORY: Final = 512 * 1024 * 1024
@@ -45,7 +54,7 @@ class Cluster:
 
     `settings` are broker settings by Kafka's names. Keywords are the same with underscores for dots
     (`num_partitions=4`). `in_memory` acknowledges records immediately and keeps files in memory where the system
-    supports it. `directory` holds the data of the nodes and is kept.
+    supports it. `directory` holds the data of the nodes and is kept. `console` gives each node an `http_url`.
     """
 
     def __init__(
@@ -56,6 +65,7 @@ class Cluster:
         in_memory: bool = False,
         directory: str | Path | None = None,
         timeout: float = 30.0,
+        console: bool = False,
         **keywords: object,
     ) -> None:
         if nodes < 1:
@@ -70,6 +80,9 @@ class Cluster:
         self._keep = None if directory is None else Path(directory).absolute()
         self._directory: Path | None = None
         self._timeout = timeout
+        self._console = console
+        self._earlier_groups: dict[str, GroupView] = {}
+        """Groups as earlier tests have left them."""
         self._ports: list[ReservedPort] = []
         self._nodes: dict[int, ClusterNode] = {}
         self._process = 0
@@ -134,11 +147,14 @@ class Cluster:
     def _prepare(self) -> None:
         parent = _memory() if self._in_memory else None
         self._directory = self._keep or Path(tempfile.mkdtemp(prefix="sprawl-", dir=parent))
-        self._ports = [ReservedPort(HOST) for _ in range(self._size)]
-        configs = members(self._settings, str(self._directory), [port.number for port in self._ports])
+        self._ports = [ReservedPort(HOST) for _ in range(self._size * (2 if self._console else 1))]
+        ports = [port.number for port in self._ports]
+        configs = members(self._settings, str(self._directory), ports[: self._size], ports[self._size :])
         self.id, secret = _identity(configs)
         for config in configs:
-            self._nodes[config.node_id] = ClusterNode(config, self.id, secret, self.faults)
+            self._nodes[config.node_id] = ClusterNode(
+                config, self.id, secret, self.faults, self._nodes, console=self._console
+            )
 
     # -- nodes --------------------------------------------------------------------------------------------------------
 
@@ -148,12 +164,31 @@ class Cluster:
         return ",".join(node.address for node in self._nodes.values())
 
     @property
+    def directory(self) -> str:
+        """The directory with the data of all nodes. Raises `NotReadyError` before the start and after the stop."""
+        if self._directory is None:
+            raise NotReadyError("the cluster does not run")
+        return str(self._directory)
+
+    @property
     def schema_registry_url(self) -> str:
         """Address of the cluster's schema registry, on the first node that runs. Raises `NotReadyError`."""
-        running = next((node for node in self._nodes.values() if node.serving), None)
-        if running is None:
+        return self._any_node().schema_registry_url
+
+    @property
+    def http_url(self) -> str:
+        """Address of the console and the HTTP API, on the first node that runs. Raises `ClusterError`."""
+        return self._any_node().http_url
+
+    def _connected(self) -> list[ClusterNode]:
+        """Returns the nodes that run, and are neither paused nor cut off."""
+        return [node for node in self.nodes if node.serving and not node.is_cut_off]
+
+    def _any_node(self) -> ClusterNode:
+        connected = self._connected()
+        if not connected:
             raise NotReadyError("no node is running")
-        return running.schema_registry_url
+        return connected[0]
 
     @property
     def nodes(self) -> list[ClusterNode]:
@@ -169,12 +204,12 @@ class Cluster:
     def wait_until_ready(self, timeout: float | None = None) -> None:
         """Returns once every running node serves clients, sees exactly the running nodes, and has all replicas in sync.
 
-        A paused node counts as lost. Raises `NotReadyError`, `NodeFailedError`.
+        A node that is paused or cut off counts as lost. Raises `NotReadyError`, `NodeFailedError`.
         """
         deadline = _CLOCK.monotonic() + (self._timeout if timeout is None else timeout)
-        running = [node for node in self.nodes if node.serving]
+        running = self._connected()
         for node in self.nodes:
-            if node.started:
+            if node.started and not node.is_cut_off:
                 node.wait_until_started(max(0.0, deadline - _CLOCK.monotonic()))
         expected = frozenset(node.id for node in running)
         for node in running:
@@ -182,17 +217,41 @@ class Cluster:
         if running:
             self._wait_for_voters({node.id: node.directory_id for node in running}, running[0].voters_max, deadline)
 
+    async def wait_until_ready_async(self, timeout: float | None = None) -> None:
+        await asyncio.to_thread(self.wait_until_ready, timeout)
+
     def heal(self) -> None:
-        """Removes all faults and starts or resumes every node. Raises `NotReadyError`, `NodeFailedError`."""
+        """Removes all faults and brings every node back. Raises `NotReadyError`, `NodeFailedError`."""
         self.faults.clear()
         disturbed = False
         for node in self.nodes:
-            if not node.serving:
+            if not node.serving or node.is_cut_off:
                 disturbed = True
+                node.reconnect()
                 node.resume()
                 node.start(timeout=None)
         if disturbed:
             self.wait_until_ready()
+
+    def reset(self) -> None:
+        """Heals the cluster, and deletes all topics, all schemas, and the groups without members.
+
+        Users, ACLs, quotas and changed broker settings stay. Raises `ClusterError`.
+        """
+        self.heal()
+        topics = self._ask(Control.view).topics
+        for name in topics:
+            if not name.startswith("__") and name != SCHEMAS_TOPIC:
+                self.delete_topic(name)
+        if SCHEMAS_TOPIC in topics:
+            self._any_node().delete_schemas(self._timeout)
+        for node in self.nodes:
+            self._delete_groups(node)
+
+    def _delete_groups(self, node: ClusterNode) -> None:
+        names = [group.name for group in node.groups(_ASK_TIMEOUT)]
+        if names:
+            self._ask(lambda control: control.delete_groups(names), node)
 
     # -- topics and partitions ----------------------------------------------------------------------------------------
 
@@ -210,9 +269,8 @@ class Cluster:
         settings = given(config, {})
         self._ask(lambda control: control.create_topic(name, partitions, replication_factor, settings))
         deadline = _CLOCK.monotonic() + self._timeout
-        for node in self.nodes:
-            if node.serving:
-                self._wait_for(lambda view: _led(view, name), f"node {node.id} knows topic {name}", deadline, node)
+        for node in self._connected():
+            self._wait_for(lambda view: _led(view, name), f"node {node.id} knows topic {name}", deadline, node)
 
     def delete_topic(self, name: str) -> None:
         """Deletes a topic. Raises `RefusedError`."""
@@ -254,23 +312,88 @@ class Cluster:
         self._wait_for(lambda view: _partition(view, topic, partition).leader == target, what, deadline)
         return self._nodes[target]
 
+    # -- records ------------------------------------------------------------------------------------------------------
+
+    def produce(
+        self,
+        topic: str,
+        *values: object,
+        key: object = None,
+        headers: Mapping[str, object] | None = None,
+        partition: int | None = None,
+    ) -> None:
+        """Writes a record for each value, and returns once all in-sync replicas have them. Creates a missing topic.
+
+        Text is written as UTF-8, and other values but bytes and None as JSON. The key chooses the partition as in
+        Java's producer; without a key it is 0. Injected faults do not apply. Raises `RefusedError`, `NotReadyError`.
+        """
+        records = new_records(values, key, headers or {}, _CLOCK.wall_ms())
+        if topic not in self._ask(Control.view).topics:
+            try:
+                self.create_topic(topic)
+            except RefusedError as refusal:
+                if refusal.code != ErrorCode.TOPIC_ALREADY_EXISTS.name:  # a client may have been faster
+                    raise
+                self._wait_for(lambda view: _led(view, topic), f"{topic} exists", _CLOCK.monotonic() + self._timeout)
+        if not records:
+            return
+        try:  # one node only: a second try could write the records twice
+            self._any_node().ask(
+                lambda control: write_records(control, topic, records, partition, self._timeout),
+                self._timeout + _ASK_TIMEOUT,
+            )
+        except ApiError as refusal:
+            raise RefusedError(refusal.code.name, refusal.message) from None
+        except (ClientError, TimeoutError) as problem:
+            raise NotReadyError(f"no answer; some records may have been written: {problem}") from problem
+
+    def records(self, topic: str, at_least: int = 0, timeout: float = 30.0) -> list[RecordView]:
+        """Returns the committed records of a topic, by partition and offset, once there are `at_least` that many.
+
+        A topic that does not exist has no records. Raises `NotReadyError`, `RefusedError`.
+        """
+        records: list[RecordView] = []
+
+        def lacking() -> str:
+            try:
+                records[:] = self._ask(lambda control: read_records(control, topic))
+            except ApiError as refusal:
+                if refusal.code not in _READ_AGAIN:
+                    raise RefusedError(refusal.code.name, refusal.message) from None
+                is_absent = topic not in self._ask(Control.view).topics
+                records.clear()
+                return "" if is_absent and not at_least else f"{refusal.code.name}: {refusal.message}"
+            return "" if len(records) >= at_least else f"{len(records)} records"
+
+        _wait(lacking, f"for {at_least or 'the'} records of topic {topic!r}", _CLOCK.monotonic() + timeout)
+        return records
+
+    async def records_async(self, topic: str, at_least: int = 0, timeout: float = 30.0) -> list[RecordView]:
+        return await asyncio.to_thread(self.records, topic, at_least, timeout)
+
     # -- groups -------------------------------------------------------------------------------------------------------
 
     def groups(self) -> list[GroupView]:
         """Returns the groups of every kind, sorted by name. Omits groups whose coordinator is changing."""
         views: list[GroupView] = []
-        for node in self.nodes:
-            if node.serving:
-                with suppress(NotReadyError):  # another thread stops or starts it
-                    views += node.groups(_ASK_TIMEOUT)
+        for node in self._connected():
+            with suppress(NotReadyError, ClientError):  # another thread stops or starts it
+                views += node.groups(_ASK_TIMEOUT)
         return sorted(views, key=lambda view: view.name)
 
     def group(self, name: str) -> GroupView | None:
         """Returns type, state, members and lag of a group; None if no running node coordinates it."""
         return next((view for view in self.groups() if view.name == name), None)
 
-    def wait_until_read(self, group: str, timeout: float = 30.0) -> None:
-        """Waits until a group exists, has partitions, and has no lag in them. Raises `NotReadyError`."""
+    def begin_test(self) -> None:
+        """Notes the groups of earlier tests, so that `wait_until_read` waits until they are used again."""
+        self._earlier_groups = {view.name: view for view in self.groups()}
+
+    def wait_until_read(self, group: str, timeout: float = 30.0, *, topic: str | None = None) -> None:
+        """Waits until a group exists, has partitions, and has no lag in them. Raises `NotReadyError`.
+
+        With `topic`, it also waits until the group reads that topic.
+        """
 
         def lacking() -> str:
             view = self.group(group)
@@ -278,9 +401,20 @@ class Cluster:
                 return "no consumer has joined the group"
             if view.lag is None:
                 return "the group has no partitions yet, or their lag is not known"
-            return f"lag {view.lag}" if view.lag else ""
+            if view.lag:
+                return f"lag {view.lag}"
+            if topic is not None:
+                reads_topic = any(position.topic == topic for position in view.positions)
+                return "" if reads_topic else f"the group does not read topic {topic!r}"
+            earlier = self._earlier_groups.get(group)
+            if earlier is not None and not view.members and view.positions <= earlier.positions:
+                return "the group is left from an earlier test, and has committed nothing since"
+            return ""
 
         _wait(lacking, f"for group {group!r} to read all records", _CLOCK.monotonic() + timeout)
+
+    async def wait_until_read_async(self, group: str, timeout: float = 30.0, *, topic: str | None = None) -> None:
+        await asyncio.to_thread(self.wait_until_read, group, timeout, topic=topic)
 
     def drop_connections(self) -> int:
         """Closes all client connections of all nodes. Returns their number."""
@@ -290,7 +424,7 @@ class Cluster:
 
     def _ask(self, question: Callable[[Control], Coroutine[Any, Any, R]], node: ClusterNode | None = None) -> R:
         """Asks a node, or any running one. Raises `RefusedError`, `NotReadyError`."""
-        candidates = [node] if node is not None else [node for node in self.nodes if node.serving]
+        candidates = [node] if node is not None else self._connected()
         if not candidates:
             raise NotReadyError("no node is running")
         problem: Exception | None = None

@@ -4,15 +4,18 @@ nothing."""
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 from uuid import UUID
 
 from sprawl.quorum.image import METADATA_TOPIC
+from sprawl.routing.topic_client import Leader, check
 from sprawl.runtime import Runtime
 from sprawl.testing.faults import CONTROL
-from sprawl.wire.client import KafkaClient
+from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError
 from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
@@ -20,6 +23,8 @@ from sprawl_protocol.messages import (
     CreatableTopicConfig,
     CreateTopicsRequest,
     CreateTopicsResponse,
+    DeleteGroupsRequest,
+    DeleteGroupsResponse,
     DeleteTopicsRequest,
     DeleteTopicsResponse,
     DeleteTopicState,
@@ -29,12 +34,15 @@ from sprawl_protocol.messages import (
     ElectLeadersRequest,
     ElectLeadersResponse,
     MetadataRequest,
+    MetadataRequestTopic,
     MetadataResponse,
     PartitionIndex,
     ReassignablePartition,
     ReassignableTopic,
     TopicPartition,
 )
+
+R = TypeVar("R", bound=Response)
 
 _TIMEOUT_MS = 10_000
 _PREFERRED = 0
@@ -65,6 +73,9 @@ class Control:
     def __init__(self, runtime: Runtime, host: str, port: int) -> None:
         self._client = KafkaClient(runtime, client_id=CONTROL, timeout=_TIMEOUT_MS / 1000)
         self._address = host, port
+        self._runtime = runtime
+        self._brokers: dict[int, tuple[str, int]] = {}
+        """Addresses of the nodes, as of the last call of `leaders`."""
 
     async def __aenter__(self) -> Control:
         await self._client.connect(*self._address)
@@ -87,6 +98,28 @@ class Control:
                 for topic in answer.topics
             },
         )
+
+    async def leaders(self, topic: str) -> tuple[UUID | None, dict[int, Leader]]:
+        """Returns the id of a topic and its leaders, for a `TopicClient`. Raises `ApiError`."""
+        request = MetadataRequest(topics=[MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False)
+        answer = await self._client.request(request, _METADATA, expect=MetadataResponse)
+        self._brokers = {broker.node_id: (broker.host, broker.port) for broker in answer.brokers}
+        (described,) = answer.topics
+        check(described.error_code, f"topic {topic!r}")
+        return described.topic_id, {
+            partition.partition_index: Leader(partition.leader_id) for partition in described.partitions
+        }
+
+    async def ask(self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None) -> R:
+        """Asks a leader over a new connection, for a `TopicClient`. Raises `ClientError`."""
+        if broker not in self._brokers:
+            raise NotConnectedError(f"node {broker} does not run")
+        async with AsyncExitStack() as connection:
+            try:
+                leader = await connection.enter_async_context(Control(self._runtime, *self._brokers[broker]))
+            except ClientError as problem:  # the message was not sent, so it may be sent again
+                raise NotConnectedError(str(problem)) from problem
+            return await leader._client.request(message, version, expect=answer)
 
     async def voters(self) -> dict[int, UUID]:
         """Returns the voters of the metadata quorum, by node id, with their directory ids."""
@@ -116,6 +149,12 @@ class Control:
     async def delete_topic(self, name: str) -> None:
         request = DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], timeout_ms=_TIMEOUT_MS)
         _check(*(await self._client.request(request, expect=DeleteTopicsResponse)).responses)
+
+    async def delete_groups(self, names: list[str]) -> None:
+        """Deletes groups that this node coordinates. Groups with members stay."""
+        answer = await self._client.request(DeleteGroupsRequest(groups_names=names), expect=DeleteGroupsResponse)
+        harmless = (ErrorCode.NON_EMPTY_GROUP, ErrorCode.GROUP_ID_NOT_FOUND)
+        _check(*(result for result in answer.results if result.error_code not in harmless))
 
     async def reassign(self, topic: str, partition: int, replicas: list[int]) -> None:
         reassigned = ReassignableTopic(

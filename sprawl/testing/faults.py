@@ -7,6 +7,7 @@ The threads of the nodes and of the test share this object.
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
@@ -76,6 +77,9 @@ class Fault:
         with self._faults._changed:
             if not self._faults._changed.wait_for(lambda: self.hits >= times, timeout):
                 raise TimeoutError(f"{self} affected {self.hits} requests in {timeout:g} s instead of {times}")
+
+    async def wait_until_hit_async(self, times: int = 1, timeout: float = 10.0) -> None:
+        await asyncio.to_thread(self.wait_until_hit, times, timeout)
 
 
 class Faults:

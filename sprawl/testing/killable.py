@@ -44,11 +44,12 @@ class Life:
 
 
 class KillableRuntime(RealRuntime):
-    def __init__(self) -> None:
+    def __init__(self, is_behind_cut: Callable[[int], bool] = lambda port: False) -> None:
+        """`is_behind_cut` returns True for the port of a node that this node must not reach at present."""
         super().__init__()
         self.clock = SystemClock()
         self.life = Life()
-        self.reachable = self.network = KillableNetwork(self.life)
+        self.reachable = self.network = KillableNetwork(self.life, is_behind_cut)
         self._files = self.files = KillableFileSystem(self.files, self.life)
         self._kept: list[KeyValueStore | SmallState] = []
 
@@ -85,12 +86,14 @@ class KillableRuntime(RealRuntime):
 class KillableNetwork(RealNetwork):
     """A network that can close all connections of its node."""
 
-    __slots__ = ("_datagrams", "_incoming", "_life", "_listeners", "_outgoing")
+    __slots__ = ("_datagrams", "_incoming", "_is_behind_cut", "_life", "_listeners", "_outgoing")
 
-    def __init__(self, life: Life) -> None:
+    def __init__(self, life: Life, is_behind_cut: Callable[[int], bool]) -> None:
         self._life = life
+        self._is_behind_cut = is_behind_cut
         self._incoming: WeakSet[Connection] = WeakSet()
-        self._outgoing: list[asyncio.Transport] = []
+        self._outgoing: dict[asyncio.Transport, int] = {}
+        """Connections, with the port at their other end."""
         self._listeners: list[ListeningSocket] = []
         self._datagrams: list[Datagram] = []
 
@@ -118,15 +121,24 @@ class KillableNetwork(RealNetwork):
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None
     ) -> tuple[asyncio.Transport, P]:
         self._life.check()
+        if self._is_behind_cut(port):
+            raise OSError(errno.EHOSTUNREACH, "injected fault: cut off")
         transport, protocol = await super().connect(factory, host, port, tls=tls)
-        self._outgoing = [*(other for other in self._outgoing if not other.is_closing()), transport]
+        self._outgoing = {other: peer for other, peer in self._outgoing.items() if not other.is_closing()}
+        self._outgoing[transport] = port
+        self.close_across_cuts()  # a cut may have begun meanwhile
         return transport, protocol
 
     async def datagram(self, host: str, port: int) -> Datagram:
         self._life.check()
         datagram = await super().datagram(host, port)
         self._datagrams.append(datagram)
-        return datagram
+        return CuttableDatagram(datagram, self._is_behind_cut)
+
+    def close_across_cuts(self) -> None:
+        for transport, port in self._outgoing.items():
+            if self._is_behind_cut(port):
+                transport.abort()
 
     def clients(self) -> list[Connection]:
         """Returns the incoming connections, without those of other nodes."""
@@ -141,6 +153,28 @@ class KillableNetwork(RealNetwork):
             transport.abort()
         for datagram in self._datagrams:
             datagram.close()
+
+
+class CuttableDatagram:
+    """Loses the datagrams for nodes behind a cut."""
+
+    def __init__(self, datagram: Datagram, is_behind_cut: Callable[[int], bool]) -> None:
+        self._datagram = datagram
+        self._is_behind_cut = is_behind_cut
+
+    @property
+    def port(self) -> int:
+        return self._datagram.port
+
+    async def send(self, payload: bytes, host: str, port: int) -> None:
+        if not self._is_behind_cut(port):
+            await self._datagram.send(payload, host, port)
+
+    async def receive(self) -> tuple[bytes, tuple[str, int]]:
+        return await self._datagram.receive()
+
+    def close(self) -> None:
+        self._datagram.close()
 
 
 class KillableFileSystem(RealFileSystem):

@@ -7,26 +7,35 @@ thread, and return once the action is complete.
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import threading
 from collections import Counter
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import CancelledError
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, TypeVar
+from urllib.parse import quote
 
 from sprawl.config.broker import BrokerConfig
+from sprawl.groups.consumer_lag import NextRead
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
+from sprawl.registry.service import RegistryCaller
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import loop_factory
 from sprawl.runtime.tasks import unless_stopped
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.server.data_directory import prepare
-from sprawl.testing.control import Control, NodeFailedError, NotReadyError
+from sprawl.testing.control import ClusterError, Control, NodeFailedError, NotReadyError
 from sprawl.testing.faults import Faults
 from sprawl.testing.killable import KillableRuntime
+from sprawl.testing.records import has_unread
+from sprawl.wire.client import ClientError
+from sprawl_protocol.errors import ApiError
 from sprawl_protocol.identifiers import uuid_of
 
 if TYPE_CHECKING:
@@ -42,13 +51,26 @@ _STOP_GRACE: Final = 10.0
 class ClusterNode:
     """A node of a `Cluster`, returned by `cluster.node(1)`."""
 
-    def __init__(self, config: BrokerConfig, cluster_id: str, secret: bytes, faults: Faults) -> None:
+    def __init__(
+        self,
+        config: BrokerConfig,
+        cluster_id: str,
+        secret: bytes,
+        faults: Faults,
+        nodes: Mapping[int, ClusterNode] = MappingProxyType({}),
+        *,
+        console: bool = False,
+    ) -> None:
+        """`nodes` has all nodes of the cluster, before the first one starts."""
         self.id = config.node_id
         self.host, self.port = config.endpoints[0].host, config.endpoints[0].port
         self._config = config
         self._cluster_id = cluster_id
         self._secret = secret
         self._faults = faults
+        self._nodes = nodes
+        self._console = console
+        self.is_cut_off = False
         self._current_run: _NodeRun | None = None
         self._registry_port: int | None = None
         """Stays the same when the node starts again. None until it is asked for."""
@@ -57,6 +79,13 @@ class ClusterNode:
     @property
     def address(self) -> str:
         return f"{self.host}:{self.port}"
+
+    @property
+    def http_url(self) -> str:
+        """Address of the node's console, HTTP API and schema registry. Raises `ClusterError` without a console."""
+        if not self._console or self._config.http is None:
+            raise ClusterError("the nodes serve no HTTP: use Cluster(console=True), or pytest --sprawl-console")
+        return f"http://{self.host}:{self._config.http.port}"
 
     @property
     def directory(self) -> str:
@@ -93,7 +122,9 @@ class ClusterNode:
         """
         if not self.running:
             self._join()
-            self._current_run = _NodeRun(self._config, self._faults, self._registry_port)
+            self._current_run = _NodeRun(
+                self._config, self._faults, self._registry_port, self._is_behind_cut, console=self._console
+            )
         if timeout is not None:
             self.wait_until_started(timeout)
 
@@ -134,6 +165,22 @@ class ClusterNode:
         if self._current_run is not None:
             self._current_run.resume()
 
+    def cut_off(self) -> None:
+        """Cuts the network between this node and all other nodes, until `reconnect`. Clients still reach the node."""
+        self.is_cut_off = True
+        for node in self._nodes.values():
+            if (run := node._current_run) is not None:
+                run.close_across_cuts(_STOP_GRACE)
+
+    def reconnect(self) -> None:
+        self.is_cut_off = False
+
+    def _is_behind_cut(self, port: int) -> bool:
+        return any(
+            node.port == port and node is not self and (node.is_cut_off or self.is_cut_off)
+            for node in self._nodes.values()
+        )
+
     def wipe(self) -> None:
         """Kills the node and deletes its data. Its next start has an empty directory."""
         self.kill()
@@ -166,6 +213,10 @@ class ClusterNode:
         run."""
         return self._started_run().groups(timeout)
 
+    def delete_schemas(self, timeout: float) -> None:
+        """Deletes all subjects of the cluster's registry for good. Raises `ClusterError`, `TimeoutError`."""
+        self._started_run().delete_schemas(timeout)
+
     @property
     def schema_registry_url(self) -> str:
         """Address of the schema registry on this node, which it serves from the first question on.
@@ -192,7 +243,16 @@ class ClusterNode:
 class _NodeRun:
     """One run of a node, from its start to its end."""
 
-    def __init__(self, config: BrokerConfig, faults: Faults, registry_port: int | None) -> None:
+    def __init__(
+        self,
+        config: BrokerConfig,
+        faults: Faults,
+        registry_port: int | None,
+        is_behind_cut: Callable[[int], bool],
+        *,
+        console: bool,
+    ) -> None:
+        self._console = console
         self._config = config
         self._registry_port = registry_port
         self._registry: StatusServer | None = None
@@ -202,7 +262,7 @@ class _NodeRun:
         self._problem: BaseException | None = None
         self._resumed: threading.Event | None = None
         self._services: Services | None = None
-        self._runtime = KillableRuntime()
+        self._runtime = KillableRuntime(is_behind_cut)
         self._loop = loop_factory()()
         self._ending = asyncio.Event()
         self._thread = threading.Thread(target=self._run, name=f"sprawl-node-{config.node_id}", daemon=True)
@@ -262,6 +322,18 @@ class _NodeRun:
 
         return self._wait_for(drop(), timeout)
 
+    def close_across_cuts(self, timeout: float) -> None:
+        """Closes the node's connections to nodes behind a cut. A paused node does so when it resumes."""
+
+        async def close() -> None:
+            self._runtime.reachable.close_across_cuts()
+
+        if self.paused:
+            self._loop.call_soon_threadsafe(self._runtime.reachable.close_across_cuts)
+        else:
+            with suppress(NotReadyError):  # it has ended, and so have its connections
+                self._wait_for(close(), timeout)
+
     def ask(self, question: Callable[[Control], Coroutine[Any, Any, R]], host: str, port: int, timeout: float) -> R:
         async def asked() -> R:
             async with Control(self._runtime, host, port) as control:
@@ -270,9 +342,16 @@ class _NodeRun:
         return self._wait_for(asked(), timeout)
 
     def groups(self, timeout: float) -> list[GroupView]:
+        services, endpoint = self._built_services(), self._config.endpoints[0]
+        return self.ask(lambda control: coordinated_groups(services, control), endpoint.host, endpoint.port, timeout)
+
+    def delete_schemas(self, timeout: float) -> None:
+        self._wait_for(delete_subjects(self._built_services()), timeout)
+
+    def _built_services(self) -> Services:
         if self._services is None:
             raise NotReadyError(f"node {self._config.node_id} still starts")
-        return self._wait_for(coordinated_groups(self._services), timeout)
+        return self._services
 
     def _wait_for(self, work: Coroutine[Any, Any, R], timeout: float) -> R:
         """Runs `work` on the node's thread. Raises `TimeoutError`, and `NotReadyError` if the node ends meanwhile."""
@@ -314,10 +393,17 @@ class _NodeRun:
         node = BrokerNode(self._config, self._runtime)
         node.on_built(self._note_services)
         node.intercept(self._faults.standing_before(self._config.node_id))
+        http = None
+        if self._console:
+            from sprawl.testing.node_http import NodeHttp  # most tests need none
+
+            http = NodeHttp(node, self._config, self._runtime)
         try:
             if await unless_stopped(node.start(), self._ending) and not self._ending.is_set():
                 if self._registry_port is not None:
                     await self._serve_registry(self._registry_port)
+                if http is not None:
+                    await http.start()
                 self._ready.set()
                 if await unless_stopped(node.failed(), self._ending) and not self._ending.is_set():
                     raise NodeFailedError("the node has failed; see its log for the reason")
@@ -325,13 +411,13 @@ class _NodeRun:
             if not self._runtime.life.over:
                 if self._registry is not None:
                     await self._registry.stop()
+                if http is not None:
+                    await http.stop()
                 await node.stop()
 
     async def _serve_registry(self, port: int) -> int:
-        if self._services is None:
-            raise NotReadyError(f"node {self._config.node_id} still starts")
         host = self._config.endpoints[0].host
-        self._registry, port = await serve_registry(self._services, self._runtime, host, port)
+        self._registry, port = await serve_registry(self._built_services(), self._runtime, host, port)
         return port
 
     def _note_services(self, services: Services, *_: object) -> None:
@@ -358,14 +444,16 @@ class GroupView:
     members: int
     lag: int | None
     """Records that the group has not finished; None if that is not known of all its partitions, or if it has none."""
+    positions: frozenset[NextRead] = field(default=frozenset(), repr=False, compare=False)
+    """The group's offset in each of its partitions."""
 
 
-async def coordinated_groups(services: Services) -> list[GroupView]:
+async def coordinated_groups(services: Services, control: Control) -> list[GroupView]:
     """Returns the groups that a node coordinates."""
     measured = await services.groups.consumer_lag.measure()
     lags: Counter[str] = Counter()
     for read in measured.reads:
-        lags[read.group] += read.lag(measured.ends[read.key])
+        lags[read.group] += await _lag(control, read, measured.ends[read.key], measured.starts.get(read.key, 0))
     return [
         GroupView(
             group.group_id,
@@ -373,9 +461,47 @@ async def coordinated_groups(services: Services) -> list[GroupView]:
             group.state,
             group.members,
             None if group.group_id in measured.unknown else lags.get(group.group_id),
+            frozenset(read for read in measured.reads if read.group == group.group_id),
         )
         for group in services.groups.service.coordinator.list_groups()[0]
     ]
+
+
+async def _lag(control: Control, read: NextRead, end: int, start: int) -> int:
+    """Returns the lag in one partition; 0 if only the markers of transactions and aborted records are left."""
+    lag = read.lag(end, start)
+    if lag and not read.finished:
+        with suppress(ApiError, ClientError):  # without an answer of the leader, the lag stands
+            if not await has_unread(control, read.topic, read.partition, max(read.offset, start), end):
+                return 0
+    return lag
+
+
+async def delete_subjects(services: Services) -> None:
+    """Deletes all subjects of the registry. Raises `ClusterError`."""
+
+    async def ask(method: str, path: str, query: str = "") -> Mapping[str, Any]:
+        request = {"method": method, "path": path, "query": query, "body": ""}
+        try:
+            return await services.registry.service.answer(RegistryCaller(ANONYMOUS), request)
+        except (ApiError, ClientError) as problem:
+            raise NotReadyError(f"the schema registry does not answer: {problem}") from problem
+
+    listed = await ask("GET", "/subjects", "deleted=true")
+    if listed["status"] != HTTPStatus.OK:
+        raise ClusterError(f"the schema registry does not list its subjects: {listed['body']}")
+    subjects: list[str] = json.loads(listed["body"])
+    while subjects:  # a subject that others refer to goes in a later round
+        refusals: dict[str, str] = {}
+        for subject in subjects:
+            path = f"/subjects/{quote(subject, safe='')}"
+            await ask("DELETE", path)  # fails if the test has done this first step itself
+            answer = await ask("DELETE", path, "permanent=true")
+            if answer["status"] != HTTPStatus.OK:
+                refusals[subject] = answer["body"]
+        if len(refusals) == len(subjects):
+            raise ClusterError(f"the schema registry refuses to delete subjects: {refusals}")
+        subjects = list(refusals)
 
 
 async def serve_registry(services: Services, runtime: Runtime, host: str, port: int) -> tuple[StatusServer, int]:

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import itertools
 import re
+import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -34,6 +36,31 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini("sprawl_session_nodes", "number of nodes of the sprawl_session cluster", default="1")
+    parser.addini("sprawl_session_settings", "its broker settings, one KEY=VALUE on each line", type="linelist")
+    parser.addini("sprawl_session_reset", "delete its topics, groups and schemas after each test", type="bool")
+    parser.addoption(
+        "--sprawl-console",
+        action="store_true",
+        help="keep the Sprawl cluster of a failed test until you press Enter, and show the address of its console",
+    )
+
+
+def pytest_exception_interact(node: pytest.Item | pytest.Collector) -> None:
+    """Shows the console of a failed test's cluster, before the fixtures end."""
+    if not node.config.getoption("sprawl_console") or not isinstance(node, pytest.Function):
+        return
+    fixtures = node.funcargs or {}
+    clusters: list[Any] = [fixtures[name] for name in ("sprawl_cluster", "sprawl_session") if name in fixtures]
+    addresses = [member.http_url for cluster in clusters for member in cluster.nodes if member.serving]
+    if not addresses:
+        return
+    capture = node.config.pluginmanager.getplugin("capturemanager")
+    if capture is not None:
+        capture.suspend(in_=True)  # pytest resumes it for the test's teardown
+    sys.stdout.write(f"\n{node.nodeid} failed. Sprawl's console: {' '.join(addresses)}\nPress Enter to go on.\n")
+    sys.stdout.flush()
+    with suppress(OSError):  # there is no standard input
+        sys.stdin.readline()
 
 
 @pytest.fixture
@@ -42,23 +69,32 @@ def sprawl_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     from sprawl.testing import Cluster
 
     arguments, keywords = _marker_arguments(request)
+    keywords.setdefault("console", request.config.getoption("sprawl_console"))
     with Cluster(*arguments, **keywords) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="session")
 def _sprawl_session(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    from sprawl.config.loading import parse_pair
     from sprawl.testing import Cluster
 
-    with Cluster(int(request.config.getini("sprawl_session_nodes"))) as cluster:
+    config = request.config
+    settings = {setting.key: setting.value for setting in map(parse_pair, config.getini("sprawl_session_settings"))}
+    nodes = int(config.getini("sprawl_session_nodes"))
+    with Cluster(nodes, settings, console=config.getoption("sprawl_console")) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def sprawl_session(_sprawl_session: Cluster) -> Iterator[Cluster]:
-    """A cluster shared by all tests. After each test it is healed, but topics and groups remain."""
+def sprawl_session(request: pytest.FixtureRequest, _sprawl_session: Cluster) -> Iterator[Cluster]:
+    """A cluster shared by all tests. After each test it is healed, or reset with `sprawl_session_reset`."""
+    _sprawl_session.begin_test()
     yield _sprawl_session
-    _sprawl_session.heal()
+    if request.config.getini("sprawl_session_reset"):
+        _sprawl_session.reset()
+    else:
+        _sprawl_session.heal()
 
 
 @pytest.fixture

@@ -44,7 +44,9 @@ def given(settings: Mapping[str, object] | None, keywords: Mapping[str, object])
     return {key: _text(value) for key, value in {**(settings or {}), **named}.items()}
 
 
-def members(asked: Mapping[str, str], directory: str, ports: Sequence[int]) -> list[BrokerConfig]:
+def members(
+    asked: Mapping[str, str], directory: str, ports: Sequence[int], http_ports: Sequence[int] = ()
+) -> list[BrokerConfig]:
     """Returns the settings of all nodes. Warns about keys without effect. Raises `ConfigError`."""
     loaded = load(arguments=[Setting(key, value, _SOURCE) for key, value in asked.items()])
     if loaded.warning:
@@ -66,6 +68,7 @@ def members(asked: Mapping[str, str], directory: str, ports: Sequence[int]) -> l
                 "sprawl.host": f"node-{number}",
                 "sprawl.seeds": ",".join(f"{HOST}:{other}" for other in ports if other != port),
                 "sprawl.expected.nodes": str(len(ports)),
+                **({"sprawl.http.listener": f"{HOST}:{http_ports[number - 1]}"} if http_ports else {}),
             }
         )
         for number, port in enumerate(ports, start=1)

@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
@@ -77,6 +78,25 @@ def test_tests_share_a_cluster_and_each_has_its_topic(tmp_path: Path) -> None:
     )
     done = suite(tmp_path, *ALONE)
     assert "4 passed" in done.stdout, done.stdout
+
+
+def test_the_shared_cluster_takes_settings_is_reset_and_shows_its_console_after_a_failure(tmp_path: Path) -> None:
+    (tmp_path / "pytest.ini").write_text(
+        "[pytest]\nsprawl_session_reset = true\nsprawl_session_settings =\n  num.partitions=4\n"
+    )
+    (tmp_path / "test_it.py").write_text(
+        "def test_fails(sprawl_session):\n"
+        "    sprawl_session.produce('evidence', 'one', partition=3)\n"
+        "    assert False\n"
+        "def test_next(sprawl_session):\n"
+        "    assert sprawl_session.topics() == []\n"
+    )
+    command = [sys.executable, "-m", "pytest", "-q", "--sprawl-console", *ALONE]
+    with subprocess.Popen(command, cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as run:
+        address = next(line for line in run.stdout if "Sprawl's console" in line).split()[-1]
+        assert "<html" in urlopen(address, timeout=60).read().decode()
+        assert b"evidence" in urlopen(f"{address}/v1/topics", timeout=60).read()
+        assert "1 failed, 1 passed" in run.communicate("\n")[0]
 
 
 def test_unused_pytest_plugin_does_not_import_broker(tmp_path: Path) -> None:

@@ -98,7 +98,10 @@ def test_another_node_answers_for_one_that_ends_meanwhile() -> None:
         raise NotReadyError("node 1 has ended")
 
     cluster = Cluster(2)
-    nodes = {1: SimpleNamespace(serving=True, ask=ended), 2: SimpleNamespace(serving=True, ask=lambda *_: "here")}
+    nodes = {
+        1: SimpleNamespace(serving=True, is_cut_off=False, ask=ended),
+        2: SimpleNamespace(serving=True, is_cut_off=False, ask=lambda *_: "here"),
+    }
     cluster._nodes = nodes  # type: ignore[assignment]
     answer: Any = cluster._ask(None)  # type: ignore[arg-type]
     assert answer == "here"

@@ -1,0 +1,39 @@
+"""Serves the console, the HTTP API and the schema registry of a node under test, as `sprawl start` does."""
+
+from __future__ import annotations
+
+from sprawl.config.broker import BrokerConfig
+from sprawl.console.pages import console_pages
+from sprawl.node.node import BrokerNode
+from sprawl.reporting.http import StatusServer, status_pages
+from sprawl.reporting.node_load import LoopUse
+from sprawl.reporting.service_manager import HealthStatus
+from sprawl.runtime import Runtime
+from sprawl.server.http_server import HttpServer
+
+
+class NodeHttp:
+    """Create it before the node starts, and start it once the node serves clients."""
+
+    def __init__(self, node: BrokerNode, config: BrokerConfig, runtime: Runtime) -> None:
+        assert config.http is not None
+        self._address = config.http
+        self._api = HttpServer(node, config, runtime, LoopUse, {})
+        self._api.watch_start(lambda: node.start_step)
+        status = status_pages(
+            live=lambda: HealthStatus(True, ""),
+            started=lambda: HealthStatus(True, ""),
+            ready=lambda: HealthStatus(node.ready, "not ready", "; ".join(node.faults())),
+            registry=node.metrics,
+        )
+        pages = {**console_pages(runtime.files), **status}
+        self._server = StatusServer(runtime.network, pages, self._api.front, refuse_page=self._api.refuse_page)
+
+    async def start(self) -> None:
+        """Raises `ConfigError`, `OSError`."""
+        await self._api.start()
+        await self._server.start(self._address.host, self._address.port)
+
+    async def stop(self) -> None:
+        await self._server.stop()
+        await self._api.stop()
