@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from compat_tests.java_tools.jvm import shared
-from tools.bench.kafka_dist import obtain
+from tools.bench.kafka_dist import KafkaDist, copy_dependencies, obtain
 from tools.built_once import built_once
 
 Program = Callable[[Sequence[str], int], subprocess.CompletedProcess[str]]
@@ -20,6 +20,7 @@ Program = Callable[[Sequence[str], int], subprocess.CompletedProcess[str]]
 SECONDS = 100.0
 _SOURCES = Path(__file__).resolve().parent
 _CACHE = _SOURCES.parents[1] / ".cache" / "programs"
+_JUNIT = {"org.junit.platform:junit-platform-console-standalone": "1.14.4"}
 
 
 def build(client: str) -> Program:
@@ -46,16 +47,48 @@ def _process(*command: str) -> Program:
 
 def _go(name: str) -> Callable[[], Program]:
     def build_with_go(where: Path) -> None:
-        done = _run(["go", "build", "-tags", name, "-ldflags=-s -w", "-o", str(where), "."], _SOURCES / "go")
-        if done.returncode != 0 and any(each in done.stderr for each in ("dial tcp", "lookup", "toolchain")):
-            pytest.skip(f"Go could not get the modules: {done.stderr.splitlines()[-1]}")
-        assert done.returncode == 0, done.stderr
+        _run_go(["build", "-tags", name, "-ldflags=-s -w", "-o", str(where), "."], _SOURCES / "go")
 
     def built() -> Program:
         sources = sorted((_SOURCES / "go").iterdir())
         return _process(str(built_once(_CACHE, sources, build_with_go, about=name) / "compat"))
 
     return built
+
+
+def go_test_program(source: Path) -> Path:
+    """Returns the program that runs a file of Go tests, built with the modules of the clients' programs."""
+    files = [source, _SOURCES / "go" / "go.mod", _SOURCES / "go" / "go.sum"]
+
+    def compile_tests(where: Path) -> None:
+        for file in files:
+            shutil.copy(file, where)
+        _run_go(["test", "-c", "-vet=off", "-ldflags=-s -w", "-o", "tests"], where)
+
+    return built_once(_CACHE, files, compile_tests) / "tests"
+
+
+def _run_go(arguments: list[str], where: Path) -> None:
+    if shutil.which("go") is None:
+        pytest.skip("Go is not installed")
+    done = _run(["go", *arguments], where)
+    if done.returncode != 0 and any(sign in done.stderr for sign in ("dial tcp", "lookup", "toolchain")):
+        pytest.skip(f"Go could not get the modules: {done.stderr.splitlines()[-1]}")
+    assert done.returncode == 0, done.stderr
+
+
+def junit_classes(source: Path, kafka: KafkaDist) -> Path:
+    """Returns a directory with a compiled JUnit test and JUnit's jar. Raises `KafkaUnavailableError`."""
+
+    def compile_test(where: Path) -> None:
+        (jar,) = copy_dependencies(where, _JUNIT, transitive=False)
+        shutil.move(jar, where)
+        compiler = [kafka.java, "-XX:TieredStopAtLevel=1", "-m", "jdk.compiler/com.sun.tools.javac.Main", "-proc:none"]
+        classpath = os.pathsep.join(map(str, [where / jar.name, *(kafka.home / "libs").glob("*.jar")]))
+        done = _run([*compiler, "-cp", classpath, "-d", str(where), str(source)], where)
+        assert done.returncode == 0, done.stderr
+
+    return built_once(_CACHE, [source], compile_test, about=f"{_JUNIT} {kafka.version}")
 
 
 def _node() -> Program:

@@ -143,7 +143,7 @@ def obtain_streams(dist: KafkaDist) -> str:
             "org.apache.kafka:kafka-clients:test-fixtures": dist.version,
         }
         with tempfile.TemporaryDirectory(dir=home) as scratch:
-            for jar in _copy_dependencies(Path(scratch), wanted, transitive=True):
+            for jar in copy_dependencies(Path(scratch), wanted, transitive=True):
                 if not (dist.home / "libs" / jar.name).exists():
                     jar.replace(home / jar.name)
         (home / "complete").touch()
@@ -153,7 +153,7 @@ def obtain_streams(dist: KafkaDist) -> str:
 def obtain_mirror_maker() -> Path:
     """The directory with the jars of the newest MirrorMaker 2, which may be published later than the broker."""
     wanted = {"org.apache.kafka:connect-mirror": NEWEST, "org.apache.logging.log4j:log4j-slf4j-impl": LOG4J}
-    return built_once(CACHE / "mirror", (), lambda home: _copy_dependencies(home, wanted, transitive=True)) / "libs"
+    return built_once(CACHE / "mirror", (), lambda home: copy_dependencies(home, wanted, transitive=True)) / "libs"
 
 
 def answers_kafka(port: int) -> bool:
@@ -256,7 +256,7 @@ def _version_key(version: str) -> tuple[int, ...]:
 
 def _newest_published() -> str:
     with tempfile.TemporaryDirectory() as scratch:
-        jars = _copy_dependencies(Path(scratch), {"org.apache.kafka:kafka-tools": NEWEST}, transitive=False)
+        jars = copy_dependencies(Path(scratch), {"org.apache.kafka:kafka-tools": NEWEST}, transitive=False)
         for jar in jars:
             if found := re.fullmatch(r"kafka-tools-(.+)\.jar", jar.name):
                 return found.group(1)
@@ -272,7 +272,7 @@ def _download(home: Path, version: str) -> None:
     }
     home.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=home) as scratch:
-        _copy_dependencies(Path(scratch), wanted, transitive=True)
+        copy_dependencies(Path(scratch), wanted, transitive=True)
         shutil.rmtree(home / "libs", ignore_errors=True)
         (Path(scratch) / "libs").rename(home / "libs")
     (home / "log4j2.yaml").write_text(_LOG4J2)
@@ -289,7 +289,7 @@ def project_file(wanted: dict[str, str]) -> str:
     return _POM.format(dependencies="".join(dependencies))
 
 
-def _copy_dependencies(scratch: Path, wanted: dict[str, str], *, transitive: bool) -> list[Path]:
+def copy_dependencies(scratch: Path, wanted: dict[str, str], *, transitive: bool) -> list[Path]:
     """Returns the jars that Maven finds for `wanted` (see `project_file`)."""
     maven = shutil.which("mvn")
     if maven is None:
