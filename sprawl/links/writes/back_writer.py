@@ -217,8 +217,8 @@ class BackWriter:
             written.lag.note_written(0)
         else:
             written.broker = next((part.leader_id for part in topic.partitions if part.partition_index == index), -1)
-            written.problem = "" if written.broker >= 0 else "the partition has no leader there"
             if written.broker < 0:
+                written.problem = "the partition has no leader there"
                 self._due.set()
 
     async def _look(self) -> None:
@@ -281,7 +281,9 @@ class BackWriter:
             log.info("%s: written back again, because both clusters have the same records now", written.partition)
         written.way_back.resume(end)
         written.lag.note_written(end)
-        written.problem = written.stopped = ""
+        written.stopped = ""
+        if not written.is_due:  # otherwise the problem stands until the next write succeeds
+            written.problem = ""
         written.left_behind = None
         written.is_only_ahead = False
         self._note_progress()
