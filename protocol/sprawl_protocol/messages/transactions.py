@@ -7,6 +7,7 @@ from uuid import UUID
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.items import Items
 from sprawl_protocol.message import (
+    OWN_TAG,
     Request,
     Response,
     Struct,
@@ -143,7 +144,7 @@ class WritableTxnMarker(Struct):
     topics: list[TopicPartitionIndexes] = field(array(TopicPartitionIndexes), default_factory=list)
     coordinator_epoch: int = field(int32, default=0)
     transaction_version: int = field(int8, "2+", default=0, ignorable=True)
-    leader_epochs: list[int] = field(array(int32), "1+", default_factory=list, tagged="1+", tag=100, ignorable=True)
+    leader_epochs: list[int] = field(array(int32), "1+", default_factory=list, tagged="1+", tag=OWN_TAG, ignorable=True)
     """Sprawl's own: the leader epoch that the coordinator knows of each partition in `topics`, in their order."""
 
 
@@ -153,7 +154,7 @@ class WriteTxnMarkersRequest(
     items=[Items("markers", "markers", Items("topics", "topics", Items("partition_indexes", "partitions")))],
 ):
     markers: list[WritableTxnMarker] = field(array(WritableTxnMarker), default_factory=list)
-    sender_epoch: int = field(int64, "1+", default=-1, tagged="1+", tag=100, ignorable=True)
+    sender_epoch: int = field(int64, "1+", default=-1, tagged="1+", tag=OWN_TAG, ignorable=True)
     """Sprawl's own: grows each time that the sending node has given up a request to the receiving one."""
 
 
