@@ -32,7 +32,7 @@ from sprawl_protocol.items import Items, error_response
 from sprawl_protocol.primitives import Buffer
 
 LATEST: Final = 32767
-OWN_TAG: Final = 21_328
+OWN_TAG: Final = 118
 """Tag of a field that only Sprawl's nodes send to each other. It is far above Kafka's tags, and Kafka skips it."""
 _STORED_VERSION: Final = Packing(">h")
 
