@@ -36,8 +36,9 @@ _IN_THE_RECOVERY: Final = 0.33
 _RECORDS_BETWEEN_CUTS: Final = 400
 _PATIENCE_SECONDS: Final = 180.0
 _ALARMING: Final = re.compile(r"damage|Traceback|records may be missing")
-_WITHOUT_POWER: Final = re.compile(r"Read-only file system|Input/output error")
-"""A node outlives its disk by a moment, and may log these errors then."""
+_WITHOUT_POWER: Final = re.compile(r"Read-only file system|Input/output error|key-value store .*: File exists")
+"""A node outlives its disk by a moment, and may log these errors then. RocksDB reports the last one if it cannot look
+at its directory."""
 
 
 class _Rebooting(Direct):
