@@ -29,7 +29,7 @@ class TlsTransport(asyncio.Transport):
         context.certificate_hash = b"hash"
         return context
 
-    def getpeercert(self, *, binary_form: bool) -> bytes | None:
+    def getpeercert(self, binary_form: bool = False) -> bytes | None:
         return b"certificate" if binary_form else None
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
