@@ -26,8 +26,12 @@ _TOKEN: Final = re.compile(
 )
 _IN_CLASS: Final = re.compile(rf"-?\\[dw]-?|{_ESCAPE}", re.DOTALL | re.IGNORECASE)
 _ASCII_RANGES: Final = {r"\d": "0-9", r"\w": "0-9A-Za-z_"}
+_WORD: Final = "[0-9A-Za-z_]"
 _SPELLINGS: Final = {
-    **{escape: f"(?a:{escape})" for escape in (r"\d", r"\D", r"\w", r"\W", r"\b", r"\B")},
+    **{escape: f"[{members}]" for escape, members in _ASCII_RANGES.items()},
+    **{escape.upper(): f"[^{members}]" for escape, members in _ASCII_RANGES.items()},
+    r"\b": f"(?:(?<={_WORD})(?!{_WORD})|(?<!{_WORD})(?={_WORD}))",
+    r"\B": f"(?:(?<={_WORD})(?={_WORD})|(?<!{_WORD})(?!{_WORD}))",
     "$": r"\Z",
     "{": r"\{",
     "[^]": "(?s:.)",
