@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture(scope="package")
-def page() -> Iterator[Browser]:
+def shared_browser() -> Iterator[Browser]:
     from selenium.common.exceptions import WebDriverException  # half a second, for these tests only
 
     from tools.console.browser import browser, missing
@@ -26,3 +26,10 @@ def page() -> Iterator[Browser]:
         except WebDriverException as problem:
             pytest.skip(f"Chromium does not start here: {problem.msg}")
         yield found
+
+
+@pytest.fixture
+def page(shared_browser: Browser) -> Browser:
+    """A blank page. The page of the last test would go on asking its stopped server, and log errors."""
+    shared_browser.reset()
+    return shared_browser

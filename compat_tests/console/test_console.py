@@ -781,7 +781,8 @@ def test_console_renders_only_visible_rows_of_ten_thousand_partitions(page: Brow
 
 
 def test_the_buttons_of_a_link_lead_through_a_move(page: Browser, node: str, ask: Ask) -> None:
-    with Cluster() as source:
+    bound = "group.min.session.timeout.ms"  # `link verify` compares it
+    with Cluster(settings={bound: brokers.SETTINGS[bound]}) as source:
         source.create_topic("moving")
         settings = {"bootstrap.servers": source.bootstrap_servers, "topics.include": "moving"}
         ask("POST", "/v1/links", {"name": "old", "settings": settings, "plan": False})

@@ -52,6 +52,11 @@ class Browser:
         self._driver.get("about:blank")
         self._driver.get(url)
 
+    def reset(self) -> None:
+        """Leaves the page, and drops its errors."""
+        self._driver.get("about:blank")
+        self.problems()
+
     def forget_logins(self) -> None:
         self._driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
 
