@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import base64
 import json
+import math
 import secrets
 import subprocess
 import sys
@@ -94,8 +95,8 @@ def until_active(machines: list[TrialMachine], nodes: int) -> None:
         time.sleep(1)
 
 
-def lose_power(struck: list[TrialMachine], others: list[TrialMachine], topic: str) -> bool:
-    """Creates `topic` meanwhile."""
+def lose_power(struck: list[TrialMachine], others: list[TrialMachine], topic: str) -> float:
+    """Returns the seconds until all partitions took a record and `topic` was created; infinity if one took none."""
     producer = Producer({"bootstrap.servers": _bootstrap(others), "log_level": 0, **_IMPATIENT})
     _write_to_all(producer)
     began = time.monotonic()
@@ -108,7 +109,7 @@ def lose_power(struck: list[TrialMachine], others: list[TrialMachine], topic: st
     print(f"  {taken} of {_PARTITIONS} partitions took a record in {written:.1f} s; new topic after {created:.1f} s")
     for machine in struck:
         machine.kill()
-    return taken == _PARTITIONS and created <= _LIMIT
+    return created if taken == _PARTITIONS else math.inf
 
 
 def _write_to_all(producer: Producer) -> int:
@@ -181,11 +182,11 @@ def main(
             until_active(everyone, 9)
             admin(everyone, "cluster", "doctor", f"--{kind}", name)
 
-        in_time = []
+        outages = []
         for name, struck in list(units.items())[:count]:
             until_may_stop(name)
             print(f"{kind} {name} loses power", flush=True)
-            in_time.append(lose_power(struck, [machine for machine in everyone if machine not in struck], f"no-{name}"))
+            outages.append(lose_power(struck, [machine for machine in everyone if machine not in struck], f"no-{name}"))
             for machine in struck:
                 machine.start()
         failures: list[object] = []
@@ -199,8 +200,11 @@ def main(
                 for machine in stopping:
                     machine.start()
             until_may_stop("c")
-        print(f"rolling restart: {len(waits)} records, the slowest in {max(waits):.1f} s; failures: {failures[:5]}")
-    raise typer.Exit(0 if all(in_time) and not failures else 1)
+    print(
+        f"records and new topics at most {max(outages):.1f} s after the loss of a {kind}; "
+        f"rolling restart: {len(waits):,} records, the slowest in {max(waits):.1f} s; failures: {failures[:5]}"
+    )
+    raise typer.Exit(0 if max(outages) <= _LIMIT and not failures else 1)
 
 
 if __name__ == "__main__":
