@@ -30,7 +30,7 @@ from sprawl.delays.copy_plan import Copies, CopyPlan, CopyProgress
 from sprawl.delays.copy_producer import CopyProducer
 from sprawl.delays.delay_index import DelayedRecord, DelayIndex
 from sprawl.partitions.partition import Partition
-from sprawl.partitions.waiting import FetchWait
+from sprawl.partitions.watchers import FetchWait
 from sprawl.quorum.image import TopicImage
 from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.turns import TURN
@@ -134,7 +134,7 @@ class DelayCopier:
         while (plan := self._plan) is None or max(plan.progress.early, plan.start()) < until:
             if plan is not None and plan.early_until < until:
                 plan.early_until = until
-                self._find().waiting.wake_fetches()
+                self._find().watchers.changed()
             await sleep(_PACE)
 
     def forget(self) -> None:
@@ -148,7 +148,7 @@ class DelayCopier:
         while True:
             try:
                 partition = self._find()
-                with FetchWait([partition.waiting]) as more:
+                with FetchWait([partition.watchers]) as more:
                     await self._begin(partition)
                     async for _ in self._rounds(partition, more):
                         failures = 0

@@ -222,7 +222,7 @@ class FetchHandlers(ApiHandlers):
     def _listen(self, fetch: _Fetch) -> None:
         for wanted in fetch.session.due:
             if wanted.partition is not None:
-                wanted.listen(wanted.partition.waiting)
+                wanted.listen(wanted.partition.watchers)
 
     def proceed(self, fetch: _Fetch, *, is_last: bool) -> FetchResponse | Awaitable[FetchResponse] | None:
         """Continues to read. Returns None if the fetch must wait for more records, but never if `is_last`."""
@@ -303,7 +303,7 @@ class FetchHandlers(ApiHandlers):
             return answer
         partition.gave(records.size, None)
         if records.next_offset == answer.high_watermark and not fetch.has_awaited and self._nearest is None:
-            fetch.session.is_sent(wanted, partition.waiting, records.next_offset)
+            fetch.session.is_sent(wanted, partition.watchers, records.next_offset)
         return answer
 
     # -- looking at partitions ------------------------------------------------------------------------------------
@@ -397,7 +397,7 @@ class FetchHandlers(ApiHandlers):
             if in_session and _knows_all(wanted, partition):
                 wanted.follower = partition.replica.has_everything(replica.node_id, fetch.session.latest_fetch)
                 if wanted.follower is not None:
-                    fetch.session.is_known(wanted, partition.waiting)
+                    fetch.session.is_known(wanted, partition.watchers)
             return None
         allowed = UNLIMITED if self._throttle is None else self._throttle.room(partition, replica.node_id)
         if not allowed or (allowed == UNLIMITED and self._read_newest(fetch, wanted, partition, until)):
@@ -420,7 +420,7 @@ class FetchHandlers(ApiHandlers):
         until = partition.readable_until(request.isolation_level)
         if until <= wanted.offset <= partition.log.log_end_offset:  # perhaps there, and not committed yet
             if until == wanted.offset and (fetch.session.id == NO_SESSION or _knows_all(wanted, partition)):
-                fetch.session.is_known(wanted, partition.waiting)
+                fetch.session.is_known(wanted, partition.watchers)
             return None
         if self._read_newest(fetch, wanted, partition, until):
             return None

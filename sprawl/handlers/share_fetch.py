@@ -15,7 +15,7 @@ from uuid import UUID
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.leader_hints import LeaderHints
 from sprawl.handlers.read_scheduler import ReadScheduler
-from sprawl.partitions.waiting import FetchWait
+from sprawl.partitions.watchers import FetchWait
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.security.access import Authorizer, Operation, check_access, group, topic
@@ -200,8 +200,8 @@ class ShareFetchHandlers(ApiHandlers):
                 shares[partition] = self._share(context, member, partition)
             except ApiError as refusal:
                 fetched[partition] = refusal
-        rooms = [room for share in shares.values() for room in (share, share.partition.waiting)]
-        with FetchWait(rooms) as more:
+        watched = [watchers for share in shares.values() for watchers in (share.watchers, share.partition.watchers)]
+        with FetchWait(watched) as more:
             while True:
                 now = self._clock.monotonic()
                 if now >= deadline or self._has_enough(request, member, shares.values()):

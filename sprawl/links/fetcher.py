@@ -325,7 +325,7 @@ class MirrorFetcher:
                     except ApiError as problem:
                         log.warning("%s: old records not deleted yet, retrying: %s", partition, problem)
                         continue
-                    partition.waiting.wake_fetches()
+                    partition.watchers.changed()
                 if reached < start:
                     continue
             del self._starts[key]

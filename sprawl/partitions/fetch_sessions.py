@@ -27,7 +27,7 @@ from uuid import UUID
 
 from sprawl.partitions.insync import FollowerState, LatestFetch
 from sprawl.partitions.partition import Partition
-from sprawl.partitions.waiting import Room
+from sprawl.partitions.watchers import Watchers
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic
 
@@ -63,8 +63,8 @@ class Wanted:
     """Consumers only: the session's terms on which the client was last allowed to read the partition."""
     follower: FollowerState | None = None
     """Set while a follower has everything, and each fetch in its session counts as one from here."""
-    room: Room | None = None
-    """The place that reports changes of the partition to this object, which is a `RecordsWaiter`."""
+    room: Watchers | None = None
+    """The place that reports changes of the partition to this object."""
     committed: bool = True
     appended: bool = False
 
@@ -94,19 +94,19 @@ class Wanted:
         self.max_bytes = place.partition_max_bytes
         return True
 
-    def listen(self, room: Room) -> None:
+    def listen(self, room: Watchers) -> None:
         """Lets the partition report its changes from now on."""
         if self.room is not room:
             self.leave()
             self.room = room
-            room.for_records(self)
+            room.add(self, commits=self.committed, appends=self.appended)
 
     def leave(self) -> None:
         if self.room is not None:
-            self.room.leave(self)
+            self.room.remove(self)
             self.room = None
 
-    def wake(self, room: Room) -> None:
+    def wake(self) -> None:
         """The partition has changed."""
         session = self.session
         session.due[self] = None
@@ -188,12 +188,12 @@ class FetchSession:
     def look_at_all(self) -> None:
         self.due.update(dict.fromkeys(self.partitions.values()))
 
-    def is_known(self, wanted: Wanted, room: Room) -> None:
+    def is_known(self, wanted: Wanted, room: Watchers) -> None:
         """The client has everything of a partition, and knows it. The partition reports its next change."""
         wanted.listen(room)
         self.due.pop(wanted, None)
 
-    def is_sent(self, wanted: Wanted, room: Room, next_offset: int) -> None:
+    def is_sent(self, wanted: Wanted, room: Watchers, next_offset: int) -> None:
         """A response has the newest records of a partition. It needs no look if the client goes on behind them."""
         self._sent_until[wanted] = next_offset
         self.is_known(wanted, room)

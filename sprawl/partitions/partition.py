@@ -41,7 +41,8 @@ class Partition:
         """The part of the log that is on this node."""
         self.whole_log = UnifiedLog(log, cold)
         self.waiting = replica.waiting
-        """Requests that wait for records, or until theirs are safe."""
+        """Requests that wait until their records are safe."""
+        self.watchers = replica.watchers
         self.verifications = Verifications()
         """Producers that wait for their first transactional append here."""
         self._led_from = 0
@@ -324,7 +325,7 @@ class Partition:
             )
         if target > self.log.log_start_offset:
             self.log.advance_log_start(target)
-            self.waiting.wake_fetches()
+            self.watchers.changed()
         return self.log.log_start_offset
 
     async def until_deleted(self, before_offset: int) -> None:

@@ -27,6 +27,7 @@ from sprawl.config.topics import Durability
 from sprawl.partitions.insync import NO_ROOM, FollowerState, InSync, LatestFetch
 from sprawl.partitions.unified_log import Beginning
 from sprawl.partitions.waiting import Commit, WaitingRoom
+from sprawl.partitions.watchers import Watchers
 from sprawl.quorum.image import PartitionImage
 from sprawl.quorum.mirrors import refuse_producer
 from sprawl.runtime import Clock
@@ -67,6 +68,7 @@ class Replica:
         """`surely_leading` returns True if no other node can lead yet what this one leads."""
         self.log = log
         self.waiting = WaitingRoom()
+        self.watchers = Watchers()
         self.high_watermark = max(log.local_start_offset, log.high_watermark)
         """Exclusive: records below it are committed. Only this object moves it."""
         self.leader = NO_LEADER
@@ -130,7 +132,7 @@ class Replica:
             insync.eligible = image.eligible_leader_replicas
             self._accept()
             self._advance()
-            self.waiting.wake_fetches()
+            self.watchers.changed()
             if not insync.is_complete:
                 self._events.isr_due(self)
         else:
@@ -147,7 +149,7 @@ class Replica:
             self.high_watermark = max(self.high_watermark, self.log.local_start_offset)
             self.log.transactions_replicated(self.high_watermark)
             self._advance()
-            self.waiting.wake_fetches()
+            self.watchers.changed()
 
     def hold_producers(self, hold: bool) -> None:
         """Lets the leader take no records of producers for a while, or again."""
@@ -162,13 +164,13 @@ class Replica:
         self._note(image)
         self.in_isr = self._node_id in image.isr
         if (image.leader, image.leader_epoch) == (self.leader, self.leader_epoch) and self.insync is None:
-            self.waiting.wake_fetches()
+            self.watchers.changed()
             return
         self.insync = self.accepting = None
         self.leader = image.leader
         self.leader_epoch = image.leader_epoch
         self.waiting.refuse(_moved(self, image.leader_epoch))
-        self.waiting.wake_fetches()
+        self.watchers.changed()
 
     def _note(self, image: PartitionImage) -> None:
         self.lost = self._node_id in image.lost
@@ -184,7 +186,7 @@ class Replica:
         self.log.subscribe(LogEvents())
         self.waiting.refuse(reason)
         self.waiting.look_again()
-        self.waiting.wake_fetches()
+        self.watchers.changed()
 
     # -- what clients may do ------------------------------------------------------------------------------------
 
@@ -286,7 +288,7 @@ class Replica:
 
     def leadership_confirmed(self) -> None:
         self.acknowledge_writes()
-        self.waiting.wake_fetches()
+        self.watchers.changed()
 
     def may_share_records(self) -> bool:
         """Returns False while another node may lead the partition. Its share groups may have finished any record.
@@ -500,6 +502,7 @@ class Replica:
         self.high_watermark = self.log.high_watermark = committed
         if self.log.producers.unstable.first_offset is not None:
             self.log.transactions_replicated(committed)
+        self.watchers.committed()
         self.waiting.committed(committed, established=self.insync is not None and committed >= self.epoch_start)
         if self.waiting.writes:
             self.acknowledge_writes()
@@ -516,14 +519,14 @@ class Replica:
         self._advance()
         if waiting.writes:
             self.acknowledge_writes()
-        if not self.alone and waiting.fetches and log.servable_offset != self._announced_end:
+        if not self.alone and log.servable_offset != self._announced_end:
             self._log_written()
 
     def _log_written(self) -> None:
         """Followers may have the records, which need not be durable here yet."""
         if not self.alone:
             self._announced_end = self.log.servable_offset
-            self.waiting.appended()
+            self.watchers.appended()
 
     def _log_rejected(self, first_offset: int, reason: ApiError) -> None:
         """Refuses waiting producers, because the log took back all records from `first_offset` on."""
@@ -537,7 +540,7 @@ class Replica:
 
     def _log_changed(self) -> None:
         self._announced_end = self.log.servable_offset
-        self.waiting.wake_fetches()
+        self.watchers.changed()
         self._events.log_changed(self)
 
 

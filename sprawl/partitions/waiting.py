@@ -1,38 +1,14 @@
-"""Requests that wait for a partition: producers for a commit, fetches for records. None waits for a timer alone."""
+"""Requests that wait for a partition: producers for a commit, others for an offset. None waits for a timer alone."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Collection
-from typing import Protocol
+from collections.abc import Callable
 
 from msgspec import Struct
 
 from sprawl_protocol.errors import ApiError
-
-
-class Room(Protocol):
-    """Waiting requests of one partition (`WaitingRoom`)."""
-
-    def for_records(self, waiter: RecordsWaiter) -> None: ...
-
-    def leave(self, waiter: RecordsWaiter) -> None: ...
-
-
-class RecordsWaiter(Protocol):
-    """Learns of the changes of one or more partitions, for a fetch."""
-
-    @property
-    def committed(self) -> bool:
-        """True to wake it for committed records."""
-
-    @property
-    def appended(self) -> bool:
-        """True to wake it for appended records."""
-
-    def wake(self, room: Room) -> None:
-        """The partition has more records or another state."""
 
 
 class Commit(Struct, eq=False):
@@ -83,60 +59,10 @@ class Appended(Struct, eq=False):
     commit: Commit
 
 
-class FetchWait:
-    """A fetch that waits for any of its partitions to have more: more that is committed, or appended, or both.
-
-    It misses no record that arrives during the registration:
-
-        with FetchWait(rooms) as more:
-            while grown := await more.within(seconds):
-                ...read those, and be done if it is enough...
-    """
-
-    __slots__ = ("_grown", "_rooms", "_waiting")
-    committed = True
-    appended = False
-
-    def __init__(self, rooms: Collection[Room]) -> None:
-        self._rooms = rooms
-        self._grown: dict[Room, None] = {}
-        """Partitions with news, in order."""
-        self._waiting: asyncio.Future[None] | None = None
-
-    def __enter__(self) -> FetchWait:
-        for room in self._rooms:
-            room.for_records(self)
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        for room in self._rooms:
-            room.leave(self)
-
-    def wake(self, room: Room) -> None:
-        """Wakes the fetch, because its partition has more records or another state."""
-        self._grown[room] = None
-        if self._waiting is not None:
-            _wake(self._waiting)
-
-    async def within(self, seconds: float) -> Collection[Room]:
-        """Returns the partitions with news since the last call, as soon as there is one; none after `seconds`."""
-        if not self._grown:
-            loop = asyncio.get_running_loop()
-            waiting = self._waiting = loop.create_future()
-            # No `asyncio.timeout`: it ends by an exception, which took a sixth of a poll that finds nothing.
-            timer = loop.call_later(seconds, _wake, waiting)
-            try:
-                await waiting
-            finally:
-                timer.cancel()
-        grown, self._grown = self._grown, {}
-        return grown
-
-
 class WaitingRoom:
-    """Requests that wait for one partition: of producers, fetches, a follower's own fetcher, and readers of its end.
+    """Requests that wait for one partition: of producers, a follower's own fetcher, and readers of its end.
 
-    Gets the committed, durable, appended and refused offsets, and wakes the requests that they concern, in the order of
+    Gets the committed, durable and refused offsets, and wakes the requests that they concern, in the order of
     their arrival. The partition decides on these offsets.
     """
 
@@ -150,16 +76,8 @@ class WaitingRoom:
         self._established: list[asyncio.Future[None]] = []
         self.deletions: list[tuple[int, asyncio.Future[None]]] = []
         """Requests that wait for a deletion. Empty if there are none."""
-        self.fetches: dict[RecordsWaiter, None] = {}
-        """Waiting fetches in the order of their arrival. Empty if there are none."""
 
     # -- arriving ---------------------------------------------------------------------------------------------
-
-    def for_records(self, waiter: RecordsWaiter) -> None:
-        self.fetches[waiter] = None
-
-    def leave(self, waiter: RecordsWaiter) -> None:
-        self.fetches.pop(waiter, None)
 
     async def until_durable(self, offset: int) -> None:
         """Returns when all records below `offset` are durable, or when the log has lost some of them."""
@@ -189,9 +107,6 @@ class WaitingRoom:
             waiting, self._established = self._established, []
             for each in waiting:
                 _wake(each)
-        for waiter in tuple(self.fetches):
-            if waiter.committed:
-                waiter.wake(self)
 
     def durable(self, durable_offset: int) -> None:
         while self.durables and self.durables[0][0] <= durable_offset:
@@ -209,11 +124,6 @@ class WaitingRoom:
             if before_offset <= low_watermark:
                 _wake(waiting)
         self.deletions = [each for each in self.deletions if not each[1].done()]
-
-    def appended(self) -> None:
-        for waiter in tuple(self.fetches):
-            if waiter.appended:
-                waiter.wake(self)
 
     def rejected(self, first_offset: int, reason: ApiError) -> None:
         """Refuses commits whose records were taken back, from `first_offset` on."""
@@ -239,10 +149,6 @@ class WaitingRoom:
         for each in asked:
             if not each.done():
                 each.set_exception(ApiError(reason.code, reason.message))
-
-    def wake_fetches(self) -> None:
-        for waiter in tuple(self.fetches):
-            waiter.wake(self)
 
 
 def _wake(future: asyncio.Future[None]) -> None:

@@ -13,7 +13,7 @@ from math import isinf
 from typing import TYPE_CHECKING, Final
 
 from sprawl.partitions.partition import Partition
-from sprawl.partitions.waiting import RecordsWaiter
+from sprawl.partitions.watchers import Watchers
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import InThread, without_thread
 from sprawl.share.dead_letter_queue import SendLetters
@@ -67,7 +67,7 @@ class LedSharePartition:
         """The ranges that the share coordinator has. Only groups with a queue add their writes, to limit the size."""
         self._refusal: ApiError | None = None
         """Set once the share partition is not served any more."""
-        self._fetches: dict[RecordsWaiter, None] = {}
+        self.watchers = Watchers()
         self._queue: list[_Entry] = []
         self._unstored: list[StateWrite] = []
         """Releases that the share coordinator did not take. Each further write has them too."""
@@ -100,7 +100,7 @@ class LedSharePartition:
         """Wakes the fetches. `loaded` raises the problem if there is one."""
         if not loading.cancelled():
             loading.exception()
-        self.wake_fetches()
+        self.watchers.changed()
 
     @property
     def is_loading(self) -> bool:
@@ -155,19 +155,7 @@ class LedSharePartition:
             self.reader.stop()
         _refuse(self._queue, refusal)
         self._queue.clear()
-        self.wake_fetches()
-
-    # Waiting fetches (implements `Room` of `sprawl.partitions.waiting`)
-
-    def for_records(self, waiter: RecordsWaiter) -> None:
-        self._fetches[waiter] = None
-
-    def leave(self, waiter: RecordsWaiter) -> None:
-        self._fetches.pop(waiter, None)
-
-    def wake_fetches(self) -> None:
-        for waiter in self._fetches:
-            waiter.wake(self)
+        self.watchers.changed()
 
     # Deliveries
 
@@ -266,7 +254,7 @@ class LedSharePartition:
         try:
             write = self.records.acknowledge(member_id, acknowledgements, self._now_ms())
         except OutOfOrderError as refusal:
-            self.wake_fetches()  # records were taken back
+            self.watchers.changed()  # records were taken back
             if refusal.write is not None:
                 await self._store(refusal.write)
             raise
@@ -293,7 +281,7 @@ class LedSharePartition:
     def _expire(self) -> None:
         self._store_behind(self.records.expire(self._now_ms()))
         if self.records.has_queue:
-            self.wake_fetches()  # a pause may have ended
+            self.watchers.changed()  # a pause may have ended
         self.arm()
 
     def _now_ms(self) -> float:
@@ -310,7 +298,7 @@ class LedSharePartition:
         if write is not None and self._refusal is None:
             self._queue.append((write, None))
             self._begin_to_write()
-            self.wake_fetches()
+            self.watchers.changed()
 
     def _store(self, write: StateWrite) -> asyncio.Future[None]:
         stored: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -347,7 +335,7 @@ class LedSharePartition:
             if problem is not None and self.records.has_queue:
                 self._refuse_followers(problem)
             self.arm()
-            self.wake_fetches()
+            self.watchers.changed()
             if problem is not None and problem.code in _CHANGED:
                 self._writing = None  # so that `drop` does not cancel this task
                 self._drop(self)

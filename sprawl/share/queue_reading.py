@@ -267,7 +267,7 @@ class QueueReader:
             for offset in sorted(records.queue.pauses):
                 if self._share.records is records and offset in records.queue.pauses:
                     await self._read_again(records, offset)
-            self._share.wake_fetches()
+            self._share.watchers.changed()
 
     # Keys
 
@@ -326,10 +326,10 @@ class QueueReader:
             try:
                 while (records := share.queued()) is not None and await self._learn_piece(records, count):
                     if not records.queue.order.is_crowded:
-                        share.wake_fetches()  # they read on by themselves
+                        share.watchers.changed()  # they read on by themselves
                         break
                     if records.queue.ready:
-                        share.wake_fetches()
+                        share.watchers.changed()
                     await sleep(0)
             except ApiError as refusal:
                 log.info("%s: records behind a busy key not read, the next fetch retries: %s", share.partition, refusal)

@@ -114,7 +114,7 @@ async def test_partitions_forget_a_consumer_without_a_session_that_drops_them_or
         reader = Reader(partitions, in_session=False)
         await reader.fetch({0: 0, 1: 0})
         await reader.fetch({1: 0, 2: 0})
-        assert [len(led.waiting.fetches) for led in partitions] == [0, 1, 1]
+        assert [len(led.watchers) for led in partitions] == [0, 1, 1]
         for callback in reader.connection.at_close:
             callback()
-        assert [len(led.waiting.fetches) for led in partitions] == [0, 0, 0]
+        assert [len(led.watchers) for led in partitions] == [0, 0, 0]

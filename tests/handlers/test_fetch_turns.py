@@ -12,7 +12,7 @@ import pytest
 
 from sprawl.handlers.fetch import FetchHandlers
 from sprawl.partitions.fetch_sessions import FetchSessions
-from sprawl.partitions.waiting import RecordsWaiter
+from sprawl.partitions.watchers import Watchers
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import AllowAll, Principal
 from sprawl.storage.reading import LogRead
@@ -29,17 +29,7 @@ class Full:
     looks = 0
 
     def __init__(self) -> None:
-        self.waiters: set[RecordsWaiter] = set()
-
-    @property
-    def waiting(self) -> Full:
-        return self
-
-    def for_records(self, waiter: RecordsWaiter) -> None:
-        self.waiters.add(waiter)
-
-    def leave(self, waiter: RecordsWaiter) -> None:
-        self.waiters.remove(waiter)
+        self.watchers = Watchers()
 
     @property
     def log(self) -> Full:
@@ -53,7 +43,7 @@ class Full:
     def replica(self) -> Full:
         return self
 
-    insync = readers = waiting
+    insync = readers = replica
 
     def began(self, *_: Any) -> None: ...
 
@@ -127,18 +117,17 @@ async def test_a_fetch_of_many_partitions_without_news_ends_in_time(max_wait_ms:
     router = Router()
     answer = await fetch(router, 1000, 1000, max_wait_ms)
     assert len(answer.responses[0].partitions) == 1000
-    assert all(each.looks <= 3 and not each.waiters for each in router.partitions.values())
+    assert all(each.looks <= 3 and not each.watchers for each in router.partitions.values())
 
 
 async def test_news_of_any_partition_ends_a_fetch_of_many() -> None:
     router = Router()
     fetching = fetch(router, 1000, 1000, 60_000)
-    while not (router.partitions and router.partitions[0].waiters):
+    while not (router.partitions and router.partitions[0].watchers):
         await asyncio.sleep(0)
     grown = router.partitions[0]
     grown.high_watermark = 1001
-    for each in tuple(grown.waiters):
-        each.wake(cast(Any, grown))
+    grown.watchers.committed()
     answer = await fetching
     assert sum(bool(each.records) for each in answer.responses[0].partitions) == 1
-    assert not any(each.waiters for each in router.partitions.values())
+    assert not any(each.watchers for each in router.partitions.values())

@@ -136,7 +136,7 @@ async def test_a_fetch_with_too_little_waits_for_more_and_reads_each_record_once
         fetching = asyncio.ensure_future(Consumer(a, b, memory=memory).fetch(min_bytes=5 * size))
         reads = []
         for one in (b, a, b):
-            while not one.waiting.fetches or memory.taken == (reads[-1] if reads else 0):
+            while not one.watchers or memory.taken == (reads[-1] if reads else 0):
                 await asyncio.sleep(0)
             reads.append(memory.taken)
             await send(one).wait()

@@ -125,7 +125,7 @@ async def test_only_partitions_with_news_are_looked_at(tmp_path: Path) -> None:
         router.looks = 0
 
         waiting = asyncio.ensure_future(follower.fetch({}, max_wait_ms=60_000))
-        while not b.waiting.fetches:
+        while not b.watchers:
             await asyncio.sleep(0)
         assert router.looks == 0, "it has all there is"
         commit = send(b)

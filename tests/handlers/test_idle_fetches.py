@@ -149,10 +149,10 @@ async def test_a_client_that_has_gone_gets_no_further_notice(tmp_path: Path) -> 
         for _ in range(3):
             await consumer.poll()
         poll = consumer.begin(LONG_MS)
-        assert all(each.waiting.fetches for each in partitions)
+        assert all(each.watchers for each in partitions)
         poll.cancel()
         for each in partitions:
             await send(each).wait()
             await send(each).wait()
         assert not poll.settled
-        assert not any(each.waiting.fetches for each in partitions)
+        assert not any(each.watchers for each in partitions)

@@ -86,7 +86,7 @@ async def test_a_waiting_fetch_wakes_when_a_transaction_ends(tmp_path: Path) -> 
     async with partition(tmp_path) as led:
         await (await begin(led)).commit.wait()
         waiting = asyncio.ensure_future(fetch(led, COMMITTED, wait_ms=LONG_MS))
-        while not led.waiting.fetches:
+        while not led.watchers:
             await asyncio.sleep(0)
         end(led, commit=False)
         found = await asyncio.wait_for(waiting, 10)

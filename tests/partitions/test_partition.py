@@ -13,7 +13,8 @@ import pytest
 
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import Replica, ReplicaEvents
-from sprawl.partitions.waiting import Appended, Commit, FetchWait
+from sprawl.partitions.waiting import Appended, Commit
+from sprawl.partitions.watchers import FetchWait
 from sprawl.quorum.image import PartitionImage
 from sprawl.runtime.clock import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -169,7 +170,7 @@ async def test_full_disk_fails_produce_and_removes_its_records(tmp_path: Path) -
 async def test_closing_partition_wakes_pending_fetches_and_fails_pending_produces(tmp_path: Path) -> None:
     async with partition(tmp_path, sprawl_durability="fsync") as led:
         commit = send(led)
-        with FetchWait([led.waiting]) as more:
+        with FetchWait([led.watchers]) as more:
             led.close(ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the topic has been deleted"))
             assert await more.within(10)
         with pytest.raises(ApiError, match="deleted"):
@@ -180,9 +181,9 @@ async def test_closing_partition_wakes_pending_fetches_and_fails_pending_produce
 
 async def test_a_waiting_fetch_wakes_when_records_are_committed(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
-        with FetchWait([led.waiting]) as more:
+        with FetchWait([led.watchers]) as more:
             send(led)
-            assert list(await more.within(10)) == [led.waiting]
+            assert await more.within(10)
             assert not await more.within(0.01)
 
 
@@ -190,7 +191,7 @@ async def test_a_follower_hears_of_records_once_they_can_be_read(tmp_path: Path)
     """A sync of earlier records may end while new ones are not written yet."""
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         readable: list[int] = []
-        led.waiting.for_records(Mock(appended=True, wake=lambda _: readable.append(led.log.servable_offset)))
+        led.watchers.add(Mock(wake=lambda: readable.append(led.log.servable_offset)), commits=False, appends=True)
         send(led)
         led.log._became_stable(0)
         led.log.write_pending()
@@ -199,14 +200,14 @@ async def test_a_follower_hears_of_records_once_they_can_be_read(tmp_path: Path)
 
 async def test_follower_hears_of_records_at_offsets_that_truncated_ones_had(tmp_path: Path) -> None:
     async with partition(tmp_path, replicas=(1, 2)) as led:
-        waiter = Mock(appended=True, committed=False)
-        led.waiting.for_records(waiter)
+        waiter = Mock()
+        led.watchers.add(waiter, commits=False, appends=True)
         send(led)
         led.log.write_pending()
-        led.waiting.leave(waiter)
+        led.watchers.remove(waiter)
         await led.replica.truncate_to(0)
         waiter.reset_mock()
-        led.waiting.for_records(waiter)
+        led.watchers.add(waiter, commits=False, appends=True)
         send(led)
         led.log.write_pending()
         assert led.log.servable_offset == 1

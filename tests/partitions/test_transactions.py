@@ -17,7 +17,8 @@ from sprawl.partitions.transaction_verification import (
     TransactionSupport,
     Verifications,
 )
-from sprawl.partitions.waiting import Appended, FetchWait
+from sprawl.partitions.waiting import Appended
+from sprawl.partitions.watchers import FetchWait
 from sprawl.runtime.real import RealRuntime
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, Record, build_batch, headers, read_header
@@ -151,7 +152,7 @@ async def test_consumers_wait_until_the_marker_is_on_the_followers(tmp_path: Pat
         await led.replica.until_durable()
         led.replica.fetched_by(2, 5, 2)
         assert (led.high_watermark, led.readable_until(READ_COMMITTED)) == (2, 1)
-        with FetchWait([led.waiting]) as more:
+        with FetchWait([led.watchers]) as more:
             led.replica.fetched_by(2, 5, 3)
             assert await more.within(10), "a waiting fetch reads on"
         assert led.readable_until(READ_COMMITTED) == 3

@@ -22,7 +22,7 @@ from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
 from sprawl.links.writes.forwarder import WriteForwarder
 from sprawl.partitions.partition import Partition
-from sprawl.partitions.waiting import FetchWait
+from sprawl.partitions.watchers import FetchWait
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.routing.topic_client import LATEST, Leader, error_code, offsets_of
 from sprawl.runtime import Clock
@@ -117,7 +117,7 @@ class PromotingLeader:
         partition = mirror.partition
         end = await self._source_end(key, partition)
         mirror.arrivals.note_end(end, self._clock.monotonic())
-        with FetchWait([partition.waiting]) as more:
+        with FetchWait([partition.watchers]) as more:
             while partition.high_watermark < end:
                 await more.within(_PAUSE)
         return partition.high_watermark

@@ -33,7 +33,6 @@ from sprawl.links.writes.way_back import (
     spare_producer,
 )
 from sprawl.partitions.partition import Partition
-from sprawl.partitions.waiting import Room
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.routing.topic_client import LATEST, Leader, error_code, fetch_of, offsets_of
 from sprawl.runtime import Clock
@@ -71,9 +70,6 @@ _FAILURES: Final = (ApiError, ClientError, ProtocolError, OSError)
 class WrittenPartition:
     """A promoted partition that this node leads. Wakes the writer when records are committed."""
 
-    committed = True
-    appended = False
-
     def __init__(self, partition: Partition, start: int, spare: int, wake: Callable[[WrittenPartition], None]) -> None:
         self.partition = partition
         self.place = partition.topic, partition.index
@@ -110,7 +106,7 @@ class WrittenPartition:
             return self.partition.high_watermark > self.left_behind.first
         return not self.stopped
 
-    def wake(self, room: Room) -> None:
+    def wake(self) -> None:
         self._wake(self)
 
     def lose(self, problem: str) -> None:
@@ -141,14 +137,14 @@ class BackWriter:
         if written is None or written.partition is not partition or written.start != start:
             self.leave(key)
             written = self.partitions[key] = WrittenPartition(partition, start, self._spare, self._begin)
-            partition.waiting.for_records(written)
+            partition.watchers.add(written)
             self._begin(written)
             self._due.set()
 
     def leave(self, key: TopicIdPartition) -> None:
         written = self.partitions.pop(key, None)
         if written is not None:
-            written.partition.waiting.leave(written)
+            written.partition.watchers.remove(written)
             written.lose("")
 
     async def run(self) -> None:

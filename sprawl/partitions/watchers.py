@@ -1,0 +1,103 @@
+"""Tells the readers of a partition that it has news.
+
+A call only marks: no watcher reads or answers inside it. So a partition may call in the middle of a change, and a
+reader of many partitions goes on once, when all of them have changed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from typing import Protocol
+
+
+class Watcher(Protocol):
+    def wake(self) -> None:
+        """Notes that the partition has more records or another state. It may remove the watcher."""
+
+
+class Watchers:
+    """The readers of one partition, in the order of their arrival."""
+
+    __slots__ = ("_of_appends", "_of_commits")
+
+    def __init__(self) -> None:
+        self._of_commits: dict[Watcher, None] = {}
+        self._of_appends: dict[Watcher, None] = {}
+
+    def __len__(self) -> int:
+        return len(self._of_commits | self._of_appends)
+
+    def add(self, watcher: Watcher, *, commits: bool = True, appends: bool = False) -> None:
+        if commits:
+            self._of_commits[watcher] = None
+        if appends:
+            self._of_appends[watcher] = None
+
+    def remove(self, watcher: Watcher) -> None:
+        self._of_commits.pop(watcher, None)
+        self._of_appends.pop(watcher, None)
+
+    def committed(self) -> None:
+        """Reports a higher high watermark."""
+        for watcher in [*self._of_commits]:
+            watcher.wake()
+
+    def appended(self) -> None:
+        """Reports records that followers may read."""
+        for watcher in [*self._of_appends]:
+            watcher.wake()
+
+    def changed(self) -> None:
+        """Reports any other change: of the role, the ISR, the log's start or its health."""
+        for watcher in self._of_commits | self._of_appends:
+            watcher.wake()
+
+
+class FetchWait:
+    """Lets a task wait until any of its partitions has more committed records or another state.
+
+    It misses no news between two waits:
+
+        with FetchWait([partition.watchers]) as more:
+            while await more.within(seconds):
+                ...read, and be done if it is enough...
+    """
+
+    __slots__ = ("_has_news", "_waiting", "_watched")
+
+    def __init__(self, watched: Collection[Watchers]) -> None:
+        self._watched = watched
+        self._has_news = False
+        self._waiting: asyncio.Future[None] | None = None
+
+    def __enter__(self) -> FetchWait:
+        for watchers in self._watched:
+            watchers.add(self)
+        return self
+
+    def __exit__(self, *exc: object) -> None:
+        for watchers in self._watched:
+            watchers.remove(self)
+
+    def wake(self) -> None:
+        self._has_news = True
+        self._end_wait()
+
+    async def within(self, seconds: float) -> bool:
+        """Returns True as soon as there is news since the last call; False after `seconds`."""
+        if not self._has_news:
+            loop = asyncio.get_running_loop()
+            waiting = self._waiting = loop.create_future()
+            # No `asyncio.timeout`: it ends by an exception, which took a sixth of a poll that finds nothing.
+            timer = loop.call_later(seconds, self._end_wait)
+            try:
+                await waiting
+            finally:
+                timer.cancel()
+        has_news, self._has_news = self._has_news, False
+        return has_news
+
+    def _end_wait(self) -> None:
+        if self._waiting is not None and not self._waiting.done():
+            self._waiting.set_result(None)
