@@ -69,10 +69,9 @@ class DisklessReplica(Replica):
                 "takes no more for now: retry",
             )
 
-    def commit_of(self, last_offset: int, *, all_replicas: bool) -> Commit:
-        commit = super().commit_of(last_offset, all_replicas=True)
+    def settle_when_safe(self, commit: Commit, *, all_replicas: bool) -> None:
+        super().settle_when_safe(commit, all_replicas=True)
         commit.by_replicas = True  # the producer's timeout counts
-        return commit
 
     async def until_room(self) -> None:
         """Waits until more of the former leader's records may be appended."""

@@ -416,7 +416,7 @@ class TransactionMarkerHandlers(ApiHandlers):
             marker.coordinator_epoch,
             commit=marker.transaction_result,
             transaction_version=marker.transaction_version,
-        ).commit
+        )
 
 
 async def _replicated(commits: list[tuple[PartitionErrorCode, Commit]]) -> None:

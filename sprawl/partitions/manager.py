@@ -21,6 +21,7 @@ from sprawl.partitions.fetcher import ReplicaFetchers
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import Replica, ReplicaEvents
 from sprawl.partitions.unified_log import RemoteLog
+from sprawl.partitions.waiting import Commit
 from sprawl.quorum.deleted_topics import find_kept
 from sprawl.quorum.image import ConfigKind, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.runtime import Clock
@@ -217,8 +218,9 @@ class PartitionManager:
         async for key in in_turns(partitions):
             partition = self.find_by_id(*key)
             if partition is not None and partition.replica.takes_records(all_replicas=True):
-                end = partition.replica.hand_over()
-                commits.append(partition.replica.commit_of(end - 1, all_replicas=True))
+                commit = Commit(partition.replica.hand_over() - 1)
+                partition.replica.settle_when_safe(commit, all_replicas=True)
+                commits.append(commit)
         for commit in commits:
             with suppress(ApiError):  # it leads no more
                 await commit.wait()

@@ -104,24 +104,20 @@ class Partition:
 
     # -- appending ------------------------------------------------------------------------------------------
 
-    def append(self, batch: memoryview, header: BatchHeader, *, all_replicas: bool, at_once: bool = False) -> Appended:
+    def append(self, batch: memoryview, header: BatchHeader, *, all_replicas: bool) -> Appended:
         """Appends a validated batch.
 
-        Returns at once; `Appended.commit` is settled once the high watermark has passed the last record, or, unless
+        Returns at once; the result is settled once the high watermark has passed the last record, or, unless
         `all_replicas`, once it is durable here and this node surely leads. A batch that this producer sent before is
         not appended again: it waits for, and answers with, its first place; with the offset -1 if that is forgotten.
         A batch that opens a transaction must be verified before (`TransactionGuard.admit`). Raises `ApiError` when
         nothing was appended.
-
-        `at_once`: with durability `disk`, and if no other producer waits, the batch is written now, and not at the end
-        of the loop's turn. This saves a lone producer a third of the CPU time.
         """
         log, replica = self.log, self.replica
         if not replica.takes_records(all_replicas=all_replicas):
             self._refuse(header)
         if header.producer_id >= 0 and (duplicate := self._earlier(header)) is not None:
             return self._repeated(duplicate, all_replicas=all_replicas)
-        at_once = at_once and replica.may_write_at_once
         now_ms = self._clock.agreed_ms() if log.config.log_append_time else -1
         log.append_batch(batch, header, replica.leader_epoch, now_ms)
         if self.rejected.refused:
@@ -131,19 +127,20 @@ class Partition:
         self.appends += 1
         self.records_in += header.last_offset_delta + 1
         self.bytes_in += header.size
-        commit = replica.commit_of(log.log_end_offset - 1, all_replicas=all_replicas)
-        if at_once:
-            log.write_pending()
-        return Appended(header.base_offset, now_ms, log.log_start_offset, commit)
+        appended = Appended(header.base_offset, log.log_end_offset - 1, now_ms, log.log_start_offset)
+        replica.settle_when_safe(appended, all_replicas=all_replicas)
+        return appended
 
     def _repeated(self, duplicate: Batch | Forgotten, *, all_replicas: bool) -> Appended:
         """Returns the first place of a batch that the producer has sent again."""
-        replica, start = self.replica, self.log.log_start_offset
+        start = self.log.log_start_offset
         if isinstance(duplicate, Forgotten):
-            return Appended(-1, -1, start, replica.commit_of(duplicate.before - 1, all_replicas=all_replicas))
-        commit = replica.commit_of(duplicate.last_offset, all_replicas=all_replicas)
-        time_ms = duplicate.timestamp if self.config.log_append_time else -1
-        return Appended(duplicate.base_offset, time_ms, start, commit)
+            appended = Appended(-1, duplicate.before - 1, -1, start)
+        else:
+            time_ms = duplicate.timestamp if self.config.log_append_time else -1
+            appended = Appended(duplicate.base_offset, duplicate.last_offset, time_ms, start)
+        self.replica.settle_when_safe(appended, all_replicas=all_replicas)
+        return appended
 
     def _refuse(self, header: BatchHeader) -> NoReturn:
         """Raises the `ApiError` for a replica that takes no records now."""
@@ -228,8 +225,9 @@ class Partition:
         batch = memoryview(build_marker(marker, producer_id, producer_epoch, now_ms))
         info = self.log.append(batch, headers(batch), self.leader_epoch, now_ms)
         self.verifications.ended(producer_id, producer_epoch)
-        written = self.replica.commit_of(info.last_offset, all_replicas=True)
-        return Appended(info.base_offset, info.log_append_time_ms, self.log.log_start_offset, written)
+        appended = Appended(info.base_offset, info.last_offset, info.log_append_time_ms, self.log.log_start_offset)
+        self.replica.settle_when_safe(appended, all_replicas=True)
+        return appended
 
     def append_imported(self, buffer: memoryview, batches: list[tuple[int, BatchHeader]]) -> Appended:
         """Append batches at the offsets they bear, as `check_import` lets them through; all replicas are to have them.
@@ -250,8 +248,9 @@ class Partition:
         self.appends += 1
         self.records_in += sum(header.record_count for _, header in batches)
         self.bytes_in += len(buffer)
-        last = batches[-1][1].last_offset
-        return Appended(first, -1, log.log_start_offset, self.replica.commit_of(last, all_replicas=True))
+        appended = Appended(first, batches[-1][1].last_offset, -1, log.log_start_offset)
+        self.replica.settle_when_safe(appended, all_replicas=True)
+        return appended
 
     # -- reading --------------------------------------------------------------------------------------------
 

@@ -67,7 +67,7 @@ class Replica:
     ) -> None:
         """`surely_leading` returns True if no other node can lead yet what this one leads."""
         self.log = log
-        self.waiting = WaitingRoom()
+        self.waiting = WaitingRoom(log.round)
         self.watchers = Watchers()
         self.high_watermark = max(log.local_start_offset, log.high_watermark)
         """Exclusive: records below it are committed. Only this object moves it."""
@@ -80,6 +80,8 @@ class Replica:
         self.accepting: InSync | None = None
         """The same, but also None on the leader of a mirror, which takes no records of producers, and while these are
         held."""
+        self.may_commit = False
+        """True on a leader with enough in-sync replicas."""
         self.holds_producers = False
         """True while another object keeps new records, because the home of the partition changes (`sprawl/links`)."""
         self.in_isr = False
@@ -157,7 +159,9 @@ class Replica:
         self._accept()
 
     def _accept(self) -> None:
+        """Decides what is the same for each batch. Follows each change of the role, the ISR or the settings."""
         self.accepting = None if self.holds_producers or self.log.config.sprawl_link else self.insync
+        self.may_commit = self.has_enough_in_sync()
 
     def follow(self, image: PartitionImage) -> None:
         """Follows another leader, or waits while there is none."""
@@ -166,7 +170,8 @@ class Replica:
         if (image.leader, image.leader_epoch) == (self.leader, self.leader_epoch) and self.insync is None:
             self.watchers.changed()
             return
-        self.insync = self.accepting = None
+        self.insync = None
+        self._accept()
         self.leader = image.leader
         self.leader_epoch = image.leader_epoch
         self.waiting.refuse(_moved(self, image.leader_epoch))
@@ -182,7 +187,8 @@ class Replica:
     def close(self, reason: ApiError) -> None:
         """Refuses present and later requests with `reason`, because this node no longer has the replica."""
         self._closed = reason
-        self.insync = self.accepting = None
+        self.insync = None
+        self._accept()
         self.log.subscribe(LogEvents())
         self.waiting.refuse(reason)
         self.waiting.look_again()
@@ -197,8 +203,7 @@ class Replica:
 
     def takes_records(self, *, all_replicas: bool) -> bool:
         """Returns True if producers may write here. If they wait for `all_replicas`, it must be able to commit."""
-        insync = self.accepting
-        return insync is not None and (not all_replicas or self._may_commit(insync))
+        return self.accepting is not None and (self.may_commit or not all_replicas)
 
     def refuse_unless_leading(self) -> None:
         """Raises `ApiError` NOT_LEADER_OR_FOLLOWER on a follower."""
@@ -217,7 +222,7 @@ class Replica:
     def refuse_if_too_few(self) -> None:
         """Raises `ApiError` NOT_ENOUGH_REPLICAS on a leader that cannot commit records now."""
         assert self.insync is not None, "only a leader is asked"
-        if self._may_commit(self.insync):
+        if self.may_commit:
             return
         if len(self.insync.isr) < self.min_isr:
             raise ApiError(
@@ -243,12 +248,9 @@ class Replica:
         """Returns True if this leader knows everything that earlier leaders committed (KIP-207)."""
         return self.insync is not None and self.high_watermark >= self.epoch_start
 
-    def _may_commit(self, insync: InSync) -> bool:
-        """Returns True if enough replicas are in sync."""
-        if insync.eligible:
-            return False
-        members = len(insync.isr)
-        return members >= self.log.config.min_insync_replicas or members >= (self.min_isr if insync.followers else 1)
+    def has_enough_in_sync(self) -> bool:
+        """Returns the value that `may_commit` must have."""
+        return self.insync is not None and not self.insync.eligible and len(self.insync.isr) >= self.min_isr
 
     @property
     def min_isr(self) -> int:
@@ -256,29 +258,24 @@ class Replica:
         assert self.insync is not None, "only a leader asks"
         return min(self.log.config.min_insync_replicas, len(self.insync.followers) + 1)
 
-    def commit_of(self, last_offset: int, *, all_replicas: bool) -> Commit:
-        """Returns the commit of appended records. It is settled once they are as safe as the producer asked for:
-        committed, or, unless `all_replicas`, durable here while this node surely leads."""
-        commit = Commit(last_offset)
-        if last_offset < (self.high_watermark if all_replicas else self._safe_here):
+    def settle_when_safe(self, commit: Commit, *, all_replicas: bool) -> None:
+        """Settles the commit of appended records once they are as safe as the producer asked for: committed, or,
+        unless `all_replicas`, durable here while this node surely leads."""
+        if commit.last_offset < (self.high_watermark if all_replicas else self._safe_here):
             commit.settle(None)
         elif all_replicas:
             commit.by_replicas = self.insync is not None and len(self.insync.isr) > 1
             self.waiting.commits.append(commit)
         else:
             self.waiting.writes.append(commit)
-        return commit
 
-    @property
-    def may_write_at_once(self) -> bool:
-        """Returns True if the next records need only a write, and no producer waits for earlier ones.
+    def write_if_alone(self) -> None:
+        """Writes the latest batch now, if it needs only a write, and no producer waits for earlier batches.
 
-        Answers to others might bring further requests in the midst of this one.
-        """
+        This saves a lone producer a turn of the event loop, which is a third of its CPU time."""
         waiting = self.waiting
-        return self.log.config.durability is Durability.DISK and not (
-            waiting.commits or waiting.writes or waiting.durables
-        )
+        if self.log.config.durability is Durability.DISK and len(waiting.commits) + len(waiting.writes) == 1:
+            self.log.write_pending()
 
     def acknowledge_writes(self) -> None:
         """Answers producers with acks=1, as far as that is safe now."""
@@ -372,7 +369,7 @@ class Replica:
             isr = self.insync.isr
             staying = tuple(each for each in wanted if each in isr)
             # With a new member the move may end, and so this leadership.
-            may_end = self._leaves and len(staying) < len(wanted) and self._may_commit(self.insync)
+            may_end = self._leaves and len(staying) < len(wanted) and self.may_commit
             if not may_end or self.high_watermark >= self.hand_over():
                 return wanted
             return staying if len(staying) < len(isr) else None
@@ -382,7 +379,7 @@ class Replica:
 
     def needs(self, follower: int) -> bool:
         """Returns True if commits, or the end of a move, wait until a follower is in sync."""
-        return self.insync is not None and (follower in self._adding or not self._may_commit(self.insync))
+        return self.insync is not None and (follower in self._adding or not self.may_commit)
 
     def expect_joining(self, eligible: Callable[[int, int], bool]) -> bool:
         """Lets the high watermark wait for followers that are about to join the ISR. Returns whether there are any."""
@@ -491,7 +488,7 @@ class Replica:
     def _advance(self) -> None:
         """Moves the leader's high watermark. No other method does."""
         insync = self.insync
-        if insync is not None and self._may_commit(insync):
+        if insync is not None and self.may_commit:
             self._raise_high_watermark(insync.committed(self.log.durable_offset))
         if self.waiting.deletions:
             self.waiting.deleted(self.low_watermark)

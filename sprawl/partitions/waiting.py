@@ -6,39 +6,60 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 
-from msgspec import Struct
-
+from sprawl.storage.round import Round
 from sprawl_protocol.errors import ApiError
 
 
-class Commit(Struct, eq=False):
-    """The promise that records will be committed, or refused. Settled once, by the partition.
+class Waiter:
+    """Waits for the commits of one request, and calls `resume` once, after the last of them is settled.
 
-    A callback and not a future: what waits is run at once, not a turn of the event loop later, which for a producer of
-    single records is a good part of the time an answer takes.
+    A callback and not a future, because a future would add a turn of the event loop to each answer.
     """
 
-    last_offset: int
-    by_replicas: bool = False
-    """True if other replicas must have the records too."""
-    settled: bool = False
-    error: ApiError | None = None
-    _waiting: Callable[[], None] | None = None
+    __slots__ = ("open_commits", "resume")
 
-    def settle(self, error: ApiError | None) -> None:
+    def __init__(self, resume: Callable[[], None]) -> None:
+        self.resume = resume
+        self.open_commits = 0
+
+
+class Commit:
+    """The promise that records will be committed, or refused. Settled once, by the partition."""
+
+    __slots__ = ("by_replicas", "error", "last_offset", "settled", "waiter")
+
+    def __init__(self, last_offset: int) -> None:
+        self.last_offset = last_offset
+        self.by_replicas = False
+        """True if other replicas must have the records too."""
+        self.settled = False
+        self.error: ApiError | None = None
+        self.waiter: Waiter | None = None
+
+    def settle(self, error: ApiError | None, in_round: Round | None = None) -> None:
+        """Resumes the waiter at the end of the round, or at once without a round."""
         assert not self.settled, "a commit is settled once"
         self.settled = True
         self.error = error
-        waiting, self._waiting = self._waiting, None  # no cycle must be left for the garbage collector
-        if waiting is not None:
-            waiting()
+        waiter = self.waiter
+        if waiter is None:
+            return
+        self.waiter = None  # no cycle must be left for the garbage collector
+        waiter.open_commits -= 1
+        if waiter.open_commits:
+            return
+        if in_round is None:
+            waiter.resume()
+        else:
+            in_round.add(waiter.resume)
 
     def when_settled(self, callback: Callable[[], None]) -> None:
-        """One callback, called at once if it is settled already."""
+        """Takes one callback, and calls it at once if the commit is settled already."""
         if self.settled:
             callback()
         else:
-            self._waiting = callback
+            self.waiter = Waiter(callback)
+            self.waiter.open_commits = 1
 
     async def wait(self) -> None:
         """Raises the `ApiError` it was refused with."""
@@ -50,13 +71,16 @@ class Commit(Struct, eq=False):
             raise ApiError(self.error.code, self.error.message)
 
 
-class Appended(Struct, eq=False):
-    """Offset of appended records and their commit. `base_offset` is -1 for old duplicates whose offset is forgotten."""
+class Appended(Commit):
+    """The commit of appended records, with their place. `base_offset` is -1 for duplicates whose place is forgotten."""
 
-    base_offset: int
-    log_append_time_ms: int
-    log_start_offset: int
-    commit: Commit
+    __slots__ = ("base_offset", "log_append_time_ms", "log_start_offset")
+
+    def __init__(self, base_offset: int, last_offset: int, log_append_time_ms: int, log_start_offset: int) -> None:
+        Commit.__init__(self, last_offset)
+        self.base_offset = base_offset
+        self.log_append_time_ms = log_append_time_ms
+        self.log_start_offset = log_start_offset
 
 
 class WaitingRoom:
@@ -66,7 +90,8 @@ class WaitingRoom:
     their arrival. The partition decides on these offsets.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, node_round: Round) -> None:
+        self._round = node_round
         self.commits: deque[Commit] = deque()
         """Commits that wait for the high watermark. Empty if there are none."""
         self.writes: deque[Commit] = deque()
@@ -102,7 +127,7 @@ class WaitingRoom:
     def committed(self, high_watermark: int, *, established: bool) -> None:
         commits = self.commits
         while commits and commits[0].last_offset < high_watermark:
-            commits.popleft().settle(None)
+            commits.popleft().settle(None, self._round)
         if established and self._established:
             waiting, self._established = self._established, []
             for each in waiting:
@@ -116,7 +141,7 @@ class WaitingRoom:
         """Answers producers with acks=1 for all records below `offset`."""
         writes = self.writes
         while writes and writes[0].last_offset < offset:
-            writes.popleft().settle(None)
+            writes.popleft().settle(None, self._round)
 
     def deleted(self, low_watermark: int) -> None:
         """Wakes deletions up to `low_watermark`, below which no replica has records."""
@@ -127,9 +152,18 @@ class WaitingRoom:
 
     def rejected(self, first_offset: int, reason: ApiError) -> None:
         """Refuses commits whose records were taken back, from `first_offset` on."""
-        self.commits = _without_refused(self.commits, first_offset, reason)
-        self.writes = _without_refused(self.writes, first_offset, reason)
+        self.commits = self._without_refused(self.commits, first_offset, reason)
+        self.writes = self._without_refused(self.writes, first_offset, reason)
         self.look_again()
+
+    def _without_refused(self, waiting: deque[Commit], first_offset: int, reason: ApiError) -> deque[Commit]:
+        kept: deque[Commit] = deque()
+        for commit in waiting:
+            if commit.last_offset < first_offset:
+                kept.append(commit)
+            else:
+                commit.settle(reason, self._round)
+        return kept
 
     def look_again(self) -> None:
         """Wakes requests that wait for durable records which may be gone."""
@@ -143,7 +177,7 @@ class WaitingRoom:
         self.commits.clear()
         self.writes.clear()
         for commit in refused:
-            commit.settle(reason)
+            commit.settle(reason, self._round)
         asked = [*self._established, *(waiting for _, waiting in self.deletions)]
         self._established, self.deletions = [], []
         for each in asked:
@@ -154,13 +188,3 @@ class WaitingRoom:
 def _wake(future: asyncio.Future[None]) -> None:
     if not future.done():
         future.set_result(None)
-
-
-def _without_refused(waiting: deque[Commit], first_offset: int, reason: ApiError) -> deque[Commit]:
-    kept: deque[Commit] = deque()
-    for commit in waiting:
-        if commit.last_offset < first_offset:
-            kept.append(commit)
-        else:
-            commit.settle(reason)
-    return kept

@@ -108,8 +108,10 @@ class KeyedLog:
         now_ms = self._clock.agreed_ms()
         for chunk in (records,) if len(records) == 1 else _chunks(records):
             batch = memoryview(_batch([Record(0, now_ms, key, value, []) for key, value in chunk], producer))
-            appended = target.append(batch, read_header(batch), all_replicas=True, at_once=write)
-        return appended.commit
+            appended = target.append(batch, read_header(batch), all_replicas=True)
+            if write:
+                target.replica.write_if_alone()
+        return appended
 
     async def verify(
         self, partition: int, transactional_id: str, producer: TransactionalProducer, support: TransactionSupport
@@ -125,14 +127,13 @@ class KeyedLog:
     def put_marker(self, partition: int, end: TransactionEnd, expected_epoch: int) -> Commit:
         """Appends a transaction marker at once. Raises as `put`."""
         producer = end.producer
-        appended = self._led_in(partition, expected_epoch).append_marker(
+        return self._led_in(partition, expected_epoch).append_marker(
             producer.producer_id,
             producer.epoch,
             end.coordinator_epoch,
             commit=end.commit,
             transaction_version=end.transaction_version,
         )
-        return appended.commit
 
     async def established(self, partition: int) -> int:
         """Waits until all committed records can be read here. Returns the offset of the first one."""

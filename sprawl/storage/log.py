@@ -164,6 +164,7 @@ class Log:
         "producers",
         "reader",
         "replacement",
+        "round",
         "segments",
         "stored_start_offset",
         "tail",
@@ -239,6 +240,7 @@ class Log:
         self._stored_high_watermark = 0
         self.generation = write_ahead.generation_of(at, self.sync_logged)
         self._write_ahead = write_ahead
+        self.round = write_ahead.round
         self._logged_offset = 0
         """End of the records that were logged last. It means nothing once `written_offset` has passed it."""
         self._logged_durable = 0

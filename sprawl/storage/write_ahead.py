@@ -29,6 +29,7 @@ from sprawl.storage.directories import DELETED, PartitionDirectory
 from sprawl.storage.disk_work import DiskWork
 from sprawl.storage.generation import LogGeneration
 from sprawl.storage.index import log_id
+from sprawl.storage.round import Round
 from sprawl.storage.tail import MemoryBudget
 from sprawl.storage.write_ahead_frames import SALT_BYTES, Entry, LapName, Synced, pack_frame, pack_receipt
 from sprawl.storage.write_ahead_replay import LAPS_DIRECTORY, RECEIPTS_DIRECTORY, Replay, boot_of
@@ -84,6 +85,7 @@ class WriteAheadLog:
         self._receipts_directory = f"{directory}/{RECEIPTS_DIRECTORY}"
         self._lap_bytes = lap_bytes
         self._budget = budget
+        self.round = Round()
         self.replay = Replay(runtime, directory)
         self._has_replayed = False
         self._lap: _Lap | None = None
@@ -211,8 +213,9 @@ class WriteAheadLog:
                 return
             self._synced = synced
             self._write_receipt(lap, receipt)
-            for log, key, offset in ends:
-                log.entry_synced(key, offset)
+            with self.round:
+                for log, key, offset in ends:
+                    log.entry_synced(key, offset)
 
         self._syncing = asyncio.ensure_future(lap.file.sync())
         self._syncing.add_done_callback(ended)

@@ -78,7 +78,7 @@ async def test_transaction_markers_are_no_lag(tmp_path: Path) -> None:
     async with asked(tmp_path) as api:
         await behind(api, 10)
         partition = api.world.built[0].records.partitions.find("orders", 0)
-        await partition.append_marker(7, 0, 0, commit=True, transaction_version=0).commit.wait()
+        await partition.append_marker(7, 0, 0, commit=True, transaction_version=0).wait()
         await api.world.watch.measure()
         (measured,) = await api.get("/v1/lags")
         (row,) = await api.get("/v1/groups/billing/lag")

@@ -19,7 +19,7 @@ LARGE = 300_000
 
 async def write(led: Partition, size: int) -> None:
     view = memoryview(build_batch([Record(0, 1_000, b"key", bytes(size))]))
-    await led.append(view, read_header(view), all_replicas=True).commit.wait()
+    await led.append(view, read_header(view), all_replicas=True).wait()
     led.log.write_pending()
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from sprawl.config.topics import TopicConfig
 from sprawl.handlers.produce import ProduceHandlers
-from sprawl.partitions.waiting import Appended, Commit
+from sprawl.partitions.waiting import Appended
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.wire.dispatch import Hangup, RequestContext, answer_of
 from sprawl_protocol.compression import Codec
@@ -26,7 +26,7 @@ LARGE, SMALL = 1000, 1
 class Node:
     """A compacted partition, its router, and the thread in which its batches are looked at."""
 
-    replica = SimpleNamespace(accepting=True)
+    replica = SimpleNamespace(accepting=True, write_if_alone=lambda: None)
     latest_producer = 0
 
     def __init__(self) -> None:
@@ -45,9 +45,9 @@ class Node:
 
     def append(self, batch: memoryview, header: Any, **_: Any) -> Appended:
         self.taken.append(header.record_count)
-        commit = Commit(0)
-        commit.settle(None)
-        return Appended(sum(self.taken[:-1]), -1, 0, commit)
+        appended = Appended(sum(self.taken[:-1]), sum(self.taken) - 1, -1, 0)
+        appended.settle(None)
+        return appended
 
     async def in_thread(self, work: Any) -> Any:
         await self.may_work.wait()

@@ -26,8 +26,8 @@ from tests.partitions.test_partition import partition, send
 class Node:
     """Partition 1 waits for other replicas, the others for this node alone."""
 
-    replica = SimpleNamespace(accepting=True)
-    config = TopicConfig()
+    replica = SimpleNamespace(accepting=True, write_if_alone=lambda: None)
+    log = SimpleNamespace(config=TopicConfig())
     latest_producer = 0
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -46,10 +46,10 @@ class Node:
         return self
 
     def append(self, *_: Any, **__: Any) -> Appended:
-        commit = Commit(7)
+        commit = Appended(7, 7, -1, 0)
         commit.by_replicas = self._by_replicas
         self.commits.append(commit)
-        return Appended(7, -1, 0, commit)
+        return commit
 
     async def produce(self, *partitions: int) -> list[int]:
         """Error codes."""

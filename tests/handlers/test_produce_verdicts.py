@@ -11,7 +11,7 @@ import pytest
 from sprawl.config.topics import TopicConfig
 from sprawl.handlers import produce
 from sprawl.handlers.produce import ProduceHandlers
-from sprawl.partitions.waiting import Appended, Commit
+from sprawl.partitions.waiting import Appended
 from sprawl.security.access import AllowAll, Principal
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -22,8 +22,8 @@ from sprawl_protocol.records import Record, build_batch, read_header
 class Refusing:
     """A router, and the partition that it finds."""
 
-    replica = SimpleNamespace(accepting=True)
-    config = TopicConfig()
+    replica = SimpleNamespace(accepting=True, write_if_alone=lambda: None)
+    log = SimpleNamespace(config=TopicConfig())
     latest_producer = 0
 
     def __init__(self, code: ErrorCode) -> None:
@@ -38,9 +38,9 @@ class Refusing:
     def append(self, *_: Any, **__: Any) -> Appended:
         if self._code is not ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
             raise ApiError(self._code, "sent sequence 100: the next one is 97")
-        commit = Commit(7)
-        commit.settle(None)
-        return Appended(-1, -1, 0, commit)
+        appended = Appended(-1, 7, -1, 0)
+        appended.settle(None)
+        return appended
 
 
 BATCH = build_batch([Record(0, 0, None, b"v")])

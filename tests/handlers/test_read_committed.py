@@ -84,7 +84,7 @@ async def test_aborted_records_are_given_to_all_and_named_to_read_committed(tmp_
 
 async def test_a_waiting_fetch_wakes_when_a_transaction_ends(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
-        await (await begin(led)).commit.wait()
+        await (await begin(led)).wait()
         waiting = asyncio.ensure_future(fetch(led, COMMITTED, wait_ms=LONG_MS))
         while not led.watchers:
             await asyncio.sleep(0)
@@ -119,7 +119,7 @@ async def test_records_of_the_tier_come_with_the_tiers_aborted_transactions(tmp_
 
     async with partition(tmp_path, remote_storage_enable="true") as led:
         await begin(led)
-        await end(led, commit=False).commit.wait()
+        await end(led, commit=False).wait()
         cold = bytes((await led.read(0, 1 << 20, 2, minimum_one=True)).buffers[0])
         led.log.roll()
         await led.log.drop_segments(1, tiered=True)

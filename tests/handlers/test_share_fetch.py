@@ -341,7 +341,7 @@ async def test_read_committed_members_see_no_aborted_records(tmp_path: Path) -> 
         await send(node.led).wait()  # 4
         member = Member(node)
         assert await member.fetch() == [(1, 2, 1)], "with the marker, as in Kafka"
-        await end(node.led).commit.wait()  # 5
+        await end(node.led).wait()  # 5
         assert await member.fetch((1, 2, ACCEPT)) == [(3, 5, 1)]
 
 
@@ -402,7 +402,7 @@ async def test_only_the_first_batch_exceeds_the_limit_of_bytes(tmp_path: Path, o
     async with shared(tmp_path, **{"share.key.order.mode": order}) as node:
         for key in b"abc":
             view = memoryview(build_batch([Record(0, 1_000, bytes([key]), bytes(1000))]))
-            await node.led.append(view, read_header(view), all_replicas=True).commit.wait()
+            await node.led.append(view, read_header(view), all_replicas=True).wait()
         member = Member(node)
         assert await member.fetch(max_bytes=1500) == [(0, 0, 1)]
         assert await member.fetch(max_bytes=1) == [(1, 1, 1)]

@@ -37,7 +37,7 @@ async def produce(led: Partition, *keys: str | None, size: int = 1, **batch: Any
     """Writes one batch with a record for each key."""
     records = [Record(0, 1_000, None if key is None else key.encode(), b"v" * size) for key in keys]
     view = memoryview(build_batch(records, **batch))
-    await led.append(view, read_header(view), all_replicas=True).commit.wait()
+    await led.append(view, read_header(view), all_replicas=True).wait()
 
 
 def offsets(acquired: Sequence[tuple[int, int, int]]) -> list[int]:

@@ -61,7 +61,7 @@ async def partition(
 
 
 def send(led: Partition, *, all_replicas: bool = True, **batch: Any) -> Commit:
-    return append(led, all_replicas=all_replicas, **batch).commit
+    return append(led, all_replicas=all_replicas, **batch)
 
 
 def append(led: Partition, *, all_replicas: bool = True, **batch: Any) -> Appended:
@@ -112,8 +112,8 @@ async def test_a_batch_repeated_long_after_is_known_to_be_there(tmp_path: Path) 
     async with partition(tmp_path) as led:
         last = [send(led, producer_id=7, producer_epoch=0, base_sequence=each) for each in range(7)][-1]
         again = append(led, producer_id=7, producer_epoch=0, base_sequence=0)
-        assert (again.base_offset, again.commit.settled) == (-1, False)
-        await asyncio.gather(last.wait(), again.commit.wait())
+        assert (again.base_offset, again.settled) == (-1, False)
+        await asyncio.gather(last.wait(), again.wait())
         assert led.log.log_end_offset == 7
 
 

@@ -114,7 +114,7 @@ async def test_a_marker_of_version_1_needs_the_epoch_of_the_transaction_or_a_new
     async with partition(tmp_path) as led:
         await begin(led, epoch=4)
         assert refused_marker(led, epoch=3) is ErrorCode.INVALID_PRODUCER_EPOCH
-        await end(led, epoch=4).commit.wait()
+        await end(led, epoch=4).wait()
         assert led.last_stable_offset == 2
         end(led, epoch=4)
 
@@ -156,7 +156,7 @@ async def test_consumers_wait_until_the_marker_is_on_the_followers(tmp_path: Pat
             led.replica.fetched_by(2, 5, 3)
             assert await more.within(10), "a waiting fetch reads on"
         assert led.readable_until(READ_COMMITTED) == 3
-        assert marker.commit.settled
+        assert marker.settled
 
 
 async def test_a_follower_has_the_same_transactions(tmp_path: Path) -> None:

@@ -127,18 +127,18 @@ _OF_JOURNALS: Final = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.ELECT, FaultKi
 
 MUTANTS: Final = (
     # -- acknowledging
-    Mutant("ack-before-replication", f"{_REPLICA}.commit_of", "elif all_replicas:", "elif False:"),
+    Mutant("ack-before-replication", f"{_REPLICA}.settle_when_safe", "elif all_replicas:", "elif False:"),
     Mutant(
         "ack-of-a-duplicate-before-its-replication",
         f"{_PARTITION}._repeated",
-        "commit = replica.commit_of(duplicate.last_offset, all_replicas=all_replicas)",
-        "commit = replica.commit_of(duplicate.last_offset, all_replicas=False)",
+        "all_replicas=all_replicas)",
+        "all_replicas=False)",
     ),
-    Mutant("ack-when-deposed", f"{_WAITING}.refuse", "commit.settle(reason)", "commit.settle(None)"),
+    Mutant("ack-when-deposed", f"{_WAITING}.refuse", "commit.settle(reason,", "commit.settle(None,"),
     Mutant(
         "ack-with-too-few-in-sync",
         f"{_REPLICA}._advance",
-        "insync is not None and self._may_commit(insync)",
+        "insync is not None and self.may_commit",
         "insync is not None",
     ),
     Mutant(
@@ -225,7 +225,7 @@ MUTANTS: Final = (
     ),
     Mutant("no-epoch-check-on-fetch", f"{_PARTITION}.check_epoch", "if current_leader_epoch < 0 or", "if True or"),
     # -- following
-    Mutant("deposed-leader-leads-on", f"{_REPLICA}.follow", "self.insync = self.accepting = None", "pass"),
+    Mutant("deposed-leader-leads-on", f"{_REPLICA}.follow", "self.insync = None", "pass"),
     Mutant(
         "no-epoch-check-on-what-was-fetched",
         f"{_FETCHER}._is_as_asked",

@@ -335,8 +335,8 @@ class WriteForwarder:
             queue.progress_at = now
         if lane.producer.is_throttled:
             for batch in queue.batches():
-                if batch.answer.commit.by_replicas:
-                    batch.answer.commit.by_replicas = False  # after a timeout, the producer would write it twice
+                if batch.answer.by_replicas:
+                    batch.answer.by_replicas = False  # after a timeout, the producer would write it twice
                     batch.deadline = max(batch.deadline, now + _THROTTLED_SECONDS)
 
     def _check_lanes(self) -> None:

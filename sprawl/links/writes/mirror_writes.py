@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from sprawl.links.writes.forward_queue import MOST_WAITING_BYTES, BatchRefusal, ForwardQueue, QueuedBatch
 from sprawl.partitions.partition import Partition
-from sprawl.partitions.waiting import Appended, Commit
+from sprawl.partitions.waiting import Appended
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -33,9 +33,9 @@ class Sender(NamedTuple):
 
 
 def _open_answer() -> Appended:
-    commit = Commit(-1)
-    commit.by_replicas = True
-    return Appended(-1, -1, -1, commit)
+    answer = Appended(-1, -1, -1, -1)
+    answer.by_replicas = True
+    return answer
 
 
 @dataclass(slots=True, eq=False, kw_only=True)
@@ -52,16 +52,16 @@ class ForwardedBatch(QueuedBatch):
         try:
             appended = self.append_here()
         except ApiError as refusal:
-            self.answer.commit.settle(refusal)
+            self.answer.settle(refusal)
             return
 
         def answer() -> None:
             self.answer.base_offset = appended.base_offset
             self.answer.log_append_time_ms = appended.log_append_time_ms
             self.answer.log_start_offset = appended.log_start_offset
-            self.answer.commit.settle(appended.commit.error)
+            self.answer.settle(appended.error)
 
-        appended.commit.when_settled(answer)
+        appended.when_settled(answer)
 
 
 class MirrorWrites:
@@ -118,7 +118,7 @@ class MirrorWrites:
                 error = self.partition.rejected.reason_for_gap(header, self._clock.monotonic()) or error
             elif refusal.code.retriable:
                 self.partition.rejected.note(header, error, self._clock.monotonic())
-            refusal.batch.answer.commit.settle(error)
+            refusal.batch.answer.settle(error)
 
     def answer_confirmed(self) -> None:
         """Answers producers whose records the source has, unless another node might lead the partition."""
@@ -128,7 +128,7 @@ class MirrorWrites:
                 why = "a new leader epoch began before the source had answered: retry"
                 self.refuse([BatchRefusal(self.confirmed.popleft(), ErrorCode.NOT_LEADER_OR_FOLLOWER, why)])
             elif replica.surely_leads:
-                self.confirmed.popleft().answer.commit.settle(None)
+                self.confirmed.popleft().answer.settle(None)
             else:
                 return
 
