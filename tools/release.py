@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sprawl import __version__
+from tools.ports import free_port
 
 _TOP: Final = Path(__file__).parents[1]
 _EXTRAS: Final = "azure,gcs,otel,sql"
@@ -52,7 +53,8 @@ def _install(wheel: Path, home: Path) -> None:
 def _try_main_job(home: Path) -> None:
     """Starts the installed broker, writes records, reads them and queries them. Raises if a result is wrong."""
     start = [home / "bin/sprawl", "start", "--data-dir", home / "data", "--listeners", "PLAINTEXT://127.0.0.1:0"]
-    with subprocess.Popen([*start, "--http", ""], cwd=home, stderr=subprocess.PIPE, text=True) as node:
+    http = ("--http", f"127.0.0.1:{free_port()}")
+    with subprocess.Popen([*start, *http], cwd=home, stderr=subprocess.PIPE, text=True) as node:
         try:
             ready = next((line for line in node.stderr if "ready in" in line), None)
             if ready is None:
@@ -60,7 +62,7 @@ def _try_main_job(home: Path) -> None:
 
             def admin(*arguments: str) -> str:
                 address = ready.rpartition("://")[2].strip()
-                return _run(home / "bin/sprawl-admin", *arguments, "--bootstrap-server", address, cwd=home)
+                return _run(home / "bin/sprawl-admin", *arguments, "--bootstrap-server", address, *http, cwd=home)
 
             admin("topic", "create", "orders")
             for amount in ("12.5", "30"):
