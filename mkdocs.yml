@@ -50,6 +50,7 @@ nav:
       - storage.md
       - tiers.md
   - Look up:
+      - alerts.md
       - configuration.md
       - commands.md
       - protocol.md

@@ -356,7 +356,7 @@ def test_each_trouble_is_named_with_its_remedy(page: Browser) -> None:
     for now in (0.0, 1.0, 1000.0):
         alerts.evaluate(replace(readings, now=now))
     firing = [
-        {**asdict(each), "node": 2, "for_seconds": 70.0, "docs": f"docs/operations.md#{each.name}"}
+        {**asdict(each), "node": 2, "for_seconds": 70.0, "docs": f"docs/alerts.md#{each.name}"}
         for each in alerts.firing
     ]
     cluster.answers["/v1/alerts"] = lambda of="node": firing

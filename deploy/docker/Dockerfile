@@ -4,7 +4,7 @@ FROM python:3.12-slim-bookworm AS build
 WORKDIR /src
 COPY pyproject.toml README.md CHANGELOG.md LICENSE ./
 COPY protocol ./protocol
-COPY docs/operations.md ./docs/operations.md
+COPY docs/alerts.md docs/operations.md ./docs/
 COPY sprawl ./sprawl
 COPY deploy ./deploy
 RUN python -m venv /opt/sprawl \

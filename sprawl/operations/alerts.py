@@ -72,7 +72,7 @@ def merged(
         {
             "command": None,  # an older node does not tell
             **alert,
-            "docs": f"docs/operations.md#{alert['name'].lower()}",
+            "docs": f"docs/alerts.md#{alert['name'].lower()}",
             "silenced_until": silenced_until(known, alert["name"], alert["subject"], now_ms),
         }
         for alert in chain(*answers)

@@ -170,11 +170,11 @@ _SEE_DISK: Final = "see the slow disk of "
 PAGES: Final = {
     "silent": "docs/operations.md#a-node-hangs",
     "brokers": "docs/operations.md#a-node-died",
-    "offline": "docs/operations.md#sprawlpartitionsleaderless",
-    "under-replicated": "docs/operations.md#sprawlpartitionsunderreplicated",
-    "under-min-isr": "docs/operations.md#sprawlpartitionsunderminisr",
+    "offline": "docs/alerts.md#sprawlpartitionsleaderless",
+    "under-replicated": "docs/alerts.md#sprawlpartitionsunderreplicated",
+    "under-min-isr": "docs/alerts.md#sprawlpartitionsunderminisr",
     "damage": "docs/operations.md#a-replica-is-damaged",
-    "controller": "docs/operations.md#sprawlquorumatrisk",
+    "controller": "docs/alerts.md#sprawlquorumatrisk",
     "majority": "docs/operations.md#a-majority-of-the-voters-is-lost",
     "machines": "docs/operations.md#a-machine-or-rack-must-not-fail",
     "clocks": "docs/operations.md#a-clock-is-wrong",
@@ -182,8 +182,8 @@ PAGES: Final = {
     "failed-disk": "docs/operations.md#a-disk-is-lost",
     "lag": "docs/operations.md#a-consumer-is-behind",
     "settings": "docs/operations.md#a-setting-is-at-risk",
-    "load": "docs/operations.md#sprawlnodeoverloaded",
-    "alerts": "docs/operations.md#alerts",
+    "load": "docs/alerts.md#sprawlnodeoverloaded",
+    "alerts": "docs/alerts.md#alerts",
     "unknown": "docs/admin.md#doctor",
 }
 """The page about each kind of finding."""

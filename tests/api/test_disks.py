@@ -46,7 +46,7 @@ def test_alert_and_doctor_name_the_slow_disk_beside_the_others():
     alert = {"node": 1, "name": change.alert.name, "subject": change.alert.subject, "text": change.alert.text}
     known = replace(
         facts((), {"orders": (1, (1, 2, 3), (1, 2))}),
-        alerts=[{**alert, "severity": "warning", "docs": "docs/operations.md#sprawldiskslow"}],
+        alerts=[{**alert, "severity": "warning", "docs": "docs/alerts.md#sprawldiskslow"}],
         voters=(VoterLag(1, 0), VoterLag(2, 0), VoterLag(3, 99_000)),
         disks={3: (Disk("/data", 100, 50, False, ()),)},
     )

@@ -87,6 +87,7 @@ BEFORE = {
     ("docs/undo.md", "sprawl-admin topic undelete orders --as"): [_DELETE_ORDERS, *_ORDERS],
     ("docs/undo.md", "sprawl-admin config alter"): _ORDERS,
     ("docs/undo.md", "sprawl-admin group seek"): [_BILLING, _BILLING.replace("--to-latest", "--to-earliest")],
+    ("docs/alerts.md", ""): [_CLUSTER, "sprawl-admin topic create orders --replicas 3"],
     ("docs/operations.md", ""): [
         *_a_stopped_kafka("orders"),
         "cp -r /var/lib/kafka/data old-node",

@@ -37,8 +37,8 @@ def test_the_site_builds_without_a_dead_link(tmp_path: Path) -> None:
     assert "<dt><code>sprawl-admin cluster doctor</code></dt>" in (tmp_path / "admin.html").read_text()
 
 
-def test_operations_says_what_to_do_about_each_alert() -> None:
-    text = (DOCS / "operations.md").read_text()
+def test_the_manual_says_what_to_do_about_each_alert() -> None:
+    text = (DOCS / "alerts.md").read_text()
     assert [rule.name for rule in built_in() if f"\n### {rule.name}\n" not in text] == []
 
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from tools.docs import commands, evidence, http_routes, protocol, settings
+from tools.docs import alerts, commands, evidence, http_routes, protocol, settings
 
 DOCS: Final = Path(__file__).parents[2] / "docs"
 
 
 def pages() -> dict[Path, str]:
     written = {"configuration": settings, "protocol": protocol, "commands": commands, "http-routes": http_routes}
-    written["evidence"] = evidence
+    written |= {"alerts": alerts, "evidence": evidence}
     return {DOCS / f"{name}.md": module.page() for name, module in written.items()}
 
 

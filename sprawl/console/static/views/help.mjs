@@ -5,7 +5,7 @@ import { Heading, Problem } from "../parts.mjs";
 import { Findings, useIncidents } from "./findings.mjs";
 import { manualAt } from "./manual.mjs";
 
-const MANUAL = new URL("../operations.md", import.meta.url);
+const PAGES = ["../operations.md", "../alerts.md"].map((page) => new URL(page, import.meta.url));
 const INLINE = /`([^`]+)`|\*\*([^*]+)\*\*|\*([^*]+)\*|\[([^\]]+)\]\(([^)]+)\)/g;
 
 /** Returns the address of a section as the documentation has it: `#a-node-died`. */
@@ -21,6 +21,7 @@ function inline(text) {
     else if (bold) found.push(html`<strong>${inline(bold)}</strong>`);
     else if (light) found.push(html`<em>${inline(light)}</em>`);
     else if (target.startsWith("#")) found.push(html`<a href=${`#/help/${target.slice(1)}`}>${inline(label)}</a>`);
+    else if (manualAt(target)) found.push(html`<a href=${manualAt(target)}>${inline(label)}</a>`);
     else found.push(html`<span title=${`docs/${target}`}>${inline(label)}</span>`);
     at = match.index + whole.length;
   }
@@ -59,8 +60,8 @@ function Now({ section }) {
 export function Help({ at: [, section = ""] }) {
   const [state, setState] = useState({ text: "", error: null });
   useEffect(() => {
-    fetch(MANUAL).then((answer) => answer.text()).then(
-      (text) => setState({ text, error: null }),
+    Promise.all(PAGES.map((page) => fetch(page).then((answer) => answer.text()))).then(
+      (texts) => setState({ text: texts.join("\n"), error: null }),
       (error) => setState({ text: "", error }),
     );
   }, []);
