@@ -62,12 +62,13 @@ def _try_main_job(home: Path) -> None:
 
             def admin(*arguments: str) -> str:
                 address = ready.rpartition("://")[2].strip()
-                return _run(home / "bin/sprawl-admin", *arguments, "--bootstrap-server", address, *http, cwd=home)
+                return _run(home / "bin/sprawl-admin", *arguments, "--bootstrap-server", address, cwd=home)
 
             admin("topic", "create", "orders")
             for amount in ("12.5", "30"):
                 admin("topic", "produce", "orders", "--value", f'{{"amount": {amount}}}')
-            records, total = admin("topic", "consume", "orders"), admin("sql", "SELECT sum(amount) FROM orders")
+            records = admin("topic", "consume", "orders")
+            total = admin("sql", "SELECT sum(amount) FROM orders", *http)
             if "12.5" not in records or "42.5" not in total:
                 raise RuntimeError(f"the installed broker gives wrong answers:\n{records}\n{total}")
         finally:
