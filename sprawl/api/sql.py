@@ -12,6 +12,7 @@ from sprawl.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, 
 from sprawl.api.problems import Problem
 from sprawl.api.shapes import array, boolean, integer, nullable, obj, text
 from sprawl.config.topics import TopicConfig
+from sprawl.extras import install_advice
 from sprawl.node.services import Services
 from sprawl.objects.errors import StoreError
 from sprawl.reading.quota import QuotaUsedUp
@@ -78,7 +79,7 @@ class SqlRoutes(HttpRoutes):
         """Run a query on topics. Changes nothing."""
         services = self._cluster.services
         if any(find_spec(library) is None for library in ("duckdb", "pyarrow")):
-            raise Problem(501, "this node has no libraries for SQL: pip install 'sprawl-broker[sql]'")
+            raise Problem(501, f"this node has no libraries for SQL: {install_advice('sql')}")
         service = await services.sql.service()
         from sprawl.sql.conversation import QueryError  # the service has imported it
 

@@ -1,7 +1,7 @@
 """Exports metrics by OpenTelemetry's protocol (OTLP), configured by its `OTEL_*` variables.
 
 The samples are read on the event loop. A separate thread sends them, and a stop does not wait for it, because a
-collector may hang. The SDK is loaded only if a variable enables it: `pip install 'sprawl-broker[otel]'`. Metrics have
+collector may hang. The SDK is loaded only if a variable enables it. It is the extra `otel`. Metrics have
 the same names as for Prometheus, also after a collector has passed them on to it.
 """
 

@@ -9,13 +9,13 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING, Final
 
 from sprawl.config.definitions import BOOLEAN, STRING, setting
+from sprawl.extras import install_advice
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.config.broker import BrokerConfig
     from sprawl.config.topics import TopicConfig
 
-TABLES_EXTRA: Final = "sprawl-broker[tables]"
 TABLES_FILE: Final = "tables.json"
 """File in the data directory that lists the tables that are deleted together with their topics."""
 OTHER_TABLES: Final = ("automq.table.topic.", "redpanda.iceberg.")
@@ -107,7 +107,7 @@ def check_table(config: TopicConfig, broker: BrokerConfig, *, internal: bool, be
     if internal:
         problem = "internal topics have no tables."
     elif not can_write_tables():
-        problem = f"it needs an extra on every node: pip install '{TABLES_EXTRA}'."
+        problem = f"it needs an extra on every node: {install_advice('tables')}."
     elif broker.seeds and not broker.table_url:
         problem = "several nodes need a common place for tables: set sprawl.table.url on every node."
     if problem:

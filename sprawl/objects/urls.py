@@ -12,6 +12,7 @@ from importlib import metadata
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
+from sprawl.extras import install_advice
 from sprawl.objects.contract import check_prefix
 from sprawl.objects.errors import InvalidKey, WrongCredentials
 
@@ -111,7 +112,7 @@ def _check_bucket(text: str, scheme: str, name: str) -> None:
         try:
             metadata.distribution(library)
         except metadata.PackageNotFoundError:
-            raise BadUrl(f"{text}: {library} is missing. Install it: pip install 'sprawl-broker[{extra}]'") from None
+            raise BadUrl(f"{text}: {library} is missing. Install it: {install_advice(extra)}") from None
 
 
 def azure_account() -> str:

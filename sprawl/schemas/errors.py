@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from sprawl.extras import install_advice
+
 
 class SchemaError(ValueError):
     """The text says why, and never holds a secret."""
@@ -32,4 +34,4 @@ def needs_extra(format_name: str) -> Iterator[None]:
     try:
         yield
     except ImportError:
-        raise SchemaError(f"{format_name} needs an extra: pip install 'sprawl-broker[schemas]'") from None
+        raise SchemaError(f"{format_name} needs an extra: {install_advice('schemas')}") from None

@@ -23,6 +23,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import secret_in
 from sprawl.config.listeners import HTTP, HttpAddress, address
+from sprawl.extras import install_advice
 from sprawl.node.listeners import Listeners
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
@@ -262,7 +263,9 @@ def _otel(
     try:
         return OtelExport(node.metrics, runtime, config.id, environment)
     except ImportError as problem:
-        log.warning("OTEL_* variables are set, but metrics are not exported: %s. Install sprawl-broker[otel]", problem)
+        log.warning(
+            "OTEL_* variables are set, but metrics are not exported: %s. Run %s", problem, install_advice("otel")
+        )
     except ValueError as problem:
         log.warning("metrics are not exported: %s", problem)
     return None

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl
 
 from sprawl.api.problems import Problem
-from sprawl.config.tables import TABLES_EXTRA, has_table
+from sprawl.config.tables import has_table
+from sprawl.extras import install_advice
 from sprawl.objects.errors import StoreError
 from sprawl.quorum.image import ConfigKind
 from sprawl.registry.service import RegistryCaller
@@ -25,7 +26,7 @@ _PREFIX: Final = "/iceberg/v1/"
 _TOKENS: Final = f"{_PREFIX}oauth/tokens"
 _NO_LOGIN: Final = "Bearer None"
 """pyiceberg sends this if it has no credentials."""
-_NO_TABLES: Final = f"this node writes no tables: set sprawl.table.mode on a topic, and install '{TABLES_EXTRA}'"
+_NO_TABLES: Final = f"this node writes no tables: set sprawl.table.mode on a topic, and run {install_advice('tables')}"
 
 
 class TablesHttp:

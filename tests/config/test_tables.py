@@ -17,7 +17,7 @@ WANTED = TopicConfig.of({"sprawl.table.mode": "auto"})
 
 def test_a_table_without_the_extra_is_refused_by_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tables, "can_write_tables", lambda: False)
-    with pytest.raises(ApiError, match=r"pip install 'sprawl-broker\[tables\]'"):
+    with pytest.raises(ApiError, match=r"pip install '\./sprawl\[tables\]'"):
         check_table(WANTED, BrokerConfig.of({}), internal=False, before=None)
     check_table(WANTED, BrokerConfig.of({}), internal=False, before=WANTED)  # other settings can still be changed
 

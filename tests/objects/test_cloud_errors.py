@@ -135,7 +135,7 @@ def test_urls_name_the_cloud_and_tables_have_the_location_that_readers_know(monk
 def test_a_missing_extra_is_named(url: str, extra: str) -> None:
     with (
         mock.patch.object(urls.metadata, "distribution", side_effect=urls.metadata.PackageNotFoundError),
-        pytest.raises(BadUrl, match=rf"sprawl-broker\[{extra}\]"),
+        pytest.raises(BadUrl, match=rf"\./sprawl\[{extra}\]"),
     ):
         parse_url(url)
 

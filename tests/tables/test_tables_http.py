@@ -39,7 +39,7 @@ async def test_a_node_without_the_extra_for_tables_names_it(monkeypatch: pytest.
         HttpRequest("GET", "/iceberg/v1/config")
     )
     assert page.status == 503
-    assert b"install 'sprawl-broker[tables]'" in page.body
+    assert b"install './sprawl[tables]'" in page.body
 
 
 async def test_hidden_tables_are_left_out_of_lists_without_a_denial_in_the_log() -> None:

@@ -4,7 +4,7 @@
     python -m tools.fuzz manifests --seconds 60   fuzzes one
     python -m tools.fuzz --up-to 30               fuzzes each until it has had 30 CPU minutes
 
-Uses atheris if it is installed (`pip install 'sprawl-broker[fuzz]'`), and otherwise a mutator of its own. The exit
+Uses atheris if it is installed (`pip install '.[fuzz]'`), and otherwise a mutator of its own. The exit
 code is 1 if there are findings; their inputs are then in `tools/fuzz/corpus`. Ledger and inputs are in
 `~/.local/state/sprawl-fuzz`, or in `SPRAWL_FUZZ_DIR`.
 """

@@ -13,7 +13,8 @@ from sprawl.admin.errors import fail
 from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_one, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import run
-from sprawl.config.tables import TABLES_EXTRA, can_write_tables, column_problem
+from sprawl.config.tables import can_write_tables, column_problem
+from sprawl.extras import install_advice
 from sprawl.operations.errors import USAGE
 
 app = typer.Typer()
@@ -76,7 +77,7 @@ def table_run(
     Example: `sprawl-admin table run orders --to /srv/lake --once`
     """
     if not can_write_tables():
-        fail(f"Tables need an extra: pip install '{TABLES_EXTRA}'.", USAGE)
+        fail(f"Tables need an extra: {install_advice('tables')}.", USAGE)
     from sprawl.admin.table_writing import write_table
     from sprawl.tables.conversion import TableMode
     from sprawl.tables.table_writer import WriterSettings

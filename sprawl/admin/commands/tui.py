@@ -13,6 +13,7 @@ from sprawl.admin.options import LOCAL, Bootstrap, Http, Timeout, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.which_cluster import cluster_name
 from sprawl.config.listeners import is_loopback
+from sprawl.extras import install_advice
 from sprawl.operations.errors import USAGE
 from sprawl.runtime import collector
 
@@ -74,7 +75,7 @@ def _serve(address: str) -> None:
     try:
         from textual_serve.server import Server
     except ImportError:
-        fail("browsers need an extra: pip install 'sprawl-broker[web]'", USAGE)
+        fail(f"browsers need an extra: {install_advice('web')}", USAGE)
     words = iter(sys.argv)
     own = [word for word in words if not (word == _WEB and next(words, "")) and not word.startswith(f"{_WEB}=")]
     Server(shlex.join(own), host=host.strip("[]"), port=int(port), title="sprawl-admin").serve()
