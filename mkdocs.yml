@@ -71,6 +71,16 @@ nav:
       - inside/queues.md
       - inside/transactions.md
       - inside/links.md
+      - inside/moving.md
+      - inside/queue-limits.md
+      - inside/access.md
+      - inside/console.md
+      - inside/screens.md
+      - inside/containers.md
+      - inside/object-stores.md
+      - inside/second-region.md
+      - inside/sql.md
+      - inside/undo.md
       - inside/tables.md
       - inside/schema-registry.md
       - inside/client-limits.md

@@ -36,12 +36,12 @@ def test_a_worker_of_the_page_keeps_the_order_and_rejects_the_broken_record(
                 return json.loads(answer.read() or "null")
 
         page = PAGE.read_text()
-        ask("POST", "topics", {"name": "orders", "partitions": 1})
-        ask("POST", "topics", {"name": "dlq.orders", "configs": {"errors.deadletterqueue.group.enable": "true"}})
+        ask("POST", "topics", {"name": "jobs", "partitions": 1})
+        ask("POST", "topics", {"name": "dlq.jobs", "configs": {"errors.deadletterqueue.group.enable": "true"}})
         group_command = page[page.index("config alter group") : page.index("sprawl-admin topic produce")]
         ask("PATCH", "groups/invoices/configs", dict(re.findall(r"--set (\S+)=(\S+)", group_command)))
         values = ["first", "broken", "last"]
-        ask("POST", "topics/orders/records", {"records": [{"key": "ada", "value": value} for value in values]})
+        ask("POST", "topics/jobs/records", {"records": [{"key": "ada", "value": value} for value in values]})
 
         (source,) = re.findall(rf"```{language}\n(.*?)```", page, re.DOTALL)
         (tmp_path / name).write_text(source.replace(":9092", f":{port}").replace(":9644", f":{broker.http_port}"))
@@ -50,7 +50,7 @@ def test_a_worker_of_the_page_keeps_the_order_and_rejects_the_broken_record(
             try:
                 printed = (line.split()[1] for line in worker.stdout or () if line.startswith("ada "))
                 assert [next(printed) for _ in values] == values
-                (letter,) = ask("GET", "topics/dlq.orders/partitions/0/records?wait_ms=30000")["records"]
+                (letter,) = ask("GET", "topics/dlq.jobs/partitions/0/records?wait_ms=30000")["records"]
                 assert letter["value"] == "broken"
             finally:
                 worker.kill()

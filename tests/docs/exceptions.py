@@ -23,7 +23,7 @@ NOT_RUN = {
     r"\bs3://(?!kafka/)": "takes a bucket; docs/how-to/cloud-tier.md has one",
     r"\bbroker-1\b|\bprod\b|\bfirst:|^sprawl format .* ID |\bold-kafka\b|\bkafka-2\b": "takes another machine",
     r"^sprawl-admin link |--follow": "takes another Kafka cluster; compat_tests/admin/test_link.py has one",
-    r"\bregistry:8081\b|--value-schema\b": "takes a schema registry; tests/admin/test_record_schemas.py has one",
+    r"\bregistry:8081\b|orders --value-schema": "takes a schema registry; tests/admin/test_record_schemas.py has one",
     r"\bdoctor --strict --wait\b": "would wait for what this page breaks; tests/admin/test_doctor.py waits",
     r"\bpip install\b": "asks a package registry; tests/test_packaging.py installs without one",
 }
@@ -36,8 +36,6 @@ ELSEWHERE = {
 
 _CLUSTER = "sprawl start --nodes 4 --data-dir nodes --http 127.0.0.1:9644"
 _BILLING = "sprawl-admin group seek billing --topic orders --to-latest --yes"
-_ORDERS = ["sprawl-admin topic create orders", "seq 1 5 | sprawl-admin topic produce orders"]
-_DELETE_ORDERS = "sprawl-admin topic delete orders --yes"
 
 
 def _a_stopped_kafka(topic: str) -> list[str]:
@@ -49,7 +47,34 @@ def _a_stopped_kafka(topic: str) -> list[str]:
     ]
 
 
+ON_THE_TOURS_BROKER = (
+    "docs/how-to/sql.md",
+    "docs/how-to/work-queue.md",
+    "docs/share-groups.md",
+    "docs/schema-registry.md",
+    "docs/how-to/tables.md",
+    "docs/how-to/consumer-behind.md",
+    "docs/undo.md",
+    "docs/http-api.md",
+)
+IN_TURN = (
+    "README.md",
+    "docs/tour.md",
+    *ON_THE_TOURS_BROKER,
+    "docs/how-to/cloud-tier.md",
+    "docs/how-to/diskless.md",
+    "docs/how-to/connect.md",
+)
+"""Pages that a reader follows one after the other, with one data directory and without any other set-up."""
+
+NOT_IN_TURN = {
+    "docs/how-to/compose.md": "takes containers",
+    "docs/how-to/from-kafka.md": "takes another Kafka cluster",
+    "docs/how-to/three-nodes.md": "sets up other machines",
+}
+
 BEFORE = {
+    **{(page, ""): ["make start"] for page in ON_THE_TOURS_BROKER},
     ("docs/admin.md", ""): [
         *_a_stopped_kafka("clicks"),
         f"{_CLUSTER} --set authorizer.class.name=StandardAuthorizer --set super.users=User:ANONYMOUS",
@@ -57,16 +82,7 @@ BEFORE = {
         "echo bootstrap.servers=127.0.0.1:9092 > client.properties",
     ],
     ("docs/admin.md", "sprawl-admin group describe"): [_BILLING],
-    ("docs/how-to/consumer-behind.md", ""): [
-        "sprawl start --http 127.0.0.1:9644",
-        *_ORDERS,
-        "sprawl-admin group seek billing --topic orders --to-earliest --yes",
-    ],
     ("docs/balancer.md", ""): ["sprawl start --http 127.0.0.1:9644"],
-    ("docs/schema-registry.md", ""): [
-        "sprawl start --http 127.0.0.1:9644",
-        """echo '{"type": "record", "name": "Order", "fields": [{"name": "books", "type": "int"}]}' > order.avsc""",
-    ],
     ("docs/cluster.md", "sprawl-admin"): [_CLUSTER, "sprawl-admin topic create orders --replicas 2"],
     ("docs/inside/forecast.md", ""): ["sprawl start --http 127.0.0.1:9644"],
     ("docs/how-to/diskless.md", ""): [
@@ -75,18 +91,10 @@ BEFORE = {
         "export AWS_ACCESS_KEY_ID=minioadmin AWS_SECRET_ACCESS_KEY=minioadmin",
         'curl -s --aws-sigv4 "aws:amz:us-east-1:s3" --user minioadmin:minioadmin -X PUT http://127.0.0.1:9000/kafka',
     ],
-    ("docs/http-api.md", ""): ["sprawl start --http 127.0.0.1:9644"],
-    ("docs/http-api.md", "curl -s http://127.0.0.1:9644/v1/groups"): [_BILLING],
     ("docs/import.md", ""): [*_a_stopped_kafka("orders"), "sprawl start --data-dir data"],
-    ("docs/share-groups.md", ""): ["sprawl start --http 127.0.0.1:9644"],
-    ("docs/how-to/work-queue.md", ""): ["sprawl start --http 127.0.0.1:9644"],
     ("docs/streams-groups.md", ""): ["sprawl start"],
     ("docs/monitoring.md", "sprawl-admin client-metrics"): ["sprawl start"],
     ("docs/transactions.md", ""): ["sprawl start"],
-    ("docs/undo.md", ""): ["sprawl start --http 127.0.0.1:9644", *_ORDERS, _DELETE_ORDERS],
-    ("docs/undo.md", "sprawl-admin topic undelete orders --as"): [_DELETE_ORDERS, *_ORDERS],
-    ("docs/undo.md", "sprawl-admin config alter"): _ORDERS,
-    ("docs/undo.md", "sprawl-admin group seek"): [_BILLING, _BILLING.replace("--to-latest", "--to-earliest")],
     ("docs/alerts.md", ""): [_CLUSTER, "sprawl-admin topic create orders --replicas 3"],
     ("docs/operations.md", ""): [
         *_a_stopped_kafka("orders"),
@@ -96,11 +104,10 @@ BEFORE = {
         _BILLING,
     ],
 }
-"""Set-up that a page assumes, from its first command on or from the first one that begins with the given words."""
+"""Set-up that a page assumes when it is run alone, before the first command that begins with the given words."""
 
 _EXIT_CODES = {
     r"sprawl-admin share deliveries": {0, 3},  # on some pages, nothing has read as this group
-    r"sprawl-admin share ": {0, 2},  # a broker that does not serve it yet
     r"sprawl-admin group describe sprawl-table-orders": {0, 3},  # the table has no group before its first commit
     r"sprawl-admin user create alice(?! <)": {2},  # asks for a password, and nobody is there
     r"sprawl-admin txn abort": {3},  # no producer has this transactional id
@@ -124,6 +131,8 @@ def why_not(page: str, step: Step) -> str | None:
     return None if known else f"there is no {program} here"
 
 
-def allowed(command: str) -> set[int]:
-    """The exit codes that are no failure."""
+def allowed(command: str, in_turn: bool) -> set[int]:
+    """Returns the exit codes that are no failure. In turn, only the doctor may report a problem, of a killed node."""
+    if in_turn and "cluster doctor" not in command:
+        return {0}
     return next((codes for pattern, codes in _EXIT_CODES.items() if re.search(pattern, command)), {0})

@@ -1,7 +1,7 @@
-"""Does what a page says, as its reader would: `python -m tests.docs.reader PAGE`.
+"""Does what pages say, as their reader would: `python -m tests.docs.reader PAGE...`.
 
-In: a page, and a directory that looks like a fresh clone. Out: what was done and what was not, line by line, with what
-those steps said that failed; exit code 1 if any did. A node that was started runs until others are that do not join it.
+In: pages, and a directory that looks like a fresh clone. Out: what was done and what was not, line by line, with what
+those steps said that failed; exit code 1 if any did. A node that was started runs until another one needs its port.
 """
 
 from __future__ import annotations
@@ -23,24 +23,27 @@ PATIENCE = 240.0
 
 
 class Reader:
-    def __init__(self, page: str) -> None:
-        self._page = page
+    def __init__(self, pages: list[str]) -> None:
+        self._pages = pages
+        self._in_turn = len(pages) > 1
         self._servers: list[Server] = []
 
     def follow(self) -> bool:
-        done = [self._told(step) for step in self._steps()]  # also after a failure: one run tells of all
+        # Goes on after a failure, so that one run shows all of them.
+        done = [self._told(page, step) for page in self._pages for step in self._steps(page)]
         return all(done)
 
-    def _steps(self) -> Iterator[Step]:
-        granted = {begin: commands for (page, begin), commands in BEFORE.items() if page == self._page}
-        for step in steps((TOP / self._page).read_text("utf-8")):
+    def _steps(self, page: str) -> Iterator[Step]:
+        set_up = {} if self._in_turn else BEFORE
+        granted = {begin: commands for (name, begin), commands in set_up.items() if name == page}
+        for step in steps((TOP / page).read_text("utf-8")):
             for begin in [each for each in granted if step.text.startswith(each)]:
                 yield from (Step(0, Kind.SHELL, command) for command in granted.pop(begin))
             yield step
 
-    def _told(self, step: Step) -> bool:
-        shown = f"{self._page}:{step.line}: {step.text.splitlines()[0]}"
-        reason = why_not(self._page, step) if step.line else None
+    def _told(self, page: str, step: Step) -> bool:
+        shown = f"{page}:{step.line}: {step.text.splitlines()[0]}"
+        reason = why_not(page, step) if step.line else None
         if reason is not None:
             print(f"not run  {shown}  ({reason})", flush=True)
             return True
@@ -65,14 +68,15 @@ class Reader:
             return ""
         if sign is not None:
             return self._serve(command, sign)
+        codes = allowed(command, self._in_turn)
         called = programs.call(command, PATIENCE)
         if called is None:
-            return self._run(["bash", "-c", f"set -e -o pipefail\n{command}"], allowed(command))
+            return self._run(["bash", "-c", f"set -e -o pipefail\n{command}"], codes)
         code, said = called
-        return "" if code in allowed(command) else f"exit code {code}\n{said}"
+        return "" if code in codes else f"exit code {code}\n{said}"
 
     def _serve(self, command: str, sign: str) -> str:
-        if "--seeds" not in command:
+        if "--seeds" not in command and ":9192" not in command:
             self._stop(sign)
         self._servers.append(Server(command, sign))
         return "" if self._servers[-1].comes_up(PATIENCE) else "it did not come up"
@@ -106,4 +110,4 @@ def _settle() -> None:
 
 if __name__ == "__main__":
     _settle()
-    sys.exit(0 if Reader(sys.argv[1]).follow() else 1)
+    sys.exit(0 if Reader(sys.argv[1:]).follow() else 1)

@@ -25,7 +25,7 @@ class Step:
 
 
 _PROGRAMS = (
-    "sprawl sprawl-admin make kcat curl python pip docker kubectl helm install useradd systemctl scp pkill export"
+    "sprawl sprawl-admin make kcat curl python pip docker kubectl helm install useradd systemctl scp pkill export echo"
 )
 _COMMAND = re.compile(rf"(?:[A-Z_]+=\S+ )*(?:\S*/)?(?:{'|'.join(_PROGRAMS.split())}|kafka-\S+)\s")
 _FENCE = re.compile(r"^```(\S*)")

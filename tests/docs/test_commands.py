@@ -11,11 +11,12 @@ import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
-from tests.docs.exceptions import NOT_RUN, PATH, why_not
+from tests.docs.exceptions import IN_TURN, NOT_IN_TURN, NOT_RUN, PATH, why_not
 from tests.docs.steps import steps
 
 pytestmark = pytest.mark.real_processes
@@ -58,18 +59,34 @@ def clone(directory: Path) -> None:
     (directory / ".venv" / ".broker-installed").touch()
 
 
-@pytest.mark.timeout(900)
-@pytest.mark.parametrize("page", TO_RUN)
-def test_commands_of_documentation_page_work(page: str, apart: list[str], tmp_path: Path) -> None:
+def follow(pages: Sequence[str], apart: list[str], tmp_path: Path) -> None:
     clone(tmp_path / "sprawl")
     (tmp_path / ".curlrc").write_text("fail-with-body\n")  # an answer that is an error is none that the page promised
     env = {name: value for name, value in os.environ.items() if not name.startswith(("SPRAWL_", "KAFKA_", "PYTEST_"))}
     env |= {"HOME": str(tmp_path), "PYTHONPATH": str(TOP), "PATH": PATH}
     env["KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS"] = "3"  # 50 take a busy machine longer than a command is ready to wait
-    command = [*apart, sys.executable, "-m", "tests.docs.reader", page]
+    command = [*apart, sys.executable, "-m", "tests.docs.reader", *pages]
     done = subprocess.run(command, cwd=tmp_path / "sprawl", env=env, capture_output=True, text=True, timeout=880)
     print(done.stdout)
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("page", [page for page in TO_RUN if page not in IN_TURN[:2]])  # these two begin the next test
+def test_commands_of_documentation_page_work(page: str, apart: list[str], tmp_path: Path) -> None:
+    follow([page], apart, tmp_path)
+
+
+@pytest.mark.timeout(900)
+def test_a_reader_follows_the_how_tos_in_turn_on_one_broker(apart: list[str], tmp_path: Path) -> None:
+    assert {page for page in PAGES if "/how-to/" in page} - set(IN_TURN) == NOT_IN_TURN.keys()
+    follow(IN_TURN, apart, tmp_path)
+
+
+@pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md"])
+def test_no_page_installs_sprawl_by_its_name_alone(page: str) -> None:
+    """A package of this name in a registry would be a stranger's."""
+    assert not re.findall(r"""pip\s+install\s+['"]?sprawl-broker(?![^'"\n]* @ )""", (TOP / page).read_text("utf-8"))
 
 
 @pytest.mark.parametrize("pattern", NOT_RUN)

@@ -13,8 +13,8 @@ from sprawl.reporting.conditions import built_in
 _REMEDIES: Final = Path(__file__).with_name("alert_remedies.md")
 _HEAD: Final = """# Alerts
 
-Each alert with its cause and the next step. [Monitoring](monitoring.md#alerts) says how to receive and silence alerts, and
-[operations](operations.md) what to do in the first minute.
+Each alert with its cause and the next step. [Monitoring](monitoring.md#alerts) says how to receive and silence alerts,
+and [operations](operations.md) what to do in the first minute.
 
 This page is generated from the rules and from `tools/docs/alert_remedies.md`.
 """
