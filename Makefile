@@ -135,6 +135,7 @@ compat: $(TOOLS) minio emulators ## test real clients with a real broker, and pr
 
 bench: $(TOOLS) ## measure the hot paths, and compare with Apache Kafka (needs Java and Maven)
 	for one in $(BENCHES); do $(BIN)/python -m tools.bench.$$one || exit 1; done
+	$(BIN)/python -m tools.bench.lockstep
 	$(BIN)/python -m tools.bench.versus_kafka $(ARGS)
 
 docs: $(TOOLS) ## generate pages of docs/, and the site in build/site

@@ -6,7 +6,7 @@ Kafka. Fetches by followers are counted separately. One request in 32 is timed. 
 OffsetCommit requests after each measurement, because a quiet node has latencies, too.
 
 The hot path pays one call and one addition per request, and three additions per partition of a Produce request.
-`python -m tools.bench.counting` measures the cost.
+`python -m tools.bench.lockstep --by module` measures the cost.
 """
 
 from __future__ import annotations

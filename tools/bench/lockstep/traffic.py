@@ -1,0 +1,208 @@
+"""Keyed traffic in lockstep: 100 partitions, four idempotent producers, four consumers, records of 1 KB.
+
+In a round, one producer sends a batch to each of some partitions, and the consumers take these batches. Every round is
+checked: the offsets are right, and each consumer gets exactly the new batches.
+"""
+
+from __future__ import annotations
+
+import random
+import socket
+import struct
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any, Final
+
+from sprawl_protocol import messages as m
+from sprawl_protocol.message import Request
+from sprawl_protocol.records import Record, build_batch, headers
+
+PARTITIONS: Final = 100
+_CLIENTS: Final = 4
+_TOPIC: Final = "lockstep"
+_PATIENCE_SECONDS: Final = 120.0
+
+
+@dataclass(frozen=True, slots=True)
+class TrafficShape:
+    about: str
+    request_per_batch: bool = False
+    fetch_sessions: bool = True
+    replicas: int = 1
+    commits: bool = False
+
+
+SHAPES: Final = {
+    "java": TrafficShape("many batches in a request, fetch sessions"),
+    "librdkafka": TrafficShape("one batch in a request, no sessions", request_per_batch=True, fetch_sessions=False),
+    "follower": TrafficShape("as Java, and a second node follows all partitions", replicas=2),
+    "commits": TrafficShape("as Java, and a commit of offsets after every poll", commits=True),
+}
+
+
+class _LockstepLine:
+    """One connection, with the state of the producer or consumer that uses it."""
+
+    def __init__(self, port: int) -> None:
+        self.socket = socket.create_connection(("127.0.0.1", port), _PATIENCE_SECONDS)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.incoming = self.socket.makefile("rb")
+        self.producer_id = -1
+        self.sequences = [0] * PARTITIONS
+        self.session_id = 0
+        self.session_epoch = -1
+
+    def send(self, version: int, *requests: Request) -> None:
+        frames = bytearray()
+        for request in requests:
+            head = struct.pack(">hhih1s", request.API_KEY, version, 1, 1, b"c") + b"\0" * request.is_flexible(version)
+            body = head + request.encode(version)
+            frames += struct.pack(">i", len(body)) + body
+        self.socket.sendall(frames)
+
+    def receive(self, kind: Any, version: int) -> Any:
+        frame = self.incoming.read(int.from_bytes(self.incoming.read(4), "big"))
+        return kind.parse(frame, version, 4 + kind.header_version(version))
+
+    def ask(self, version: int, request: Request) -> Any:
+        self.send(version, request)
+        return self.receive(request.RESPONSE, version)
+
+    def close(self) -> None:
+        self.incoming.close()
+        self.socket.close()
+
+
+class LockstepTraffic:
+    """Creates the topic, which the node at `port` leads, and leaves the consumers waiting for records."""
+
+    def __init__(self, port: int, shape: TrafficShape) -> None:
+        self._shape = shape
+        self._random = random.Random(1)
+        self._ends = [0] * PARTITIONS
+        self._rounds = 0
+        self._admin = _LockstepLine(port)
+        self._producers = [_LockstepLine(port) for _ in range(_CLIENTS)]
+        self._consumers = [_LockstepLine(port) for _ in range(_CLIENTS)]
+        self._create_topic(port)
+        topics = [m.MetadataRequestTopic(name=_TOPIC)]
+        self._topic_id = self._admin.ask(12, m.MetadataRequest(topics=topics)).topics[0].topic_id
+        for producer in self._producers:
+            _wait_for("a producer id", lambda producer=producer: self._get_producer_id(producer))
+        if shape.commits:
+            self._admin.ask(4, m.FindCoordinatorRequest(coordinator_keys=[_TOPIC]))
+            _wait_for("the group coordinator", lambda: self._commit([0]))
+        for number, consumer in enumerate(self._consumers):
+            if shape.fetch_sessions:
+                consumer.session_epoch = 0
+                self._fetch(consumer, _assigned(number), wait_ms=0)
+                consumer.session_id = consumer.receive(m.FetchResponse, 16).session_id
+            self._fetch(consumer, [] if shape.fetch_sessions else _assigned(number))
+
+    def close(self) -> None:
+        for line in (self._admin, *self._producers, *self._consumers):
+            line.close()
+
+    def round(self, batches: int) -> None:
+        self._rounds += 1
+        partitions = self._random.sample(range(PARTITIONS), batches)
+        self._produce(self._producers[self._rounds % _CLIENTS], partitions)
+        for number, consumer in enumerate(self._consumers):
+            unread = set(partitions).intersection(_assigned(number))
+            while unread:
+                taken = self._take(consumer)
+                assert unread.issuperset(taken), f"records in partitions {taken}, but only {unread} have new ones"
+                unread.difference_update(taken)
+                self._fetch(consumer, taken if self._shape.fetch_sessions else _assigned(number))
+                if self._shape.commits and taken:
+                    assert self._commit(_assigned(number)), "a commit of offsets was refused"
+
+    def _create_topic(self, port: int) -> None:
+        def brokers() -> list[Any]:
+            return self._admin.ask(12, m.MetadataRequest(topics=[])).brokers
+
+        _wait_for("all nodes", lambda: len(brokers()) == self._shape.replicas)
+        replicas = [broker.node_id for broker in sorted(brokers(), key=lambda broker: broker.port != port)]
+        places = [m.CreatableReplicaAssignment(partition_index=p, broker_ids=replicas) for p in range(PARTITIONS)]
+        topic = m.CreatableTopic(name=_TOPIC, num_partitions=-1, replication_factor=-1, assignments=places)
+        created = self._admin.ask(7, m.CreateTopicsRequest(timeout_ms=60_000, topics=[topic])).topics[0]
+        assert not created.error_code, created
+        ends = [m.ListOffsetsPartition(partition_index=p, timestamp=-1) for p in range(PARTITIONS)]
+        listing = m.ListOffsetsRequest(replica_id=-1, topics=[m.ListOffsetsTopic(name=_TOPIC, partitions=ends)])
+        _wait_for("leaders", lambda: not any(p.error_code for p in self._admin.ask(7, listing).topics[0].partitions))
+
+    def _get_producer_id(self, producer: _LockstepLine) -> bool:
+        producer.producer_id = producer.ask(4, m.InitProducerIdRequest(transactional_id=None)).producer_id
+        return producer.producer_id >= 0
+
+    def _produce(self, producer: _LockstepLine, partitions: list[int]) -> None:
+        now = int(time.time() * 1000)
+        batches = []
+        for partition in partitions:
+            key = b"customer-%05d" % self._random.randrange(100_000)
+            record = Record(0, now, key, bytes(1000), [("traceparent", b"t" * 55)])
+            sequence = producer.sequences[partition]
+            batch = build_batch([record], producer_id=producer.producer_id, producer_epoch=0, base_sequence=sequence)
+            batches.append(m.PartitionProduceData(index=partition, records=batch))
+            producer.sequences[partition] += 1
+        parts = [[batch] for batch in batches] if self._shape.request_per_batch else [batches]
+        topics = [m.TopicProduceData(topic_id=self._topic_id, partition_data=part) for part in parts]
+        producer.send(13, *(m.ProduceRequest(acks=-1, timeout_ms=60_000, topic_data=[topic]) for topic in topics))
+        for _ in parts:
+            for answer in producer.receive(m.ProduceResponse, 13).responses[0].partition_responses:
+                assert (answer.error_code, answer.base_offset) == (0, self._ends[answer.index]), answer
+
+    def _fetch(self, consumer: _LockstepLine, partitions: Iterable[int], wait_ms: int = 600_000) -> None:
+        wanted = [
+            m.FetchPartition(
+                partition=p, fetch_offset=self._ends[p], partition_max_bytes=1 << 20, current_leader_epoch=0
+            )
+            for p in partitions
+        ]
+        request = m.FetchRequest(
+            max_wait_ms=wait_ms,
+            min_bytes=1,
+            max_bytes=50 << 20,
+            session_id=consumer.session_id,
+            session_epoch=consumer.session_epoch,
+            topics=[m.FetchTopic(topic_id=self._topic_id, partitions=wanted)] if wanted else [],
+        )
+        consumer.send(16, request)
+        if self._shape.fetch_sessions:
+            consumer.session_epoch += 1
+
+    def _take(self, consumer: _LockstepLine) -> list[int]:
+        """Reads one response, and returns the partitions that had a batch."""
+        response = consumer.receive(m.FetchResponse, 16)
+        assert not response.error_code, response
+        taken = []
+        for topic in response.responses:
+            for answer in topic.partitions:
+                assert not answer.error_code, answer
+                if answer.records:
+                    offsets = [header.base_offset for _, header in headers(answer.records)]
+                    assert offsets == [self._ends[answer.partition_index]] == [answer.high_watermark - 1], answer
+                    self._ends[answer.partition_index] += 1
+                    taken.append(answer.partition_index)
+        return taken
+
+    def _commit(self, partitions: Iterable[int]) -> bool:
+        offsets = [
+            m.OffsetCommitRequestPartition(partition_index=p, committed_offset=self._ends[p]) for p in partitions
+        ]
+        topic = m.OffsetCommitRequestTopic(name=_TOPIC, partitions=offsets)
+        response = self._admin.ask(9, m.OffsetCommitRequest(group_id=_TOPIC, topics=[topic]))
+        return not any(partition.error_code for partition in response.topics[0].partitions)
+
+
+def _assigned(consumer: int) -> range:
+    return range(consumer, PARTITIONS, _CLIENTS)
+
+
+def _wait_for(what: str, is_there: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + _PATIENCE_SECONDS
+    while not is_there():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"waited {_PATIENCE_SECONDS:.0f} s for {what}")
+        time.sleep(0.1)
