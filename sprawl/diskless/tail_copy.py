@@ -37,7 +37,7 @@ def write_now(log: Log, held: memoryview, batches: list[tuple[int, BatchHeader]]
         [(at - begin, header) for at, header in batches],
         after_gap=True,
     )
-    log.end_turn()
+    log.flusher.end_turn()
     if log.failed is not None or log.log_end_offset != last[1].next_offset:
         reason = log.failed or "it is full: add space"
         raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log}: the disk lacks records of the object store: {reason}")
@@ -107,7 +107,7 @@ class TailCopy:
             self._abort_open_transactions(log)
         await self._replica.until_durable()
         if self._standing.log_start > log.log_start_offset:
-            log.advance_log_start(min(self._standing.log_start, log.log_end_offset))
+            log.start.advance(min(self._standing.log_start, log.log_end_offset))
         return section
 
     def _abort_open_transactions(self, log: Log) -> None:

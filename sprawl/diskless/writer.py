@@ -164,7 +164,7 @@ class JournalWriter:
         """`number`: higher than that of all earlier sections of this node. The log ends where the section begins.
         `unreadable`: see `JournalSection`."""
         section = JournalSection(self.journal, number, log, unreadable)
-        log.unstored = partial(self._written, section)
+        log.flusher.unstored = partial(self._written, section)
         return section
 
     def _written(self, section: JournalSection) -> None:
@@ -380,7 +380,7 @@ class JournalWriter:
                     done = min(part.size, section.unstored_bytes)
                     section.unstored_bytes -= done
                     self._count_unstored(-done)
-                    section.log.stored(part.end_offset)
+                    section.log.flusher.stored(part.end_offset)
             self._next_stored = wanted.header.number + 1
             async with self._settled:
                 self._settled.notify_all()

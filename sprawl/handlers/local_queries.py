@@ -119,7 +119,7 @@ class LocalQueries:
         led = self._router.leader(name, index)
         from sprawl.tiers.segment_locations import locate_segments  # few nodes are asked
 
-        led.log.write_logged()
+        led.log.flusher.write_logged()
         return [_segment(segment) for segment in locate_segments(led.log.segments, self._tiered(led.topic_id, index))]
 
     async def deliveries(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -331,7 +331,7 @@ class TopicActivityQueries:
                 visible = partition.topic in scope if scope is not None else self._may_see(requester, partition.topic)
                 sums[partition.topic] = [0, 0, -1] if visible else []
             if totals := sums[partition.topic]:
-                partition.log.write_logged()  # so that the segment knows the time of the newest record
+                partition.log.flusher.write_logged()  # so that the segment knows the time of the newest record
                 totals[0] += partition.log.size_bytes
                 records = max(partition.high_watermark - partition.log.log_start_offset, 0)
                 totals[1] += records

@@ -130,7 +130,7 @@ class UnreadQueries:
         here, config = partition.log, partition.config
         if here.segments.active.next_offset <= offset < partition.high_watermark:
             with suppress(ApiError):  # the record is in no segment then, and gets no countdown
-                here.write_logged()
+                here.flusher.write_logged()
         local = [_SegmentExtent(segment.size, segment.newest_ms, segment.next_offset) for segment in here.segments.all]
         cold = [
             _SegmentExtent(entry.segment.size, entry.segment.max_timestamp, entry.end_offset)

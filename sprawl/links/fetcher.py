@@ -321,7 +321,7 @@ class MirrorFetcher:
                 reached = min(start, partition.high_watermark)
                 if reached > partition.log.log_start_offset and self._events.follows_start(partition.topic):
                     try:
-                        partition.log.advance_log_start(reached)
+                        partition.log.start.advance(reached)
                     except ApiError as problem:
                         log.warning("%s: old records not deleted yet, retrying: %s", partition, problem)
                         continue

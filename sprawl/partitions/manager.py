@@ -384,7 +384,7 @@ class PartitionManager:
             )
             return
         self._unopenable.pop(key, None)
-        opened.check_epochs(wanted.leader_epoch)
+        opened.damage.check_epochs(wanted.leader_epoch)
         replica = Replica(
             opened,
             node_id=self._node_id,

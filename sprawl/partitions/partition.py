@@ -323,7 +323,7 @@ class Partition:
                 f"{self}: records can be deleted only up to the high watermark {high_watermark}, not up to {target}",
             )
         if target > self.log.log_start_offset:
-            self.log.advance_log_start(target)
+            self.log.start.advance(target)
             self.watchers.changed()
         return self.log.log_start_offset
 

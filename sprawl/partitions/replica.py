@@ -110,8 +110,8 @@ class Replica:
         self._announced_end = log.servable_offset
         """End of the records that followers could read when fetches last heard of new ones."""
         log.transactions_replicated(self.high_watermark)
-        log.subscribe(
-            LogEvents(self._log_advanced, self._log_written, self._log_rejected, self._log_damaged, self._log_changed)
+        log.events = LogEvents(
+            self._log_advanced, self._log_written, self._log_rejected, self._log_damaged, self._log_changed
         )
 
     def __str__(self) -> str:
@@ -189,7 +189,7 @@ class Replica:
         self._closed = reason
         self.insync = None
         self._accept()
-        self.log.subscribe(LogEvents())
+        self.log.events = LogEvents()
         self.waiting.refuse(reason)
         self.waiting.look_again()
         self.watchers.changed()
@@ -422,7 +422,7 @@ class Replica:
 
     async def until_deleted(self, before_offset: int) -> None:
         """Waits until no possible next leader has records below `before_offset`. Raises `ApiError`."""
-        await self.log.until_start_is_stored()
+        await self.log.start.until_stored()
         self.refuse_unless_leading()
         if self.low_watermark < before_offset:
             await self.waiting.until_deleted(before_offset)
@@ -449,7 +449,7 @@ class Replica:
         self._raise_high_watermark(min(high_watermark, self.log.log_end_offset))
         start = min(log_start_offset, self.high_watermark)
         if start > self.log.stored_start_offset:
-            self.log.advance_log_start(start)
+            self.log.start.advance(start)
 
     async def truncate_to(self, offset: int) -> None:
         """Removes the records from `offset` on, because the leader has others. Raises `ApiError`, `OSError`."""

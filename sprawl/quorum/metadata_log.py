@@ -145,7 +145,7 @@ class MetadataLog:
             advanced()
 
         self._acknowledged.note(self.durable_offset)
-        self._replica.subscribe(LogEvents(advanced=durable, rejected=rejected))
+        self._replica.events = LogEvents(advanced=durable, rejected=rejected)
 
     def append(self, batch: bytearray, epoch: int) -> int:
         """Returns the offset of the first record. Raises `ApiError` if nothing was appended."""
@@ -280,12 +280,13 @@ class MetadataLog:
         await self._replica.make_stable()
         size = await self._runtime.in_disk_thread(write)
         self._replica.roll()
-        await self._replica.store_checkpoint()  # from now on it is known that there is a segment behind the snapshot
+        # From now on it is known that there is a segment behind the snapshot.
+        await self._replica.checkpoints.sync_and_store()
         *dropped, older, _ = [None, None, *self._snapshots()]
         if older is not None:
-            self._replica.advance_log_start(older.end_offset)
+            self._replica.start.advance(older.end_offset)
             self._base = older
-            await self._replica.until_start_is_stored()
+            await self._replica.start.until_stored()
         for each in dropped:
             if each is not None:
                 files.remove(self._path(each))

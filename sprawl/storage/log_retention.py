@@ -126,7 +126,7 @@ class LogRetention:
 
     async def _drop(self, log: Log, count: int, *, tiered: bool = False) -> None:
         try:
-            taken = await log.drop_segments(count, tiered=tiered)
+            taken = await log.start.drop_segments(count, tiered=tiered)
         except (ApiError, OSError) as error:
             if not log.closed:  # or else it was deleted meanwhile
                 log_.error("%s: %s", log, error)

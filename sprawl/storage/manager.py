@@ -255,11 +255,11 @@ class LogManager:
             place=place,
             write_ahead=self._write_ahead,
         )
-        log.restore_high_watermark(*high_watermark)
+        log.checkpoints.restore_high_watermark(*high_watermark)
         if found.read_bytes:
-            log.checkpoint(may_wait=True)  # or a node that dies again and again reads more at each start
+            log.checkpoints.store(may_wait=True)  # or a node that dies again and again reads more at each start
         if log.damaged is not None or was_damage_found(self._files, path):
-            log.update_damage_notes()
+            log.damage.update_notes()
         self._logs[key] = log
         if log.full:
             self._full[log] = None
@@ -347,9 +347,9 @@ class LogManager:
         """Closes the log of a deleted topic so that `open` can bring it back. Deletes it if the disk does not take its
         newest records. Raises `OSError`."""
         try:
-            await log.store_checkpoint()
+            await log.checkpoints.sync_and_store()
             await log.generation.void()
-            log.index.write(log.high_watermark_changes())
+            log.index.write(log.checkpoints.high_watermark_changes())
             kept = KeptLog(log.topic_id, log.partition, log.last_epoch, log.log_end_offset, log.size_bytes)
             await self._disk.run(lambda: write_note(self._files, log.directory, kept))
         except (ApiError, OSError) as problem:
@@ -493,7 +493,9 @@ class LogManager:
         assert self._store is not None, "started"
         logs = self.logs
         for first in range(0, len(logs), TURN):
-            if changes := [change for log in logs[first : first + TURN] for change in log.high_watermark_changes()]:
+            if changes := [
+                change for log in logs[first : first + TURN] for change in log.checkpoints.high_watermark_changes()
+            ]:
                 self._store.write(changes)
             await sleep(0)
 
@@ -539,7 +541,7 @@ class LogManager:
 
     def _tick(self, log: Log, now_ms: int) -> None:
         if log.config.flush_ms < FOREVER:
-            log.sync_if_due(now_ms)
+            log.flusher.sync_if_due(now_ms)
         if log.segments.is_old(log.config, 0, now_ms) and log.damaged is None and log.failed is None:
             try:
                 log.roll()
@@ -568,7 +570,7 @@ class LogManager:
             log_.warning("the disk has room again: %d logs accept records", len(full))
         self._full.clear()
         for log in full:
-            log.room_again()
+            log.flusher.room_again()
 
     def _refuse_records(self) -> None:
         self._short_of_room.set()
@@ -603,12 +605,12 @@ class LogManager:
 
         async def store(log: Log) -> None:
             try:
-                await log.store_checkpoint(may_wait=in_background)
+                await log.checkpoints.sync_and_store(may_wait=in_background)
             except (ApiError, OSError) as error:
                 if not log.closed:  # or else it was deleted meanwhile
                     log_.error("%s: no checkpoint written, the next start takes longer: %s", log, error)
 
-        due = [log async for log in self._each() if log.failed is None and not log.has_checkpoint]
+        due = [log async for log in self._each() if log.failed is None and not log.checkpoints.is_current]
         if in_background:
             async for log in self._each(due):
                 await store(log)
@@ -627,7 +629,7 @@ class LogManager:
         await self.checkpoint()
         await cancel_all(self._removals)
         in_order = self._store.broken is None
-        ends = {posixpath.basename(log.directory): log.clean_end for log in self.logs}
+        ends = {posixpath.basename(log.directory): log.checkpoints.clean_end for log in self.logs}
         logs = self.logs
         for log in logs:
             log.close()

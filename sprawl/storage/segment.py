@@ -80,13 +80,19 @@ class Segment:
 
     def note(self, header: BatchHeader) -> None:
         """A batch was appended: `size` counts it already or will."""
+        self.note_times(header.max_timestamp, header.max_timestamp, header.base_offset)
+        self.note_offsets(header.base_offset, header.next_offset)
+
+    def note_times(self, first_timestamp: int, max_timestamp: int, max_timestamp_base: int) -> None:
         if self.first_timestamp < 0:
-            self.first_timestamp = header.max_timestamp
-        if header.max_timestamp > self.max_timestamp:
-            self.max_timestamp = header.max_timestamp
-            self.max_timestamp_base = header.base_offset
-        self.ends_after_gap = header.base_offset != self.next_offset
-        self.next_offset = header.base_offset + header.last_offset_delta + 1
+            self.first_timestamp = first_timestamp
+        if max_timestamp > self.max_timestamp:
+            self.max_timestamp = max_timestamp
+            self.max_timestamp_base = max_timestamp_base
+
+    def note_offsets(self, base_offset: int, next_offset: int) -> None:
+        self.ends_after_gap = base_offset != self.next_offset
+        self.next_offset = next_offset
 
 
 def checked(segment: Segment, view: memoryview, position: int, pos: int) -> BatchHeader:

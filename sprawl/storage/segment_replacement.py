@@ -175,7 +175,7 @@ class SegmentReplacement:
         base = segment.base_offset
         self._index.write([*new.places, *self._index.closed(base, new.facts), *self._index.swapped(base)])
         if heals:
-            await self._log.healed(base)
+            await self._log.damage.healed(base)
 
     async def mend(self, interval: int) -> None:
         """Note the places of segments whose swap a crash interrupted. Raises `DamagedError`, `OSError`, `CutError`."""

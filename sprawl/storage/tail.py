@@ -1,7 +1,13 @@
 """The hot tail: the newest batches of each log, in memory, under one budget for the node.
 
-In: batches as they are appended. Out: runs of them, to readers. Over budget the oldest batches of all logs go first,
-but no batch that is not in its file yet. A log writes such batches then, if the write-ahead log has them.
+In: batches as they are appended. Out: runs of them, to readers and to the files. The tail is the only copy of new
+batches, and two cursors tell how far the files have them:
+
+    written_offset <= logged_offset <= the end of the log
+    in their segment  in the write-ahead log
+
+Over budget the oldest batches of all logs go first, but no batch that is not in its segment yet. A log writes such
+batches then, if the write-ahead log has them.
 
 Small batches lie together in pieces of up to 64 KB. With objects for each of them, Python's garbage collector stopped a
 node for 100 ms after each 30,000 records.
@@ -12,7 +18,8 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import takewhile
 from operator import attrgetter
 from typing import Final
 
@@ -29,14 +36,40 @@ _SMALL: Final = 8 * 1024
 """Batches below this size are copied into a piece. Each larger one is a piece by itself."""
 
 
+class Stretch:
+    """Batches that lie together in memory, with the facts that their segment keeps about them."""
+
+    __slots__ = ("base_offset", "data", "first_timestamp", "max_timestamp", "max_timestamp_base", "next_offset")
+
+    def __init__(self, base_offset: int, next_offset: int, timestamp: int, data: memoryview) -> None:
+        self.base_offset = base_offset
+        self.next_offset = next_offset
+        self.data = data
+        self.first_timestamp = timestamp
+        self.max_timestamp = timestamp
+        self.max_timestamp_base = base_offset
+
+
 class _Piece:
     """Batches that follow each other without gaps. Their bytes never change, because readers may still send them."""
 
-    __slots__ = ("_offsets", "_positions", "base_offset", "data", "next_offset", "pinned", "room", "tail")
+    __slots__ = (
+        "_offsets",
+        "_positions",
+        "_timestamps",
+        "base_offset",
+        "data",
+        "next_offset",
+        "pinned",
+        "room",
+        "size",
+        "tail",
+    )
 
     def __init__(self, tail: Tail, base_offset: int, data: memoryview) -> None:
         self.base_offset = self.next_offset = base_offset
         self.data = data
+        self.size = 0
         self.room = len(data)
         """Bytes that further batches may take."""
         self.pinned = _kept_by(data) + _OVERHEAD
@@ -45,16 +78,35 @@ class _Piece:
         self._offsets = array("q", [base_offset])
         self._positions = array("q", [0])
         """Start of each batch, then the end of the last batch: as offsets, and as positions in `data`."""
+        self._timestamps = array("q")
+        """Newest timestamp of each batch."""
 
-    def add(self, next_offset: int, size: int) -> memoryview:
-        """Returns the next `size` bytes, which are a batch from now on."""
-        begin = self._positions[-1]
-        end = begin + size
-        self._offsets.append(next_offset)
-        self._positions.append(end)
-        self.next_offset = next_offset
+    def add(self, next_offset: int, timestamp: int, size: int) -> None:
+        """Takes the next `size` bytes of `data` for a batch."""
+        self.size += size
         self.room -= size
-        return self.data[begin:end]
+        self.next_offset = next_offset
+        self._offsets.append(next_offset)
+        self._positions.append(self.size)
+        self._timestamps.append(timestamp)
+
+    def batches(self, offset: int) -> Iterator[Stretch]:
+        """Yields each batch from `offset` on."""
+        offsets, positions = self._offsets, self._positions
+        for at in range(bisect_left(offsets, offset), len(self._timestamps)):
+            data = self.data[positions[at] : positions[at + 1]]
+            yield Stretch(offsets[at], offsets[at + 1], self._timestamps[at], data)
+
+    def stretch(self, offset: int, until: int) -> Stretch:
+        """Returns the batches from `offset` up to `until` as one. The piece must have one of them."""
+        offsets, positions = self._offsets, self._positions
+        first = bisect_left(offsets, offset)
+        stop = bisect_left(offsets, min(until, self.next_offset))
+        timestamps = self._timestamps[first:stop]
+        stretch = Stretch(offsets[first], offsets[stop], max(timestamps), self.data[positions[first] : positions[stop]])
+        stretch.max_timestamp_base = offsets[first + timestamps.index(stretch.max_timestamp)]
+        stretch.first_timestamp = next((timestamp for timestamp in timestamps if timestamp >= 0), -1)
+        return stretch
 
     def between(self, offset: int, until: int) -> memoryview:
         """Returns the batches that have the offsets from `offset` up to `until`. The piece must have both."""
@@ -78,7 +130,9 @@ class _Piece:
         while len(self._offsets) > 1 and self._offsets[-1] > offset:
             self._offsets.pop()
             self._positions.pop()
+            self._timestamps.pop()
         self.next_offset = self._offsets[-1]
+        self.size = self._positions[-1]
         self.room = 0
 
 
@@ -118,12 +172,31 @@ class MemoryBudget:
 class Tail:
     """One log's part: all batches from some offset on, up to the log end."""
 
-    __slots__ = ("_budget", "_forgotten", "_pieces", "write_logged", "written_offset")
+    __slots__ = (
+        "_budget",
+        "_forgotten",
+        "_pieces",
+        "logged_bytes",
+        "logged_offset",
+        "max_timestamp",
+        "unwritten_bytes",
+        "write_logged",
+        "written_offset",
+    )
 
-    def __init__(self, budget: MemoryBudget, write_logged: Callable[[], None] = lambda: None) -> None:
+    def __init__(self, budget: MemoryBudget, write_logged: Callable[[], None] = lambda: None, end: int = 0) -> None:
+        """`end` is that of the segments."""
         self.write_logged = write_logged
-        self.written_offset = 0
-        """Records below it are in their file, and may be evicted."""
+        self.written_offset = end
+        """Records below it are in their segment, and may be evicted."""
+        self.logged_offset = end
+        """Records below it are in their segment or in the write-ahead log."""
+        self.unwritten_bytes = 0
+        """Size of the batches behind `written_offset`."""
+        self.logged_bytes = 0
+        """Size of the batches between the two cursors."""
+        self.max_timestamp = -1
+        """No unwritten batch has a newer record."""
         self._budget = budget
         self._pieces: deque[_Piece] = deque()
         self._forgotten = 0
@@ -134,20 +207,25 @@ class Tail:
         """The first offset held; None if nothing is."""
         return max(self._pieces[0].base_offset, self._forgotten) if self._pieces else None
 
-    def append(self, base_offset: int, next_offset: int, batch: memoryview) -> memoryview:
-        """Returns the batch as it is kept. `batch` may change from now on if it is small."""
+    def append(self, base_offset: int, next_offset: int, timestamp: int, batch: memoryview) -> None:
+        """Keeps a batch whose newest record has this timestamp. `batch` may change from now on if it is small."""
         size = len(batch)
         if size >= _SMALL:
             if _kept_by(batch) > 2 * size:
                 batch = memoryview(bytes(batch))  # a small part must not keep a large request alive
-            return self._begin(base_offset, batch).add(next_offset, size)
-        piece = self._pieces[-1] if self._pieces else None
-        if piece is None or piece.room < size or piece.next_offset != base_offset:
-            room = _FIRST_PIECE if piece is None else min(2 * len(piece.data), _PIECE)
-            piece = self._begin(base_offset, memoryview(bytearray(max(room, size))))
-        kept = piece.add(next_offset, size)
-        kept[:] = batch
-        return kept
+            piece = self._begin(base_offset, batch)
+        else:
+            last = self._pieces[-1] if self._pieces else None
+            if last is not None and last.room >= size and last.next_offset == base_offset:
+                piece = last
+            else:
+                room = _FIRST_PIECE if last is None else min(2 * len(last.data), _PIECE)
+                piece = self._begin(base_offset, memoryview(bytearray(max(room, size))))
+            piece.data[piece.size : piece.size + size] = batch
+        piece.add(next_offset, timestamp, size)
+        self.unwritten_bytes += size
+        if timestamp > self.max_timestamp:
+            self.max_timestamp = timestamp
 
     def _begin(self, base_offset: int, data: memoryview) -> _Piece:
         piece = _Piece(self, base_offset, data)
@@ -186,6 +264,49 @@ class Tail:
             at += 1
         return LogRead(buffers, size, next_offset)
 
+    def unlogged(self) -> Buffer:
+        """Returns the batches that no file has. There must be one."""
+        size, last = self.unwritten_bytes - self.logged_bytes, self._pieces[-1]
+        if size <= last.size:
+            return last.data[last.size - size : last.size]
+        return b"".join([stretch.data for stretch in self._stretches(self.logged_offset, last.next_offset)])
+
+    def logged(self) -> list[Stretch]:
+        """Returns the batches that the write-ahead log has and the segments lack."""
+        return self._stretches(self.written_offset, self.logged_offset)
+
+    def unwritten(self) -> Iterator[Stretch]:
+        """Yields each batch that the segments lack."""
+        for piece in self._pieces_behind(self.written_offset):
+            yield from piece.batches(self.written_offset)
+
+    def _stretches(self, offset: int, until: int) -> list[Stretch]:
+        if offset >= until:
+            return []
+        return [piece.stretch(offset, until) for piece in self._pieces_behind(offset) if piece.base_offset < until]
+
+    def _pieces_behind(self, offset: int) -> list[_Piece]:
+        behind = list(takewhile(lambda piece: piece.next_offset > offset, reversed(self._pieces)))
+        behind.reverse()
+        return behind
+
+    def note_written(self, offset: int, size: int) -> None:
+        """Notes that `size` more bytes are in the segments, which end at `offset` and have all logged batches."""
+        assert offset >= self.logged_offset, "logged batches are written together"
+        self.written_offset = self.logged_offset = offset
+        self.logged_bytes = 0
+        self.unwritten_bytes -= size
+        if not self.unwritten_bytes:
+            self.max_timestamp = -1
+
+    def drop_unlogged(self, offset: int) -> int | None:
+        """Drops the batches that no file has and that end behind `offset`. Returns the new end; None if it stays."""
+        offset = max(offset, self.logged_offset)
+        if not self._pieces or self._pieces[-1].next_offset <= offset:
+            return None
+        self.truncate(offset)
+        return max(self.logged_offset, self._pieces[-1].next_offset if self._pieces else 0)
+
     def evict_through(self, last: _Piece) -> None:
         while self._pieces:
             piece = self._pieces.popleft()
@@ -200,8 +321,10 @@ class Tail:
             self._drop(self._pieces.popleft())
 
     def truncate(self, offset: int) -> None:
-        """Forget batches that end behind `offset`."""
+        """Forgets batches that end behind `offset`. None of them may be logged and unwritten."""
+        assert offset >= self.logged_offset or not self.logged_bytes, "a log voids its entries before a truncation"
         self.written_offset = min(self.written_offset, offset)
+        self.logged_offset = min(self.logged_offset, offset)
         self._forgotten = min(self._forgotten, offset)
         while self._pieces and self._pieces[-1].next_offset > offset:
             piece = self._pieces[-1]
@@ -209,9 +332,19 @@ class Tail:
             if piece.next_offset > piece.base_offset:
                 break
             self._drop(self._pieces.pop())
+        self.unwritten_bytes = sum(len(stretch.data) for stretch in self._stretches(self.written_offset, offset))
+
+    def begin_at(self, offset: int) -> None:
+        """Forgets all batches, because the log is empty and ends at `offset`."""
+        self.clear()
+        self.written_offset = self.logged_offset = offset
 
     def clear(self) -> None:
-        self.truncate(0)
+        while self._pieces:
+            self._drop(self._pieces.pop())
+        self.logged_offset = self.written_offset
+        self.unwritten_bytes = self.logged_bytes = self._forgotten = 0
+        self.max_timestamp = -1
 
     def _drop(self, piece: _Piece) -> None:
         piece.tail = None

@@ -146,6 +146,10 @@ class AbortedTransactions:
         found = self._at(place) if place < len(self) else None
         return found if found is not None and found.last_offset == offset else None
 
+    def ended_between(self, start: int, end: int) -> list[TransactionIndexEntry]:
+        """Returns the transactions whose abort markers are from `start` up to `end`, exclusive."""
+        return [self._at(place) for place in range(self._place(start), self._place(end))]
+
     def truncate(self, offset: int) -> None:
         """Forgets transactions whose markers are at or behind `offset`."""
         del self._numbers[self._place(offset) * _FIELDS :]

@@ -100,7 +100,7 @@ class Truncation:
         self._state.epochs.precede(entry for entry in epochs if entry[1] < offset)
         self._state.epochs.truncate_start(self._log.log_start_offset)
         self._state.producers.restore(producers)
-        self._log.checkpoint()
+        self._log.checkpoints.store()
 
     def close(self) -> None:
         if self.running is not None:
@@ -138,7 +138,7 @@ class Truncation:
         try:
             place = await self._find(target, None if log.damaged is None else log.damaged_from)
         except DamagedError as error:
-            raise log.note_damage(error) from None
+            raise log.damage.note(error) from None
         if target == log.log_start_offset or place.offset < log.log_start_offset:
             await self._reset(log.log_start_offset)
             return

@@ -17,7 +17,7 @@ import logging
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sprawl.config.topics import Durability
 from sprawl.runtime import File, Runtime
@@ -27,6 +27,7 @@ from sprawl.runtime.tasks import cancel_all, side_by_side
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.directories import DELETED, PartitionDirectory
 from sprawl.storage.disk_work import DiskWork
+from sprawl.storage.flusher import LogFlusher
 from sprawl.storage.generation import LogGeneration
 from sprawl.storage.index import log_id
 from sprawl.storage.round import Round
@@ -34,9 +35,6 @@ from sprawl.storage.tail import MemoryBudget
 from sprawl.storage.write_ahead_frames import SALT_BYTES, Entry, LapName, Synced, pack_frame, pack_receipt
 from sprawl.storage.write_ahead_replay import LAPS_DIRECTORY, RECEIPTS_DIRECTORY, Replay, boot_of
 from sprawl_protocol.errors import ApiError
-
-if TYPE_CHECKING:
-    from sprawl.storage.log import Log
 
 log_ = logging.getLogger(__name__)
 
@@ -64,7 +62,7 @@ class _Lap:
     synced_receipts: int = 0
     size: int = 0
     """Bytes of this lap's frames. The file may be longer."""
-    logs: dict[Log, None] = field(default_factory=dict)
+    logs: dict[LogFlusher, None] = field(default_factory=dict)
     """Logs that have entries in it."""
     has_ended: bool = False
     """True if the lap takes no more frames."""
@@ -96,9 +94,9 @@ class WriteAheadLog:
         self._lap_is_due = asyncio.Event()
         self._synced = Synced(0, 0)
         self._failed = False
-        self._due_for_sync: list[Log] = []
+        self._due_for_sync: list[LogFlusher] = []
         """Logs of the durability `fsync` with batches for the next frame."""
-        self._due_for_write: list[Log] = []
+        self._due_for_write: list[LogFlusher] = []
         """Those of the durability `disk`. They get frames of their own, and never wait for a sync."""
         self._syncing: asyncio.Future[None] | None = None
         self._task: asyncio.Task[None] | None = None
@@ -133,37 +131,42 @@ class WriteAheadLog:
         except OSError:
             return False  # the logs report what their own writes find
 
-    def add(self, log: Log, durability: Durability) -> None:
-        """Asks the log for its new batches at the end of this turn, or once the running sync has ended."""
-        due = self._due_for_sync if durability is Durability.FSYNC else self._due_for_write
+    def add(self, flusher: LogFlusher) -> None:
+        """Asks a log for its new batches at the end of this turn, or once the running sync has ended."""
+        due = self._due_for_sync if flusher.durability is Durability.FSYNC else self._due_for_write
         if not due and (self._syncing is None or due is self._due_for_write):
-            asyncio.get_running_loop().call_soon(self._write, due, durability)
-        due.append(log)
+            asyncio.get_running_loop().call_soon(self._write, due, flusher.durability)
+        due.append(flusher)
 
-    def _write(self, waiting: list[Log], durability: Durability) -> None:
+    def _write(self, waiting: list[LogFlusher], durability: Durability) -> None:
+        """Writes one frame for all logs that wait. A log that gets no entry writes to its segment."""
         due = waiting.copy()
         waiting.clear()
-        entries = {log: entry for log in due if (entry := log.new_entry(durability)) is not None}
-        if entries and (frame := self._write_frame(entries)) is not None:
-            lap = self._lap
-            assert lap is not None, "it has just taken a frame"
-            ends = [(log, entry[0], log.entry_written()) for log, entry in entries.items()]
-            needs_sync = durability is Durability.FSYNC
-            receipt = pack_receipt(frame, lap.size - len(frame), is_synced=needs_sync)
-            if needs_sync:
-                self._sync(lap, receipt, ends)
-            else:
-                self._write_receipt(lap, receipt)
-            for log in entries:
-                log.announce_entry()
+        entries = {flusher: entry for flusher in due if (entry := flusher.new_entry(durability)) is not None}
+        with self.round:
+            if entries and not self._log_entries(entries, needs_sync=durability is Durability.FSYNC):
+                entries.clear()
+            for flusher in due:
+                if flusher in entries:
+                    flusher.announce_entry()
+                else:
+                    flusher.end_turn()
             self._budget.shrink()
-            if len(entries) == len(due):
-                return
-            due = [log for log in due if log not in entries]
-        for log in due:
-            log.end_turn()
 
-    def _write_frame(self, entries: dict[Log, Entry]) -> bytes | None:
+    def _log_entries(self, entries: dict[LogFlusher, Entry], *, needs_sync: bool) -> bool:
+        """Writes a frame, and begins its sync. Returns False if it was not written."""
+        frame, lap = self._write_frame(entries), self._lap
+        if frame is None or lap is None:
+            return False
+        ends = [(flusher, entry[0], flusher.entry_written()) for flusher, entry in entries.items()]
+        receipt = pack_receipt(frame, lap.size - len(frame), is_synced=needs_sync)
+        if needs_sync:
+            self._sync(lap, receipt, ends)
+        else:
+            self._write_receipt(lap, receipt)
+        return True
+
+    def _write_frame(self, entries: dict[LogFlusher, Entry]) -> bytes | None:
         """Returns the frame; None if it was not written."""
         lap = self._lap
         if lap is None:
@@ -191,14 +194,14 @@ class WriteAheadLog:
         except OSError as error:
             self._cannot_write(lap, list(lap.logs), error)
 
-    def _cannot_write(self, lap: _Lap, logs: list[Log], error: OSError) -> None:
+    def _cannot_write(self, lap: _Lap, logs: list[LogFlusher], error: OSError) -> None:
         """Ends the lap, because a power failure could join a frame that was cut short with the end of the next one."""
         lap.has_ended = True
         self._lap_is_due.set()
         if not is_full(error):
             self._fail(logs, f"cannot write to the write-ahead log: {error}")
 
-    def _sync(self, lap: _Lap, receipt: list[bytes], ends: list[tuple[Log, bytes, int]]) -> None:
+    def _sync(self, lap: _Lap, receipt: list[bytes], ends: list[tuple[LogFlusher, bytes, int]]) -> None:
         """`ends`: each log of the last frame, with the key and the end offset of its entry."""
         synced = Synced(lap.name.number, lap.size)
 
@@ -209,21 +212,21 @@ class WriteAheadLog:
             if self._due_for_sync:
                 asyncio.get_running_loop().call_soon(self._write, self._due_for_sync, Durability.FSYNC)
             if (error := sync.exception()) is not None:
-                self._fail([log for log, _, _ in ends], f"sync of the write-ahead log failed: {error}")
+                self._fail([flusher for flusher, _, _ in ends], f"sync of the write-ahead log failed: {error}")
                 return
             self._synced = synced
             self._write_receipt(lap, receipt)
             with self.round:
-                for log, key, offset in ends:
-                    log.entry_synced(key, offset)
+                for flusher, key, offset in ends:
+                    flusher.entry_synced(key, offset)
 
         self._syncing = asyncio.ensure_future(lap.file.sync())
         self._syncing.add_done_callback(ended)
 
-    def _fail(self, logs: list[Log], reason: str) -> None:
+    def _fail(self, logs: list[LogFlusher], reason: str) -> None:
         self._failed = True
-        for log in logs:
-            log.fail(reason)
+        for flusher in logs:
+            flusher.log.fail(reason)
 
     # -- laps -----------------------------------------------------------------------------------------------
 
@@ -236,8 +239,8 @@ class WriteAheadLog:
                 if self._lap is None:
                     await self._make_files()
                 else:
-                    async for log in in_turns(list(self._lap.logs), _LOGS_AT_ONCE):
-                        log.write_logged()
+                    async for flusher in in_turns(list(self._lap.logs), _LOGS_AT_ONCE):
+                        flusher.write_logged()
                     if self._lap_is_due.is_set() or clock.monotonic() - lap_began >= _LAP_SECONDS:
                         await self._next_lap()
                         lap_began = clock.monotonic()
@@ -364,11 +367,11 @@ class WriteAheadLog:
 async def _sync_segments(lap: _Lap, at_once: int) -> None:
     """Raises `ApiError`."""
 
-    async def sync(log: Log) -> None:
+    async def sync(flusher: LogFlusher) -> None:
         try:
-            await log.sync_logged()
+            await flusher.sync_logged()
         except ApiError:
-            if not log.closed:  # or else it was deleted
+            if not flusher.log.closed:  # or else it was deleted
                 raise
 
     await side_by_side(list(lap.logs), sync, at_once)

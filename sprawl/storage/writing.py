@@ -1,7 +1,7 @@
-"""Writes the batches of one log from memory to its segment files, and notes in the index where they are.
+"""Writes the batches of one log from its tail to its segment files, and notes in the index where they are.
 
-In: batches as they are appended. Out: segments, written with one `writev` for all batches that wait (group commit), and
-rolled where they are full. `log.py` decides when to write, and what follows from an error.
+In: the batches that wait in the tail. Out: segments, written with one `writev` for all of them (group commit), and
+rolled where they are full. `flusher.py` decides when to write, and what follows from an error.
 
 The first batches that wait may be *logged*: the write-ahead log has them, with their place in the active segment. So
 they must be written to just this place.
@@ -12,23 +12,17 @@ from __future__ import annotations
 from typing import Final
 
 from sprawl.config.topics import TopicConfig
-from sprawl.runtime import Buffer
 from sprawl.storage.index import Change, SegmentFacts
 from sprawl.storage.log_state import LogState
 from sprawl.storage.recent_places import RecentPlaces
 from sprawl.storage.segment import Segment
 from sprawl.storage.syncing import LogSync
-from sprawl.storage.tail import Tail
+from sprawl.storage.tail import Stretch, Tail
 from sprawl.storage.write_ahead_frames import Entry
-from sprawl_protocol.batches import CONTROL
-from sprawl_protocol.records import BatchHeader
 
 LARGE_RUN: Final = 64 * 1024
 """Bytes that are worth a write and a sync of their own. Fewer go to the write-ahead log, and gather to this size."""
 _MOST_CHANGES: Final = 64
-
-_Pending = tuple[BatchHeader, memoryview]
-"""An appended batch that is not in the file yet."""
 
 
 class LogWriter:
@@ -52,109 +46,76 @@ class LogWriter:
         active = state.segments.active
         if active.is_empty:
             recent.note(active, active.next_offset, 0, state.clock.wall_ms())
-        self._pending: list[_Pending] = []
-        self.pending_bytes = 0
-        """Size of the batches that wait to be written; 0 if there are none."""
-        self._logged = 0
-        self.logged_bytes = 0
-        """Number and size of the logged batches among them."""
         self.unnoted_bytes = 0
         """Bytes written since the last checkpoint."""
         self._changes: list[Change] = []
         """Changes that the index has not got yet."""
         self._index_is_due = False
 
-    @property
-    def first_unlogged(self) -> int:
-        """The offset of the first batch that only the memory has."""
-        return self._pending[self._logged][0].base_offset
-
-    def add(self, header: BatchHeader, view: memoryview, next_offset: int) -> None:
-        """Keep a batch in memory until it is written, and as long as there is room."""
-        self._pending.append((header, self._tail.append(header.base_offset, next_offset, view)))
-        self.pending_bytes += header.size
-
-    def new_entry(self, key: bytes, config: TopicConfig) -> Entry | None:
+    def new_entry(self, key: bytes, config: TopicConfig, end_offset: int) -> Entry | None:
         """Returns the batches that are not logged; None if there are none, or so many that they need their own write.
 
         Also returns None for the first batches of a segment, because they decide when it is closed."""
-        active = self._segments.all[-1]
-        if not 0 < self.pending_bytes - self.logged_bytes < LARGE_RUN or not active.size:
+        tail, active = self._tail, self._segments.all[-1]
+        if not 0 < tail.unwritten_bytes - tail.logged_bytes < LARGE_RUN or not active.size:
             return None
-        data: Buffer
-        last, data = self._pending[-1]
-        newest = last.max_timestamp
-        if len(self._pending) - self._logged > 1:
-            batches = self._pending[self._logged :]
-            data = b"".join([view for _, view in batches])
-            newest = max([header.max_timestamp for header, _ in batches])
-        last_offset = last.base_offset + last.last_offset_delta
-        if self._segments.is_full(config, self._roll_jitter_ms, self.pending_bytes, last_offset, newest):
+        if self._segments.is_full(
+            config, self._roll_jitter_ms, tail.unwritten_bytes, end_offset - 1, tail.max_timestamp
+        ):
             return None
-        return key, active.base_offset, active.size + self.logged_bytes, data
-
-    def note_logged(self) -> None:
-        """The write-ahead log has all batches that wait."""
-        self._logged = len(self._pending)
-        self.logged_bytes = self.pending_bytes
+        return key, active.base_offset, active.size + tail.logged_bytes, tail.unlogged()
 
     def write_run(self, config: TopicConfig) -> None:
-        """Writes the logged batches, or else those up to the end of the segment they fall in. Raises `OSError`."""
-        first = self._pending[0][0]
-        if self._logged:
-            run = self._pending[: self._logged]
-        else:
-            if self._segments.is_full(config, self._roll_jitter_ms, first.size, first.last_offset, first.max_timestamp):
-                self.roll()
-            run = self._fitting(self._segments.active, config)
-        active = self._segments.active
-        written = active.file.append([view for _, view in run])
-        active.modified_ms = self._clock.wall_ms()
-        for number, (header, _) in enumerate(run):
-            # Logged batches get one place in the index together, because a reader skips small ones quickly.
-            if not (number and self._logged) or header.attributes & CONTROL:
-                self._place(active, header, config.index_interval_bytes)
-            active.note(header)
-            active.size += header.size
-        self._tail.written_offset = active.next_offset
-        del self._pending[: len(run)]
-        self._logged = self.logged_bytes = 0
-        self.pending_bytes -= written
-        self.unnoted_bytes += written
-        self._index_is_due = self._index_is_due or written >= LARGE_RUN
-        self._sync.records += active.next_offset - first.base_offset
+        """Writes the logged batches, or else those up to the end of the segment they fall in. Raises `OSError`.
 
-    def _fitting(self, active: Segment, config: TopicConfig) -> list[_Pending]:
-        """Returns the batches that wait, up to the end of the segment."""
-        first = self._pending[0][0]
-        run = [self._pending[0]]
-        size = active.size + first.size
+        Logged batches share their places in the index, because a reader skips small ones quickly."""
+        run = self._tail.logged() if self._tail.logged_bytes else self._fitting(config)
+        active = self._segments.active
+        written = active.file.append([stretch.data for stretch in run])
+        active.modified_ms = self._clock.wall_ms()
+        for stretch in run:
+            if active.size - active.last_indexed >= config.index_interval_bytes:
+                self._place(active, stretch.base_offset)
+            active.note_times(stretch.first_timestamp, stretch.max_timestamp, stretch.max_timestamp_base)
+            active.note_offsets(stretch.base_offset, stretch.next_offset)
+            active.size += len(stretch.data)
+        aborted = self._aborted.ended_between(run[0].base_offset, active.next_offset)
+        self._changes += map(self._index.aborted, aborted)
+        self._tail.note_written(active.next_offset, written)
+        self.unnoted_bytes += written
+        self._index_is_due = self._index_is_due or written >= LARGE_RUN or bool(aborted)
+        self._sync.records += active.next_offset - run[0].base_offset
+
+    def _fitting(self, config: TopicConfig) -> list[Stretch]:
+        """Returns the batches that wait, up to the end of a segment. Rolls if the first one does not fit."""
+        batches = self._tail.unwritten()
+        first = next(batches)
+        jitter_ms = self._roll_jitter_ms
+        if self._segments.is_full(config, jitter_ms, len(first.data), first.next_offset - 1, first.max_timestamp):
+            self.roll()
+        active = self._segments.active
+        run = [first]
+        size = active.size + len(first.data)
         began = active.first_timestamp if active.first_timestamp >= 0 else first.max_timestamp
-        latest = began + config.roll_ms - self._roll_jitter_ms
-        for header, view in self._pending[1:]:
-            size += header.size
-            if size > config.max_segment_bytes or header.max_timestamp > latest:
+        latest = began + config.roll_ms - jitter_ms
+        for batch in batches:
+            size += len(batch.data)
+            if size > config.max_segment_bytes or batch.max_timestamp > latest:
                 break
-            run.append((header, view))
+            run.append(batch)
         return run
 
-    def _place(self, segment: Segment, header: BatchHeader, interval: int) -> None:
-        if segment.size - segment.last_indexed >= interval:
-            self._changes += self._index.place(
-                segment.base_offset, header.base_offset, segment.size, segment.max_timestamp
-            )
-            segment.last_indexed = segment.size
-            self._recent.note(segment, header.base_offset, segment.size, segment.modified_ms)
-        if header.attributes & CONTROL and (aborted := self._aborted.ended_at(header.base_offset)) is not None:
-            self._changes.append(self._index.aborted(aborted))
-            self._index_is_due = True
+    def _place(self, segment: Segment, offset: int) -> None:
+        self._changes += self._index.place(segment.base_offset, offset, segment.size, segment.max_timestamp)
+        segment.last_indexed = segment.size
+        self._recent.note(segment, offset, segment.size, segment.modified_ms)
 
     def roll(self) -> None:
         """Begin a new segment where the old one ends, also if the next batch leaves a gap behind it. Raises `OSError`.
 
         So there are no gaps between segments, and a missing segment shows.
         """
-        assert not self._logged, "logged batches belong to the old segment"
+        assert not self._tail.logged_bytes, "logged batches belong to the old segment"
         old = self._segments.active
         facts = SegmentFacts.of(old)
         now_ms = self._clock.wall_ms()
@@ -175,21 +136,6 @@ class LogWriter:
         if self._changes:
             changes, self._changes = self._changes, []
             self._index.write(changes)
-
-    def drop_behind(self, offset: int) -> int | None:
-        """Drop the first batch that waits, is not logged and ends behind `offset`, and all later ones.
-
-        Returns the offset at which the log ends then; None if there is no such batch.
-        """
-        unlogged = range(self._logged, len(self._pending))
-        first = next((at for at in unlogged if self._pending[at][0].next_offset > offset), None)
-        if first is None:
-            return None
-        del self._pending[first:]
-        self.pending_bytes = sum(header.size for header, _ in self._pending)
-        end = self._pending[-1][0].next_offset if self._pending else self._segments.active.next_offset
-        self._tail.truncate(end)
-        return end
 
     def begin_anew(self) -> None:
         """The index knows nothing of the log any more."""

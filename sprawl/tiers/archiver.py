@@ -168,7 +168,7 @@ class Archiver:
             await self._reconcile(epoch)
             self._claimed = epoch
         self._move_start()
-        await partition.log.until_start_is_stored()  # or a restart would look for records that the tier has deleted
+        await partition.log.start.until_stored()  # or a restart would look for records that the tier has deleted
         await self._trim(epoch)
         if self._next_closed(self._catalog.end_offset) is not None:
             await self._upload(epoch)
@@ -232,7 +232,7 @@ class Archiver:
         start = self._log_start(catalog, self._clock.expiry_ms())
         if start > here.log_start_offset:
             log.info("%s: log start moved to %d", self.partition, start)
-            here.advance_log_start(start)
+            here.start.advance(start)
 
     def _log_start(self, catalog: Catalog, now_ms: int) -> int:
         """Returns the offset at which the log should begin now."""

@@ -97,7 +97,7 @@ async def test_a_fetch_asks_a_tier_that_does_not_answer_only_once(tmp_path: Path
     async with partition(tmp_path, remote_storage_enable="true") as one:
         await filled(one, 2)
         one.log.roll()
-        await one.log.drop_segments(one.log.log_end_offset, tiered=True)
+        await one.log.start.drop_segments(one.log.log_end_offset, tiered=True)
         tier = SlowTier()
         one.whole_log.cold = cast(Any, tier)
         assert await asyncio.wait_for(Consumer(one).fetch(min_bytes=1), 10) == [0]

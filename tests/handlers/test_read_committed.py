@@ -122,7 +122,7 @@ async def test_records_of_the_tier_come_with_the_tiers_aborted_transactions(tmp_
         await end(led, commit=False).wait()
         cold = bytes((await led.read(0, 1 << 20, 2, minimum_one=True)).buffers[0])
         led.log.roll()
-        await led.log.drop_segments(1, tiered=True)
+        await led.log.start.drop_segments(1, tiered=True)
         led.whole_log.cold = cast(Any, Tier())
         found = await fetch(led, COMMITTED)
         assert (found.records, aborted(found)) == (cold, [(7, 0)])

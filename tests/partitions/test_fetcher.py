@@ -238,9 +238,9 @@ async def test_the_leader_is_told_of_a_log_start_that_retention_has_moved(tmp_pa
     clock = RealRuntime().clock
 
     async def move_start() -> None:
-        found.log.advance_log_start(1)
+        found.log.start.advance(1)
         assert found.replica.start_for_leader == 0, "a restart would bring the record back"
-        await found.log.until_start_is_stored()
+        await found.log.start.until_stored()
 
     leader = Quiet(9, move_start)
     throttle = ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)

@@ -193,7 +193,7 @@ async def test_a_follower_hears_of_records_once_they_can_be_read(tmp_path: Path)
         readable: list[int] = []
         led.watchers.add(Mock(wake=lambda: readable.append(led.log.servable_offset)), commits=False, appends=True)
         send(led)
-        led.log._became_stable(0)
+        led.log.flusher.became_stable(0)
         led.log.write_pending()
         assert readable == [1]
 

@@ -77,6 +77,6 @@ async def test_reading_ends_before_damaged_batches(disk: Disk, at_once: int, mon
 
 async def test_deleted_records_have_no_place(disk: Disk) -> None:
     async with old_log(disk) as log:
-        log.advance_log_start(10)
+        log.start.advance(10)
         assert found_by(log, 9) is None
         assert found_by(log, 10) is not None

@@ -33,7 +33,7 @@ async def test_the_newest_record_is_found_although_a_newer_one_was_deleted(disk:
         append(log, timestamp=9_000)
         append(log, timestamp=1_000)
         await written(log)
-        log.advance_log_start(1)
+        log.start.advance(1)
         assert await log.reader.max_timestamp_offset() == (1, 1_000, 0)
 
 
@@ -53,8 +53,8 @@ async def test_deleting_records_that_are_only_in_memory_does_not_damage_the_log(
     async with disk.log(sprawl_durability="memory") as log:
         append(log, 5)
         await written(log)
-        log.advance_log_start(3)
-        await log.until_start_is_stored()
+        log.start.advance(3)
+        await log.start.until_stored()
         after = disk.crashed()
     async with after.log() as log:
         assert log.damaged is None
@@ -106,7 +106,7 @@ def test_deleting_records_before_they_are_synced_does_not_damage_the_log() -> No
             log = await opened(node, boots, "disk")
             append(log, 5)
             await written(log)
-            log.advance_log_start(3)
+            log.start.advance(3)
             node.crash()
 
         async def look() -> str | None:

@@ -61,7 +61,7 @@ def test_records_deleted_on_a_full_disk_make_room_within_seconds() -> None:
         log = await opened(manager)
         await fill(log)
         node.disk.capacity = node.disk.used
-        log.advance_log_start(log.log_end_offset - 1)
+        log.start.advance(log.log_end_offset - 1)
         with pytest.raises(ApiError, match="disk is full"):
             append(log)
         await room_again(log, seconds=6)
@@ -78,7 +78,7 @@ def test_records_deleted_on_a_nearly_full_disk_leave_it_within_seconds() -> None
             append(log, size=100_000)
             await asyncio.sleep(0)
         assert not manager.full
-        log.advance_log_start(log.log_end_offset - 1)
+        log.start.advance(log.log_end_offset - 1)
         async with asyncio.timeout(6):
             while node.disk.used > 6 * MIB:
                 await asyncio.sleep(0.1)
@@ -122,7 +122,7 @@ def test_the_reserve_is_for_nothing_but_what_makes_room() -> None:
             await metadata.make_stable()
         with pytest.raises(ApiError, match="disk is full"):
             append(second)
-        first.advance_log_start(first.log_end_offset - 1)
+        first.start.advance(first.log_end_offset - 1)
 
     tell(story)
 
@@ -132,13 +132,13 @@ def test_after_a_start_on_a_full_disk_records_still_wait_for_room() -> None:
         log = await opened(manager)
         await fill(log)
         node.disk.capacity = node.disk.used
-        log.advance_log_start(1)
+        log.start.advance(1)
 
     async def after(manager: LogManager, node: SimulatedNode) -> None:
         log = await opened(manager)
         with pytest.raises(ApiError, match="disk is full"):
             append(log)
-        log.advance_log_start(log.log_end_offset - 1)
+        log.start.advance(log.log_end_offset - 1)
         await room_again(log, seconds=6)
         append(log)
 

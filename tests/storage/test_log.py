@@ -163,7 +163,7 @@ async def test_the_start_moves_and_stays_moved(disk: Disk) -> None:
         for _ in range(5):
             append(log)
         await written(log)
-        log.advance_log_start(3)
+        log.start.advance(3)
         with pytest.raises(ApiError):
             await log.reader.read(2, 100, 5)
     async with disk.log() as log:
@@ -179,7 +179,7 @@ async def test_a_full_disk_refuses_takes_back_and_resumes(disk: Disk) -> None:
         file = Faulty(log)
         file.appending = disk_full
         rejected: list[tuple[int, ErrorCode]] = []
-        log.subscribe(LogEvents(rejected=lambda first, reason: rejected.append((first, reason.code))))
+        log.events = LogEvents(rejected=lambda first, reason: rejected.append((first, reason.code)))
         append(log, producer_id=9, producer_epoch=0, base_sequence=1)
         log.write_pending()
         assert rejected == [(1, ErrorCode.KAFKA_STORAGE_ERROR)]
@@ -189,7 +189,7 @@ async def test_a_full_disk_refuses_takes_back_and_resumes(disk: Disk) -> None:
             append(log)
         assert await offsets(log) == [0], "reads go on"
         file.appending = lambda: None
-        log.room_again()
+        log.flusher.room_again()
         append(log, producer_id=9, producer_epoch=0, base_sequence=1)
         await written(log)
         assert await offsets(log) == [0, 1]
@@ -205,7 +205,7 @@ async def test_records_acknowledged_from_memory_are_written_once_disk_has_space(
         assert log.full
         assert (log.log_end_offset, log.durable_offset) == (1, 1)
         file.appending = lambda: None
-        log.room_again()
+        log.flusher.room_again()
         assert log.written_offset == 1
 
 
@@ -276,12 +276,12 @@ async def test_a_producer_outlives_a_restart_after_its_file_was_dated_by_a_wrong
 async def test_a_log_of_many_producers_writes_a_checkpoint_once_a_restart_would_take_as_long(
     disk: Disk, checkpoints: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sprawl.storage.log._FEW_PRODUCERS", 1)
+    monkeypatch.setattr("sprawl.storage.checkpoints._FEW_PRODUCERS", 1)
     async with disk.log() as log:
         for producer_id, size in ((1, 100), (2, 100), (3, 5000)):
             append(log, size=size, producer_id=producer_id, producer_epoch=0, base_sequence=0)
             await log.make_stable()
-            log.checkpoint(may_wait=True)
+            log.checkpoints.store(may_wait=True)
         assert checkpoints == [1, 3]
 
 
@@ -291,20 +291,20 @@ async def test_a_checkpoint_is_written_again_only_after_the_log_has_changed(disk
         for count in (1, 0, 2, 0):
             if count:
                 append(log, count)
-            assert log.has_checkpoint == (not count)
+            assert log.checkpoints.is_current == (not count)
             await log.make_stable()
-            log.checkpoint()
+            log.checkpoints.store()
         assert checkpoints == [1, 3]
         await log.truncation.truncate_to(2)
-        log.checkpoint()
+        log.checkpoints.store()
         assert len(checkpoints) == 3
         log.roll()
-        assert not log.has_checkpoint
+        assert not log.checkpoints.is_current
         await log.make_stable()
-        log.checkpoint()
-        assert log.has_checkpoint
-        await log.drop_segments(1)
-        assert not log.has_checkpoint, "it names the former start"
+        log.checkpoints.store()
+        assert log.checkpoints.is_current
+        await log.start.drop_segments(1)
+        assert not log.checkpoints.is_current, "it names the former start"
 
 
 async def test_records_that_arrive_during_a_checkpoint_outlive_a_stop(disk: Disk) -> None:
@@ -328,7 +328,7 @@ async def test_an_error_of_its_owner_does_not_keep_a_log_from_syncing(disk: Disk
     reported = list[object]()
     asyncio.get_running_loop().set_exception_handler(lambda _, context: reported.append(context["exception"]))
     async with disk.log(sprawl_durability="fsync") as log:
-        log.subscribe(LogEvents(advanced=fail))
+        log.events = LogEvents(advanced=fail)
         for _ in range(2):
             append(log)
             async with asyncio.timeout(10):

@@ -288,7 +288,7 @@ class Life:
         await self.log.make_stable()
         if self.log.durable_offset > self.model.start:
             offset = self.rng.randint(self.model.start, self.log.durable_offset - 1)
-            self.log.advance_log_start(offset)
+            self.log.start.advance(offset)
             self.model.start = self.model.noted_start = offset
 
     async def retain(self) -> None:
@@ -457,7 +457,7 @@ async def lives(world: Simulation, node: SimulatedNode, durability: str) -> None
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_log_matches_list_model(seed: int, durability: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if seed % 2:  # half of the logs have written checkpoints in all places
-        monkeypatch.setattr("sprawl.storage.log._NOTE_BYTES", 1 + seed * 100)
-        monkeypatch.setattr("sprawl.storage.log._NOTE_BYTES_PER_PRODUCER", 0)
+        monkeypatch.setattr("sprawl.storage.checkpoints._NOTE_BYTES", 1 + seed * 100)
+        monkeypatch.setattr("sprawl.storage.checkpoints._NOTE_BYTES_PER_PRODUCER", 0)
     with Simulation(seed) as world:
         world.run(lives(world, world.node("broker"), durability))

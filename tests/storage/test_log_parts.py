@@ -75,7 +75,7 @@ async def test_truncated_and_deleted_records_are_in_no_log_part(disk: Disk) -> N
         await log.truncation.truncate_to(10)
         assert read(log, 0) is None
         append(log, 20)
-        log.advance_log_start(5)
+        log.start.advance(5)
         with pytest.raises(ApiError) as refused:
             read(log, 0)
         assert refused.value.code is ErrorCode.OFFSET_OUT_OF_RANGE

@@ -55,7 +55,7 @@ async def test_checkpoints_of_many_logs_let_others_in_between(disk: Disk, monkey
         noted: list[int] = []
         for index in range(4):
             log = await manager.open(UUID(int=7), "orders", index, config())
-            monkeypatch.setattr(type(log), "checkpoint", lambda *_, **__: noted.append(turns))
+            monkeypatch.setattr(type(log.checkpoints), "store", lambda *_, **__: noted.append(turns))
         beside = asyncio.create_task(others())
         await manager.checkpoint(in_background=True)
         beside.cancel()

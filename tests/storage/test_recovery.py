@@ -256,7 +256,7 @@ async def test_deleted_records_leave_the_disk_under_any_cleanup_policy(disk: Dis
             for _ in range(30):
                 append(log, size=1_000)
                 await written(log)
-            log.advance_log_start(25)
+            log.start.advance(25)
             logs.append(log)
         manager.may_tick.set()
         await eventually(lambda: all(log.segments[0].base_offset > 15 for log in logs))
@@ -323,7 +323,7 @@ async def test_a_log_that_was_closed_in_order_is_neither_synced_nor_noted_again(
     monkeypatch.setattr(LogIndex, "write", note_write)
     async with disk.log() as log:
         assert (log.log_end_offset, done) == (3, [])
-        log.checkpoint()
+        log.checkpoints.store()
         killed = disk.crashed()
         append(log, 1)
         assert await offsets(log) == list(range(4))
@@ -356,19 +356,19 @@ async def test_an_epoch_of_the_last_batch_that_has_not_begun_is_damage(disk: Dis
     disk.forget_index()
     async with disk.log() as log:
         assert log.epochs.latest > 4
-        log.check_epochs(4)
+        log.damage.check_epochs(4)
         assert log.damaged is not None
         assert log.damaged_from == 2
         await log.truncation.truncate_to(log.damaged_from)
-        log.check_epochs(4)
+        log.damage.check_epochs(4)
         assert log.damaged is None
         assert await offsets(log) == [0, 1]
 
 
 @pytest.fixture
 def noted_often(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.storage.log._NOTE_BYTES", 2_000)
-    monkeypatch.setattr("sprawl.storage.log._NOTE_BYTES_PER_PRODUCER", 0)
+    monkeypatch.setattr("sprawl.storage.checkpoints._NOTE_BYTES", 2_000)
+    monkeypatch.setattr("sprawl.storage.checkpoints._NOTE_BYTES_PER_PRODUCER", 0)
 
 
 @pytest.fixture
@@ -391,7 +391,7 @@ def counted(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 async def test_a_start_after_a_kill_reads_only_the_end_of_the_log(
     disk: Disk, counted: list[int], monkeypatch: pytest.MonkeyPatch, durability: str
 ) -> None:
-    monkeypatch.setattr("sprawl.storage.log._MEMORY_THRESHOLD", 1)
+    monkeypatch.setattr("sprawl.storage.flusher._MEMORY_THRESHOLD", 1)
     monkeypatch.setattr(RealFileSystem, "identity", lambda *_: "the same directory")
     async with disk.log(internal_segment_bytes="20000", sprawl_durability=durability) as log:
         for n in range(50):
@@ -436,7 +436,7 @@ async def test_a_damaged_log_gets_no_checkpoint(disk: Disk) -> None:
     async with disk.log() as log:
         for _ in range(5):
             append(log, size=1_000)
-        log.note_damage(DamagedError(log.segments.active, 0, "found by a reader"))
+        log.damage.note(DamagedError(log.segments.active, 0, "found by a reader"))
         await log.make_stable()
         assert log.index.last_checkpoint() is None
 
@@ -454,7 +454,7 @@ async def test_segments_of_a_killed_process_are_synced_later_unless_they_are_del
         killed = disk.crashed()
     async with killed.log(internal_segment_bytes="5000") as log:
         assert all(segment.synced < segment.size for segment in log.segments)
-        for segment in await log.drop_segments(2):
+        for segment in await log.start.drop_segments(2):
             segment.file.close()
         await log.make_stable()
         assert log.failed is None

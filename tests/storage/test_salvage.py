@@ -22,11 +22,11 @@ async def write(disk):
 
 async def find_damage(disk, *, alone=True):
     async with disk.log() as log:
-        log.check_epochs(3)
+        log.damage.check_epochs(3)
         if log.damaged is None:
             with pytest.raises(ApiError, match="damaged"):
                 await offsets(log)
-        log.update_damage_notes(only_replica_in=3 if alone else None)
+        log.damage.update_notes(only_replica_in=3 if alone else None)
 
 
 async def salvage(disk, *, dry_run=False):
@@ -35,7 +35,7 @@ async def salvage(disk, *, dry_run=False):
 
 async def check_sound_without(disk, lost):
     async with disk.log() as log:
-        log.check_epochs(3)
+        log.damage.check_epochs(3)
         assert log.damaged is None
         assert append(log) == 2 * BATCHES
         assert await offsets(log) == [offset for offset in range(2 * BATCHES + 1) if offset not in lost]

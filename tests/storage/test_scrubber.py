@@ -25,7 +25,7 @@ async def test_scrubber_finds_damage_in_unread_segment(disk: Disk) -> None:
     disk.flip(disk.segments[1], 100)
     async with disk.log(internal_segment_bytes="3000") as log:
         told: list[bool] = []
-        log.subscribe(LogEvents(damaged=lambda: told.append(True)))
+        log.events = LogEvents(damaged=lambda: told.append(True))
         assert log.damaged is None
         await scrubber(disk, log).scrub(log)
         assert log.damaged is not None and told

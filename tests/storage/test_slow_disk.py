@@ -98,7 +98,7 @@ def test_high_watermark_of_a_deleted_topic_comes_back_only_with_its_records(mach
             await machine.manager.checkpoint()
             await log.truncation.truncate_to(2)
             append(log, 2, epoch=later_epoch)
-            log.high_watermark_changes()  # a release that stores none has changed the log
+            log.checkpoints.high_watermark_changes()  # a release that stores none has changed the log
         await machine.manager.keep(log)
         return (await machine.manager.open(TOPIC_ID, "restored", 0, config())).high_watermark
 
@@ -111,12 +111,12 @@ def test_new_start_that_the_disk_refuses_is_stored_at_the_next_try(machine):
         await machine.append_one_by_one(log, 3)
         disk = machine.node.disk
         disk.capacity, capacity = disk.used, disk.capacity
-        log.advance_log_start(2)
+        log.start.advance(2)
         with pytest.raises(ApiError, match="cannot store its new start"):
-            await log.until_start_is_stored()
+            await log.start.until_stored()
         assert log.stored_start_offset == 0
         disk.capacity = capacity
-        await log.until_start_is_stored()
+        await log.start.until_stored()
 
     machine.run(trim())
     machine.restart(power_failed=True)

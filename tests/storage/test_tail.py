@@ -18,11 +18,10 @@ def batch(base: int, size: int) -> memoryview:
     return memoryview(bytes([base % 256]) * size)
 
 
-def append(tail: Tail, base: int, records: int = 1, size: int = SMALL, *, written: bool = True) -> memoryview:
-    kept = tail.append(base, base + records, batch(base, size))
+def append(tail: Tail, base: int, records: int = 1, size: int = SMALL, *, written: bool = True) -> None:
+    tail.append(base, base + records, 0, batch(base, size))
     if written:
         tail.written_offset = base + records
-    return kept
 
 
 def tail_of(*batches: tuple[int, int], size: int = SMALL, budget: MemoryBudget | None = None) -> Tail:
@@ -102,7 +101,7 @@ def test_reads_are_those_of_a_plain_list_of_batches() -> None:
                 end = batches[-1][1] if batches else cut
             end += rng.random() < 0.1
             following, data = end + rng.randint(1, 5), rng.randbytes(rng.choice([50, 300, 5_000, 20_000]))
-            tail.append(end, following, memoryview(data))
+            tail.append(end, following, 0, memoryview(data))
             batches.append((end, following, data))
             end = following
         for _ in range(30):
@@ -123,8 +122,9 @@ def test_reads_are_those_of_a_plain_list_of_batches() -> None:
 
 def test_a_small_part_of_a_large_buffer_is_copied_and_a_large_part_is_not() -> None:
     buffer, tail = bytearray(10 * LARGE), Tail(large())
-    assert tail.append(0, 1, memoryview(buffer)[:LARGE]).obj is not buffer
-    assert tail.append(1, 2, memoryview(buffer)[: 5 * LARGE]).obj is buffer
+    tail.append(0, 1, 0, memoryview(buffer)[:LARGE])
+    tail.append(1, 2, 0, memoryview(buffer)[: 5 * LARGE])
+    assert [kept.data.obj is buffer for kept in tail.unwritten()] == [False, True]
 
 
 def test_small_batches_give_the_garbage_collector_nothing_to_do() -> None:
@@ -186,7 +186,7 @@ def test_readers_keep_what_they_read_before_a_cut() -> None:
     found = tail.find(0, 2, 1_000, True)
     assert found is not None
     tail.truncate(1)
-    tail.append(1, 2, batch(7, SMALL))
+    tail.append(1, 2, 0, batch(7, SMALL))
     assert b"".join(found.buffers) == bytes(batch(0, SMALL)) + batch(1, SMALL)
     assert bases(tail, 0) == [0, 7]
 
@@ -225,7 +225,7 @@ def test_memory_for_the_next_requests_is_part_of_the_budget() -> None:
     budget = MemoryBudget(10 * size, frames)
     tail = Tail(budget)
     for base in range(30):
-        tail.append(base, base + 1, memoryview(bytearray(size)))
+        tail.append(base, base + 1, 0, memoryview(bytearray(size)))
         tail.written_offset = base + 1
         budget.shrink()
         assert budget.used + frames.size <= budget.limit
@@ -240,3 +240,34 @@ def test_pieces_that_compaction_has_dropped_do_not_pile_up_within_the_budget() -
         append(tail, offset, size=LARGE)
         tail.forget_before(offset)
     assert len(budget._oldest) < 10
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_files_get_each_batch_once_whatever_the_steps(seed):
+    rng, tail = random.Random(seed), Tail(large())
+    waiting, logged, end = [], 0, 0
+    for _ in range(300):
+        step = rng.choice(["append"] * 4 + ["log", "write", "drop"])
+        if step == "append":
+            data = rng.randbytes(rng.choice([50, 700, 9_000]))
+            waiting.append((end, end := end + rng.randint(1, 3), rng.randrange(-1, 50), data))
+            tail.append(*waiting[-1][:3], memoryview(data))
+        elif step == "log" and logged < len(waiting):
+            assert bytes(tail.unlogged()) == b"".join(data for *_, data in waiting[logged:])
+            tail.logged_offset, tail.logged_bytes, logged = end, tail.unwritten_bytes, len(waiting)
+        elif step == "write" and logged:
+            run, stretches = waiting[:logged], tail.logged()
+            assert b"".join(stretch.data for stretch in stretches) == b"".join(data for *_, data in run)
+            newest = max(stretches, key=lambda stretch: stretch.max_timestamp)
+            assert newest.max_timestamp_base == max(run, key=lambda batch: batch[2])[0]
+            tail.note_written(run[-1][1], tail.logged_bytes)
+            waiting, logged = waiting[logged:], 0
+        elif step == "drop":
+            offset = end - rng.randrange(6)
+            kept = [batch for at, batch in enumerate(waiting) if at < logged or batch[1] <= offset]
+            new_end = waiting[len(kept)][0] if kept != waiting else None
+            assert tail.drop_unlogged(offset) == new_end
+            waiting, end = kept, end if new_end is None else new_end
+        unwritten = [(one.base_offset, one.next_offset, one.max_timestamp, bytes(one.data)) for one in tail.unwritten()]
+        assert unwritten == waiting
+        assert tail.unwritten_bytes == sum(len(data) for *_, data in waiting)

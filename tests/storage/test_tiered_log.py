@@ -27,7 +27,7 @@ async def fill(log: Log, count: int = 10) -> None:
 async def test_segments_that_leave_for_the_tier_do_not_move_the_logs_start(disk: Disk) -> None:
     async with disk.log() as log:
         await fill(log)
-        await log.drop_segments(2, tiered=True)
+        await log.start.drop_segments(2, tiered=True)
         assert (log.log_start_offset, log.local_start_offset) == (0, 4)
         assert log.epochs.entries == ((0, 0), (1, 4), (2, 8))
         with pytest.raises(ApiError) as moved:
@@ -39,14 +39,14 @@ async def test_segments_that_leave_for_the_tier_do_not_move_the_logs_start(disk:
 async def test_log_start_offset_of_tiered_log_survives_restart(disk: Disk) -> None:
     async with disk.log() as log:
         await fill(log)
-        await log.drop_segments(2, tiered=True)
+        await log.start.drop_segments(2, tiered=True)
     async with disk.log() as log:
         assert (log.log_start_offset, log.local_start_offset) == (0, 4)
         assert log.epochs.entries == ((0, 0), (1, 4), (2, 8))
-        log.advance_log_start(3)
+        log.start.advance(3)
     async with disk.log() as log:
         assert (log.log_start_offset, log.local_start_offset) == (3, 4)
-        await log.drop_segments(1)
+        await log.start.drop_segments(1)
         assert (log.log_start_offset, log.local_start_offset) == (6, 6)
     async with disk.log() as log:
         assert (log.log_start_offset, log.local_start_offset) == (6, 6), "what was in the tier does not come back"
@@ -55,8 +55,8 @@ async def test_log_start_offset_of_tiered_log_survives_restart(disk: Disk) -> No
 async def test_records_deleted_before_they_were_dropped_stay_deleted(disk: Disk) -> None:
     async with disk.log() as log:
         await fill(log)
-        await log.drop_segments(1)
-        await log.drop_segments(1, tiered=True)
+        await log.start.drop_segments(1)
+        await log.start.drop_segments(1, tiered=True)
         assert (log.log_start_offset, log.local_start_offset) == (2, 4)
     async with disk.log() as log:
         assert (log.log_start_offset, log.local_start_offset) == (2, 4)
@@ -85,7 +85,7 @@ async def test_a_replica_can_begin_where_the_tier_ends(disk: Disk) -> None:
 async def test_truncation_below_local_start_keeps_tiered_segments(disk: Disk) -> None:
     async with disk.log() as log:
         await fill(log)
-        await log.drop_segments(2, tiered=True)
+        await log.start.drop_segments(2, tiered=True)
         await log.truncation.truncate_to(3)
         assert (log.log_start_offset, log.local_start_offset, log.log_end_offset) == (0, 3, 3)
     async with disk.log() as log:
@@ -109,7 +109,7 @@ async def test_local_retention_deletes_only_tiered_segments(disk: Disk) -> None:
         manager.retention.limit(tiered(5))
         await manager.retention.apply(log, 1 << 50)
         assert (log.log_start_offset, log.local_start_offset) == (0, 4)
-        log.advance_log_start(7)
+        log.start.advance(7)
         await manager.retention.apply(log, 1 << 50)
         assert (log.log_start_offset, log.local_start_offset, log.segments[0].base_offset) == (7, 7, 6)
 

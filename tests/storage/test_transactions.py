@@ -70,7 +70,7 @@ async def test_the_last_stable_offset_is_not_before_the_log_start(disk: Disk) ->
         begin(log, 1, count=3)
         append(log)
         await written(log)
-        log.advance_log_start(2)
+        log.start.advance(2)
         assert log.last_stable_offset(4) == 2
 
 
@@ -125,9 +125,9 @@ async def test_an_abort_marker_several_segments_later_is_found(disk: Disk) -> No
         assert part is not None
         assert part.end_offset == 1
         assert [each.last_offset for each in part.aborted] == [5], "a part that is copied names all of them"
-        await log.drop_segments(4)
+        await log.start.drop_segments(4)
         assert aborted(log) == [(1, 0, 5)]
-        await log.drop_segments(1)
+        await log.start.drop_segments(1)
         assert len(log.aborted) == 0
 
 

@@ -199,7 +199,7 @@ async def test_a_cut_at_or_before_the_start_leaves_nothing(disk: Disk) -> None:
         async with disk.log() as log:
             await log.truncation.reset_to(0)
             await filled(log)
-            log.advance_log_start(9)  # within a batch
+            log.start.advance(9)  # within a batch
             await log.truncation.truncate_to(offset)
             assert (log.log_start_offset, *ends(log)) == (9, 9, 9, 9)
             assert log.epochs.entries == ()
@@ -214,7 +214,7 @@ async def test_a_cut_at_or_before_the_start_leaves_nothing(disk: Disk) -> None:
 async def test_a_log_begun_anew_is_empty_there(disk: Disk, offset: int, start: int) -> None:
     async with disk.log(internal_segment_bytes="1000") as log:
         await filled(log, producer_id=3, producer_epoch=0, base_sequence=0)
-        log.advance_log_start(start)
+        log.start.advance(start)
         append(log)
         await log.truncation.reset_to(offset)
         assert (log.log_start_offset, *ends(log)) == (offset, offset, offset, offset)

@@ -193,7 +193,7 @@ def test_damage_does_no_harm_if_the_segment_has_the_batch(machine):
     async def write():
         (log,) = await machine.start_warm()
         await machine.append_one_by_one(log, 2)
-        log.write_logged()
+        log.flusher.write_logged()
 
     async def read():
         (log,) = await machine.start()
@@ -296,7 +296,7 @@ def test_frame_that_a_quota_cut_short_is_never_replayed(machine, monkeypatch, po
         assert [log.log_end_offset for log in logs] == [1, 1]
         await machine.node.runtime.files.open(first_lap(machine)).sync()
         for log in logs:
-            log.room_again()
+            log.flusher.room_again()
             await machine.append_one_by_one(log, 2)
 
     async def read():

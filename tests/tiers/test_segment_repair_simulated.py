@@ -73,7 +73,9 @@ def test_the_leader_takes_from_another_replica_what_it_does_not_have_itself() ->
         leader = world.leader
         assert leader is not None
         count = leader.log.segments.holding(entry.end_offset) + 1
-        await world.cluster.members[leader.replica.leader].machine.run(leader.log.drop_segments(count, tiered=True))
+        await world.cluster.members[leader.replica.leader].machine.run(
+            leader.log.start.drop_segments(count, tiered=True)
+        )
         assert entry.end_offset <= leader.log.local_start_offset
         del world.bucket.objects[name_of(world, entry) + LOG]
         _, error = await world.read_from(0, entry.end_offset)

@@ -103,7 +103,7 @@ class TieredPartition:
     async def leave_disk(self, keep: int) -> None:
         """Drop what the tier has, but for so many segments."""
         tiered = [each for each in self.log.segments if each.next_offset <= self.catalog.end_offset]
-        await self.log.drop_segments(max(len(tiered) - keep, 0), tiered=True)
+        await self.log.start.drop_segments(max(len(tiered) - keep, 0), tiered=True)
 
     async def beginning(self) -> Beginning:
         """Returns the beginning for an empty replica."""

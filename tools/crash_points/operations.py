@@ -91,8 +91,8 @@ async def _delete_records(stage: StorageStage, disk: SimulatedDisk) -> None:
     log, model = stage.log, stage.model
     for start in (model.end // 2, model.end):
         model.starts = range(model.starts[0], start + 1)
-        log.advance_log_start(start)
-        await log.until_start_is_stored()
+        log.start.advance(start)
+        await log.start.until_stored()
         model.starts = range(start, start + 1)
         await stage.manager.retention.apply(log, stage.runtime.clock.wall_ms())
         await asyncio.sleep(0.05)

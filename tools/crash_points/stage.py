@@ -108,7 +108,7 @@ class StorageStage:
 
     async def open(self, model: LogModel) -> None:
         log = self.logs[model.topic_id] = await self.manager.open(model.topic_id, model.topic, 0, model.config)
-        log.subscribe(LogEvents(advanced=partial(_acknowledge, log, model), rejected=lambda at, _: model.cut(at)))
+        log.events = LogEvents(advanced=partial(_acknowledge, log, model), rejected=lambda at, _: model.cut(at))
 
     async def stop(self) -> None:
         await self.manager.close()

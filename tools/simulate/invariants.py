@@ -191,7 +191,7 @@ class Invariants:
         if not member.machine.disk.names.exists(active.file.path):
             return
         inode = member.machine.disk.names.get(active.file.path)
-        size, stable = active.size + log._writer.logged_bytes, inode.stable
+        size, stable = active.size + log.tail.logged_bytes, inode.stable
         if stable < size and log.generation.has_entries:
             stable = _stable_with_entries(member, log, stable)
         if stable < size:

@@ -407,7 +407,7 @@ MUTANTS: Final = (
     Mutant(
         "start-not-followed",
         f"{_FETCHER}._follow_starts",
-        "partition.log.advance_log_start(reached)",
+        "partition.log.start.advance(reached)",
         "pass",
         world=_FOLLOWS,
     ),

@@ -340,9 +340,9 @@ MUTANTS: Final = (
     ),
     Mutant(
         "durable-before-the-sync",
-        "sprawl.storage.log:Log._settle",
-        "self._events.written()",
-        "self._events.written(); self.durable_offset = self.written_offset; self._events.advanced()",
+        "sprawl.storage.flusher:LogFlusher._settle",
+        "self._direct_offset = self._tail.written_offset",
+        "log.durable_offset = log.written_offset; log.events.advanced()",
     ),
     Mutant(
         "failed-sync-believed",
@@ -637,7 +637,7 @@ MUTANTS: Final = (
         "answers-before-those-of-earlier-objects",
         "sprawl.diskless.writer:JournalWriter._store_object",
         "self.latency = clock.monotonic() - began",
-        "[each.log.stored(part.end_offset) for part, each in zip(wanted.header.parts, wanted.sections)]",
+        "[each.log.flusher.stored(part.end_offset) for part, each in zip(wanted.header.parts, wanted.sections)]",
         kinds=_OF_JOURNALS,
         world=_DISKLESS,
     ),

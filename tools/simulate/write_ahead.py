@@ -24,8 +24,7 @@ from uuid import UUID
 import typer
 
 from sprawl.config.topics import Durability, TopicConfig
-from sprawl.storage import log as log_module
-from sprawl.storage import writing
+from sprawl.storage import flusher, writing
 from sprawl.storage.log import Log, LogEvents
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl.storage.write_ahead import GUARD_FILE
@@ -127,7 +126,7 @@ class _LogUser:
 
     async def open(self) -> None:
         self.log = await self._manager.open(_TOPIC_ID, "orders", self._partition, self._config())
-        self.log.subscribe(LogEvents(advanced=self._acknowledged, rejected=lambda at, _: self._expected.cut(at)))
+        self.log.events = LogEvents(advanced=self._acknowledged, rejected=lambda at, _: self._expected.cut(at))
 
     def _acknowledged(self) -> None:
         expected, durable = self._expected, self.log.durable_offset
@@ -270,7 +269,7 @@ class _LogUser:
         log = self.log
         if len(log.segments) > 1 and log.segments[0].next_offset <= log.durable_offset:
             self._expected.may_lose(log.segments[0].base_offset, log.segments[0].next_offset)
-            for segment in await log.drop_segments(1):
+            for segment in await log.start.drop_segments(1):
                 segment.file.close()
 
     async def _change_durability(self) -> None:
@@ -404,7 +403,7 @@ def simulate(seed: int) -> Counter[str]:
     """Returns counts of what happened in the world. Raises `AssertionError` if it breaks an invariant."""
     with (
         patch.object(writing, "LARGE_RUN", _LARGE_RUN),
-        patch.object(log_module, "LARGE_RUN", _LARGE_RUN),
+        patch.object(flusher, "LARGE_RUN", _LARGE_RUN),
         Simulation(seed) as simulation,
     ):
         world = _LogWorld(simulation.node("broker"), seed)
@@ -412,14 +411,14 @@ def simulate(seed: int) -> Counter[str]:
         return world.counts
 
 
-_LOG: Final = "sprawl.storage.log:Log"
+_FLUSHER: Final = "sprawl.storage.flusher:LogFlusher"
 _AHEAD: Final = "sprawl.storage.write_ahead:WriteAheadLog"
 _REPLAY: Final = "sprawl.storage.write_ahead_replay:Replay"
 
 MUTANTS: Final = (
     Mutant(
         "W1: logged batches overtake an unsynced large one",
-        f"{_LOG}._advance_by_logged",
+        f"{_FLUSHER}._advance_by_logged",
         " and self._sync.stable_offset >= self._direct_offset",
         "",
     ),
