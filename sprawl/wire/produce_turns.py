@@ -15,6 +15,8 @@ from typing import Final
 BUDGET_SECONDS: Final = 0.010
 """A turn ends with a sync and with an answer to each consumer, whatever it has taken. With 2 ms, these took so much of
 a busy node's time that records waited four times as long."""
+_SECONDS_OF_OTHERS: Final = 4 * BUDGET_SECONDS
+"""Producers go on after the turn that ends this time, because heavy readers would otherwise starve them."""
 _TURNS_OF_OTHERS: Final = 4
 """Turns without producers after each full one. Other work has several steps, each in a turn of its own: a commit of
 offsets takes about twenty until followers have it. A turn without work takes some microseconds."""
@@ -32,15 +34,17 @@ class ProduceTurns:
         self._spent += seconds
         if self._spent >= BUDGET_SECONDS and self.is_open:
             self.is_open = False
-            asyncio.get_running_loop().call_soon(self._next_turn, _TURNS_OF_OTHERS)
+            loop = asyncio.get_running_loop()
+            loop.call_soon(self._next_turn, _TURNS_OF_OTHERS, loop.time() + _SECONDS_OF_OTHERS)
 
     def wait(self, resume: Callable[[], None]) -> None:
         """Calls `resume` in a later turn, after all connections that wait already. Only while it is not open."""
         self._waiting.append(resume)
 
-    def _next_turn(self, left_to_others: int) -> None:
-        if left_to_others:
-            asyncio.get_running_loop().call_soon(self._next_turn, left_to_others - 1)
+    def _next_turn(self, left_to_others: int, deadline: float) -> None:
+        loop = asyncio.get_running_loop()
+        if left_to_others and loop.time() < deadline:
+            loop.call_soon(self._next_turn, left_to_others - 1, deadline)
             return
         self._spent = 0.0
         self.is_open = True

@@ -2,12 +2,22 @@
 
 import asyncio
 
+import pytest
+
 from sprawl.wire.admission import ConnectionLimits
 from sprawl.wire.produce_turns import BUDGET_SECONDS, ProduceTurns
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import HeartbeatRequest, HeartbeatResponse, ProduceRequest, ProduceResponse
 from tests.wire.test_connection import Harness
+
+
+@pytest.fixture(autouse=True)
+def loop_time(monkeypatch):
+    """The event loop's time, which only the test moves."""
+    now = [0.0]
+    monkeypatch.setattr(asyncio.BaseEventLoop, "time", lambda _: now[0])
+    return now
 
 
 class Node:
@@ -56,3 +66,12 @@ async def test_producer_that_disconnects_in_line_holds_up_no_other():
     for _ in range(5):
         await asyncio.sleep(0)
     assert node.served == ["a", "c"]
+
+
+async def test_long_turns_of_others_do_not_starve_producers(loop_time):
+    node = Node(1)
+    node.flood(0, "a", 10)
+    for _ in range(6):
+        loop_time[0] += 10 * BUDGET_SECONDS
+        await asyncio.sleep(0)
+    assert len(node.served) == 7
