@@ -162,6 +162,8 @@ class Invariants:
                 newer = False
                 for partition in here.values():
                     insync = partition.replica.insync
+                    if partition.replica.may_commit != partition.replica.has_enough_in_sync():
+                        raise InvariantError(f"{partition} has an outdated decision on whether it may commit")
                     if insync is not None:
                         mark = self._committed.get(key, 0)
                         self._committed[key] = max(mark, partition.high_watermark)
