@@ -187,13 +187,6 @@ class FrameReader:
         self._scratch[:head] = self._head
         return memoryview(self._scratch)[head:]
 
-    def only(self, count: int) -> memoryview | None:
-        """Returns the frame if one has arrived and nothing else, as nearly always. Otherwise call `advance`."""
-        scratch, size = self._scratch, count - _LENGTH.size
-        if self._frame is not None or self._head or not 0 < size <= self.max_frame:
-            return None
-        return memoryview(scratch[_LENGTH.size : count]) if _LENGTH.unpack_from(scratch)[0] == size else None
-
     def advance(self, count: int) -> list[memoryview]:
         """The frames that are whole now, each in writable memory of its own. Raises `ProtocolError`."""
         if self._frame is not None:

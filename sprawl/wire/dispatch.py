@@ -1,6 +1,6 @@
 """Turns a request frame into a response: parses the header, checks the version, calls the handler, and encodes.
 
-Returns an `Answer` now, or a `Deferred` to await. Never touches a socket. A malformed frame raises `ProtocolError`
+Returns a `Pending` with the handler's outcome. Never touches a socket. A malformed frame raises `ProtocolError`
 and costs the client its connection, as in Kafka, because such a frame leaves no field for an error code.
 """
 
@@ -31,8 +31,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 Settled = Response | Awaitable[Response | None] | None
-Answer = list[Buffer] | None
-"""The buffers to send, length prefix included; None where the client expects no answer."""
 
 _REQUESTS: Final[Mapping[int, type[Request]]] = cast("Mapping[int, type[Request]]", REQUESTS)
 _CORRELATION_ID: Final = struct.Struct(">4xi")
@@ -257,7 +255,7 @@ class Dispatcher:
         to_controller = listener in self._controller_listeners
         return RequestContext(0, "", client_host, ANONYMOUS, listener, connection_id, to_controller=to_controller)
 
-    def dispatch(self, frame: memoryview, connection: RequestContext, *, alone: bool = False) -> Answer | Deferred:
+    def dispatch(self, frame: memoryview, connection: RequestContext, *, alone: bool = False) -> Pending:
         """`alone`: all earlier requests of the connection are answered, so that the object of one may be used again.
 
         Raises `ProtocolError` if the frame cannot be read, `Hangup` if the handler says so, and `Postponed`."""
@@ -287,7 +285,7 @@ class Dispatcher:
         api_key = request.API_KEY
         try:
             if self._opened is not None and context.peer is None and api_key not in self._unauthenticated:
-                return Deferred(request, version, correlation_id, self._once_open(self._opened, context, request))
+                return Pending(request, version, correlation_id, self._once_open(self._opened, context, request))
             handler = self._routes.get(api_key) or self.handler_of(api_key)
             if self._throttle is None or context.peer is not None:
                 result = handler(context, request)
@@ -300,9 +298,7 @@ class Dispatcher:
         except Exception:  # noqa: BLE001 - all are logged
             client = f"client {connection.client_host}:{connection.client_port}"
             result = _refusal(request, version, logged_failure(client, request))
-        if result is None or isinstance(result, Response):
-            return None if result is None else result.framed(version, correlation_id)
-        return Deferred(request, version, correlation_id, result)
+        return Pending(request, version, correlation_id, result)
 
     def _parse(self, frame: memoryview, header: FrameHeader) -> Request:
         """Raises `ProtocolError`."""
@@ -375,26 +371,31 @@ def close_unstarted(work: object) -> None:
         close()
 
 
-class Deferred:
-    """An answer that is still being worked on."""
+class Pending:
+    """One request, from the call of its handler until its answer is sent."""
 
-    __slots__ = ("correlation_id", "request", "result", "version")
+    __slots__ = ("answer", "correlation_id", "outcome", "request", "size", "version", "work")
 
-    def __init__(
-        self, request: Request, version: int, correlation_id: int, result: Awaitable[Response | None] | Later
-    ) -> None:
+    def __init__(self, request: Request, version: int, correlation_id: int, outcome: Outcome) -> None:
         """`version` is that of the answer."""
         self.request = request
         self.version = version
         self.correlation_id = correlation_id
-        self.result = result
+        self.outcome = outcome
+        self.size = 0
+        """Bytes of the request."""
+        self.work: asyncio.Future[None] | Later | None = None
+        """The work that ends if the client goes."""
+        self.answer: list[Buffer] | None = None
+        """None until the request has ended."""
 
-    def encode(self, response: Response | None) -> Answer:
-        return None if response is None else response.framed(self.version, self.correlation_id)
+    def encode(self, response: Response | None) -> list[Buffer]:
+        """Returns the buffers to send, length prefix included; none where the client expects no answer."""
+        return [] if response is None else response.framed(self.version, self.correlation_id)
 
-    def refuse(self, error: ApiError) -> Answer:
+    def refusal(self, error: ApiError) -> Response:
         """Raises `Hangup` where the API has no field that could carry the refusal."""
-        return self.encode(_refusal(self.request, self.version, error))
+        return _refusal(self.request, self.version, error)
 
 
 def _refusal(request: Request, version: int, error: ApiError) -> Response:
@@ -405,23 +406,23 @@ def _refusal(request: Request, version: int, error: ApiError) -> Response:
     return response
 
 
-class RawAnswer(Deferred):
-    """The answer to a token."""
+class PendingToken(Pending):
+    """A SASL token without a request header."""
 
     __slots__ = ()
 
-    def encode(self, response: Response | None) -> Answer:
+    def encode(self, response: Response | None) -> list[Buffer]:
         assert isinstance(response, SaslAuthenticateResponse), "a token is answered by the SASL mechanism"
         if response.error_code:
-            return None
+            return []
         token = bytes(response.auth_bytes)
         return [len(token).to_bytes(4, "big"), token]
 
-    def refuse(self, error: ApiError) -> Answer:
+    def refusal(self, error: ApiError) -> Response:
         raise Hangup(f"SASL token: {error.message}")
 
 
-def dispatch_token(dispatcher: Dispatcher, frame: memoryview, connection: RequestContext) -> RawAnswer:
+def dispatch_token(dispatcher: Dispatcher, frame: memoryview, connection: RequestContext) -> PendingToken:
     """SASL tokens without request headers, as they follow SaslHandshake version 0 (KIP-43).
 
     Each frame is one token, and so is each answer. There is no room for an error: a refused client is disconnected.
@@ -430,4 +431,4 @@ def dispatch_token(dispatcher: Dispatcher, frame: memoryview, connection: Reques
     context = replace(connection, connection=connection)
     result = dispatcher.handler_of(ApiKey.SASL_AUTHENTICATE)(context, request)
     assert isinstance(result, Awaitable | Later), "logins are answered by a coroutine"
-    return RawAnswer(request, 0, 0, result)
+    return PendingToken(request, 0, 0, result)

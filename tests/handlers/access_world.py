@@ -12,7 +12,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.security.access import Principal
-from sprawl.wire.dispatch import Deferred, Dispatcher, Handler, RequestContext, answer_of
+from sprawl.wire.dispatch import Dispatcher, Handler, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ApiError
@@ -82,13 +82,12 @@ class GuardedBroker:
     async def _ask(self, connection: RequestContext, request: Request, version: int | None) -> Response:
         number = request.MAX_VERSION if version is None else version
         frame = b"".join(frame_request(1, "test", request, number))[4:]
-        outcome = self.dispatcher.dispatch(memoryview(frame), connection)
-        if isinstance(outcome, Deferred):
-            try:
-                outcome = outcome.encode(await answer_of(outcome.result))
-            except ApiError as refusal:
-                outcome = outcome.refuse(refusal)
-        assert outcome is not None, "an answer was expected"
+        pending = self.dispatcher.dispatch(memoryview(frame), connection)
+        try:
+            outcome = pending.encode(await answer_of(pending.outcome))
+        except ApiError as refusal:
+            outcome = pending.encode(pending.refusal(refusal))
+        assert outcome, "an answer was expected"
         kind = type(request).RESPONSE
         return kind.parse(memoryview(b"".join(outcome))[9 if kind.header_version(number) else 8 :], number)
 

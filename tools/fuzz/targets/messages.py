@@ -12,7 +12,7 @@ from sprawl.wire.dispatch import Dispatcher, Hangup, RequestContext
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.framing import FrameReader, parse_request_header
-from sprawl_protocol.message import Request, Struct
+from sprawl_protocol.message import Request, Response, Struct
 from sprawl_protocol.messages import REQUESTS
 from tools.arbitrary_messages import every_version, message
 from tools.fuzz.verdicts import FuzzTarget
@@ -75,8 +75,9 @@ def _read_request(data: bytes) -> None:
 
 def _refuse(frame: memoryview, connection: RequestContext) -> None:
     """Answers a request with an error response, and reads that."""
-    answer = _DISPATCHER.dispatch(frame, connection)
-    assert isinstance(answer, list), "the handler refuses at once"
+    pending = _DISPATCHER.dispatch(frame, connection)
+    assert isinstance(pending.outcome, Response), "the handler refuses at once"
+    answer = pending.encode(pending.outcome)
     header = parse_request_header(frame)
     kind = REQUESTS[header.api_key].RESPONSE  # type: ignore[index]
     version = header.api_version if kind.MIN_VERSION <= header.api_version <= kind.MAX_VERSION else 0

@@ -1,0 +1,200 @@
+"""The requests of one connection, from their frames to their answers. Answers always leave in request order.
+
+- Produce requests overlap. The broker appends their records in order of arrival, and waits for the disk and the
+  replicas of several requests at once. All connections share a budget of time for them (`produce_turns.py`).
+- Every other request runs alone, as in Kafka. So requests take effect in the order in which the client sent them,
+  for example a fetch and then a commit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from sprawl.wire.dispatch import Hangup, Later, Outcome, Pending, Postponed, close_unstarted, logged_failure
+from sprawl.wire.memory import RequestMemory
+from sprawl.wire.produce_turns import ProduceTurns
+from sprawl_protocol.api import ApiKey
+from sprawl_protocol.errors import ApiError
+from sprawl_protocol.message import Response
+from sprawl_protocol.primitives import Buffer
+
+if TYPE_CHECKING:
+    from sprawl.wire.connection import Connection
+
+_PRODUCE: Final = int(ApiKey.PRODUCE).to_bytes(2, "big")
+_FEW_UNDER_WAY: Final = 2
+"""With more requests under way, the answers of one turn are sent together. librdkafka sends a request for each batch,
+and a write to a socket takes as long as the rest of such a request."""
+_WAITING: Final = frozenset({ApiKey.FETCH, ApiKey.SHARE_FETCH, ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP})
+"""Requests that may wait for a long time, for nothing if the client has disconnected."""
+
+
+class Pipeline:
+    __slots__ = ("_connection", "_memory", "_now", "_sends_soon", "_turns", "awaits_turn", "received", "under_way")
+
+    def __init__(
+        self, connection: Connection, memory: RequestMemory, turns: ProduceTurns, now: Callable[[], float]
+    ) -> None:
+        # An empty deque takes 0.7 KB more than a list, and there may be 10,000 connections.
+        self.received: list[memoryview] = []
+        """Frames of the requests that have not started."""
+        self.under_way: list[Pending] = []
+        """Started requests, until their answers are sent."""
+        self.awaits_turn = False
+        self._connection: Connection | None = connection
+        """None once the connection is lost."""
+        self._memory = memory
+        self._turns = turns
+        self._now = now
+        self._sends_soon = False
+
+    @property
+    def has_effects_to_come(self) -> bool:
+        """Returns True if a request is left that does more than to wait for news."""
+        return bool(self.received) or any(pending.request.API_KEY not in _WAITING for pending in self.under_way)
+
+    def receive(self, frames: list[memoryview]) -> None:
+        for frame in frames:
+            self._memory.take(len(frame))
+        self.received += frames
+
+    def drop_received(self) -> None:
+        for frame in self.received:
+            self._memory.give_back(len(frame))
+        self.received.clear()
+
+    def close(self) -> None:
+        """Ends all requests, because the connection is lost."""
+        self._connection = None
+        self.drop_received()
+        for pending in self.under_way:
+            self._memory.give_back(pending.size)
+            if pending.work is not None:
+                # In the next turn: a task that is cancelled before it has begun never awaits what it was given.
+                asyncio.get_running_loop().call_soon(pending.work.cancel)
+        self.under_way.clear()
+
+    # -- starting -------------------------------------------------------------------------------------------
+
+    def start_what_may_start(self) -> None:
+        connection, under_way = self._connection, self.under_way
+        if connection is None:
+            return
+        while self.received and not self.awaits_turn:
+            frame = self.received[0]
+            is_produce = frame[:2] == _PRODUCE
+            if under_way and not (is_produce and under_way[-1].request.API_KEY is ApiKey.PRODUCE):
+                break
+            if not connection.may_start(frame):
+                break
+            if not is_produce:
+                self._start_next(connection)
+            elif self._turns.is_open:
+                began = self._now()
+                self._start_next(connection)
+                self._turns.spend(self._now() - began)
+            else:
+                self.awaits_turn = True
+                self._turns.wait(self._take_turn)
+        connection.pace_reading()
+
+    def _take_turn(self) -> None:
+        self.awaits_turn = False
+        self.start_what_may_start()
+
+    def _start_next(self, connection: Connection) -> None:
+        frame = self.received.pop(0)
+        try:
+            pending = connection.dispatch(frame, alone=not self.under_way)
+        except Postponed:
+            self.received.insert(0, frame)
+            connection.mute()
+            return
+        except Exception as problem:  # noqa: BLE001 - all are logged
+            self._memory.give_back(len(frame))
+            self._fail(connection, problem)
+            return
+        pending.size = len(frame)
+        self.under_way.append(pending)
+        self._follow(connection, pending, pending.outcome)
+        if connection.context.mute_seconds:  # the requests behind it must wait, also if it has no answer yet
+            connection.mute()
+
+    def _fail(self, connection: Connection, problem: Exception) -> None:
+        self.drop_received()
+        connection.end_after_failure(problem)
+
+    # -- answering ------------------------------------------------------------------------------------------
+
+    def _follow(self, connection: Connection, pending: Pending, outcome: Outcome) -> None:
+        """Sends the answer in its turn, or waits for it."""
+        if outcome is None or isinstance(outcome, Response):
+            self._answer(connection, pending, outcome)
+        elif isinstance(outcome, Later):
+            pending.work = outcome
+            outcome.when_settled(partial(self._resume, pending))
+        else:
+            task = pending.work = asyncio.ensure_future(self._await(pending, outcome))
+            task.add_done_callback(lambda _: close_unstarted(outcome))
+
+    def _resume(self, pending: Pending, outcome: Outcome) -> None:
+        connection = self._connection
+        if connection is None:
+            close_unstarted(outcome)
+            return
+        self._follow(connection, pending, outcome)
+        if connection.context.mute_seconds:
+            connection.mute()
+        if (self.received or connection.reading_paused) and not self._sends_soon:
+            self.start_what_may_start()
+
+    async def _await(self, pending: Pending, work: Awaitable[Response | None]) -> None:
+        try:
+            try:
+                response = await work
+            except ApiError as error:
+                response = pending.refusal(error)
+            except Hangup:
+                raise
+            except Exception:  # noqa: BLE001 - all are logged
+                response = pending.refusal(logged_failure(str(self._connection or "a former client"), pending.request))
+        except Hangup as reason:
+            if self._connection is None:
+                return
+            if reason.answer is None:
+                self._connection.hang_up(str(reason))
+                return
+            self._connection.close_after_answer()
+            response = reason.answer
+        self._resume(pending, response)
+
+    def _answer(self, connection: Connection, pending: Pending, response: Response | None) -> None:
+        """Sends an answer in its order, together with others that may follow in this turn."""
+        try:
+            pending.answer = pending.encode(response)
+        except Exception as problem:  # noqa: BLE001 - all are logged
+            self._fail(connection, problem)
+            return
+        if self.under_way[-1].answer is not None or len(self.under_way) <= _FEW_UNDER_WAY:
+            self._send_answers(connection)
+        elif not self._sends_soon:
+            self._sends_soon = True
+            asyncio.get_running_loop().call_soon(self._send_gathered)
+
+    def _send_gathered(self) -> None:
+        self._sends_soon = False
+        if self._connection is not None:
+            self._send_answers(self._connection)
+            self.start_what_may_start()
+
+    def _send_answers(self, connection: Connection) -> None:
+        """Sends all answers that are first in line."""
+        under_way = self.under_way
+        buffers: list[Buffer] = []
+        while under_way and (answer := under_way[0].answer) is not None:
+            self._memory.give_back(under_way.pop(0).size)
+            buffers += answer
+        connection.send(buffers)
