@@ -33,6 +33,7 @@ from __future__ import annotations
 
 import struct
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
 from msgspec import Struct
@@ -54,6 +55,9 @@ _ENDED: Final = struct.Struct(">qq")
 _MARKERS_RAISE_EPOCH: Final = 2
 """First transaction version whose markers raise the epoch (KIP-1228)."""
 _LARGEST_EPOCH: Final = 2**15 - 1
+MOST_PRODUCERS: Final = 20_000
+"""Producers that one log remembers, in about 7 MB. Only those with an open transaction can exceed it."""
+_FORGOTTEN_AT_ONCE: Final = 1000
 MOST_SHORT_LIVED: Final = 1000
 SHORT_LIVED_MS: Final = 600_000
 """Twice the time for which librdkafka repeats a batch by default, and five times that of Java's producer."""
@@ -122,6 +126,7 @@ class Producer(Struct, frozen=True, gc=False):
 class ProducerStates:
     def __init__(self) -> None:
         self._producers: dict[int, Producer] = {}
+        """The producer that has been silent for the longest time comes first."""
         self._undo: list[tuple[int, int, Producer | None]] = []
         """Offset, producer id and former state for each batch since the last `commit`."""
         self.unstable = UnstableTransactions()
@@ -225,7 +230,7 @@ class ProducerStates:
     def update(self, header: BatchHeader, now_ms: int) -> None:
         """Note a batch of records that is now in the log, at the offset its header has."""
         producer_id = header.producer_id
-        known = self._producers.get(producer_id)
+        known = self._producers.pop(producer_id, None)
         self._undo.append((header.base_offset, producer_id, known))
         first, coordinator_epoch, start = header.base_sequence, _NONE, _NONE
         batches: tuple[Batch, ...] = ()
@@ -247,7 +252,7 @@ class ProducerStates:
     ) -> TransactionIndexEntry | None:
         """Note a marker that is now in the log. Returns the transaction if it was aborted."""
         producer_id, offset = header.producer_id, header.base_offset
-        known = self._producers.get(producer_id)
+        known = self._producers.pop(producer_id, None)
         self._undo.append((offset, producer_id, known))
         first = 0
         batches: tuple[Batch, ...] = ()
@@ -281,8 +286,12 @@ class ProducerStates:
         return None
 
     def commit(self) -> None:
-        """All noted batches are in the file, and will not be taken back."""
+        """All noted batches are in the file, and will not be taken back. Keeps at most `MOST_PRODUCERS`."""
         self._undo.clear()
+        if (excess := len(self._producers) - MOST_PRODUCERS) > 0:
+            silent = (producer_id for producer_id, state in self._producers.items() if state.transaction_start < 0)
+            for producer_id in list(islice(silent, excess + _FORGOTTEN_AT_ONCE)):
+                del self._producers[producer_id]
 
     def roll_back(self, offset: int) -> None:
         """Reverts the changes of batches from `offset` on since the last `commit`."""

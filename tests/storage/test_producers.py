@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sprawl.storage.producers import REMEMBERED_BATCHES, Batch, Forgotten, Producer, ProducerStates
+from sprawl.storage.producers import MOST_PRODUCERS, REMEMBERED_BATCHES, Batch, Forgotten, Producer, ProducerStates
+from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, Record, build_batch, read_header
 
@@ -168,6 +169,23 @@ def test_producers_of_single_records_are_forgotten_early_but_the_latest_and_stea
     assert len(some) == 3001, "a client may still repeat its batch"
     some.expire(600_002, 86_400_000)
     assert sorted(known(some)) == [1, *range(2010, 3010)]
+
+
+def test_a_flood_of_producers_displaces_only_silent_ones_without_a_transaction() -> None:
+    in_transaction = batch(0, producer=1)
+    in_transaction.attributes |= TRANSACTIONAL
+    some = states(in_transaction, batch(0, producer=2), batch(0, producer=3))
+    single = batch(0)
+    for number in range(2 * MOST_PRODUCERS):
+        single.producer_id = 10 + number
+        some.update(single, 1_000)
+        if number % 10_000 == 0:
+            some.update(batch(1 + number // 10_000, producer=3), 1_000)
+        some.commit()
+        assert len(some) <= MOST_PRODUCERS
+    assert [producer in some for producer in (1, 2, 3, 10)] == [True, False, True, False]
+    assert len(some[3].batches) == REMEMBERED_BATCHES
+    assert all(10 + number in some for number in range(MOST_PRODUCERS + 2000, 2 * MOST_PRODUCERS))
 
 
 def test_a_producer_whose_time_was_not_noted_counts_as_heard_of_now() -> None:
