@@ -12,7 +12,7 @@ Pure: an image and `now` (seconds) in, actions with their reasons out. `healing_
 - Internal topics get as many replicas as there are nodes for, and two of three must be in sync (`own_topics.py`).
 
 Nothing else moves replicas, so manual placements stay until then. Only a few partitions move at a time. The ring
-chooses the target nodes (`placement/dht.py`). If their disks have no room, other nodes get the replicas.
+chooses the target nodes (`placement/dht.py`). If their disks are full or slow, other nodes get the replicas.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from sprawl.quorum.addresses import own_weight
 from sprawl.quorum.brokers import RAMP, RAMP_STEP_PERCENT
 from sprawl.quorum.elections import Reassignment
 from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage, Move, PartitionImage, TopicImage
+from sprawl.quorum.slow_disks import stepped_aside
 from sprawl.quorum.topic_changes import placeable
 from sprawl.routing.own_topics import MIN_IN_SYNC, OWN_REPLICAS, best_homes, fit_replicas, is_own, min_in_sync
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -150,10 +151,11 @@ class Healing:
         if not leaving and not ramping and not spreading:
             return []
         most = self._at_once - moving
-        moves = self._moves(image, still, gone, leaving, ramping if whole else set(), spreading, full, most)
+        slow = stepped_aside(image)
+        moves = self._moves(image, still, gone, leaving, ramping if whole else set(), spreading, {*full, *slow}, most)
         if moves or moving or not whole:
             return list(moves)
-        return list(self._next_steps(image, ramping, now))
+        return list(self._next_steps(image, ramping - slow, now))
 
     def _weight_in(self, image: MetadataImage, broker_id: int) -> float:
         return weight_of(image, broker_id, self._weight)
@@ -173,7 +175,7 @@ class Healing:
                     yield SetMinInSync(topic.name, wanted)
 
     def _own_topics(self, image: MetadataImage, gone: set[int]) -> list[MovePartition]:
-        active = {broker.id for broker in image.brokers.values() if broker.active}
+        active = {broker.id for broker in image.brokers.values() if broker.active} - stepped_aside(image)
         own = [topic for topic in image.topics.values() if is_own(topic)]
         return [
             _move(image, move) for move in fit_replicas(own, self._candidates(image, gone), active, self._own_replicas)
@@ -202,21 +204,21 @@ class Healing:
         leaving: set[int],
         ramping: set[int],
         spreading: set[tuple[UUID, int]],
-        full: Collection[int],
+        unfit: set[int],
         most: int,
     ) -> list[MovePartition]:
-        """`still` are the partitions that do not move yet."""
+        """`still` are the partitions that do not move yet. Nodes in `unfit` get no further replica."""
         candidates = self._candidates(image, gone)
         roomy = [
             candidate
             for candidate in candidates
-            if candidate.weight > 0 and image.brokers[candidate.id].active and candidate.id not in full
+            if candidate.weight > 0 and image.brokers[candidate.id].active and candidate.id not in unfit
         ]
-        held = Counter(node for partition in still.values() for node in partition.replicas) if full else Counter()
+        held = Counter(node for partition in still.values() for node in partition.replicas) if unfit else Counter()
         actions: list[MovePartition] = []
         for move in dht.rebalance({key: partition.replicas for key, partition in still.items()}, candidates):
             came, went = set(move.new) - set(move.old), set(move.old) - set(move.new)
-            if came & set(full):
+            if came & unfit:
                 move = replace(move, new=_elsewhere(move.old, leaving, candidates, roomy, held))
                 came = set(move.new) - set(move.old)
             wanted = bool(went & leaving or came & ramping) or (move.topic_id, move.partition) in spreading
@@ -306,8 +308,10 @@ class RingPlacement:
         weighted = [broker for broker in brokers if self._weight_of(broker.id) > 0]
         fit = placeable(weighted if len(weighted) >= replication_factor else brokers, replication_factor)
         active = [broker for broker in fit if broker.active and self._weight_of(broker.id) > 0]
-        chosen = active if len(active) >= replication_factor else fit
         image = self._image()
+        slow = stepped_aside(image)
+        well = [broker for broker in active if broker.id not in slow]
+        chosen = next((some for some in (well, active) if len(some) >= replication_factor), fit)
         candidates = [_candidate(image, broker, self._weight_of(broker.id), self._host_of) for broker in chosen]
         self._count(image)
         load = dht.Load(self._replicas, self._leaders)

@@ -13,6 +13,7 @@ from sprawl.intelligence.balancer.survey import ClusterSurvey, NodeFacts, survey
 from sprawl.quorum.image import BrokerImage, MetadataImage
 from sprawl.routing.healing_service import NodeDisk
 from tests.quorum.placed import TOPIC, at, placed
+from tests.quorum.test_slow_disks import with_slow
 
 IMAGE = placed(at([1, 2, 3], 1, [1, 2, 3]), at([2, 3, 1], 2, [2, 3, 1]), at([3, 1, 2], 3, [3, 1, 2]))
 
@@ -68,3 +69,7 @@ def test_cluster_is_not_settled_while_broker_is_drained() -> None:
     assert of().settled
     assert not of(drained=2).settled
     assert of(drained=5).settled, "it has nothing"
+
+
+def test_broker_with_a_slow_disk_is_no_target_although_it_is_idle() -> None:
+    assert of(with_slow({4}, at([1, 2, 3], 1, [1, 2, 3]))).cluster.alive.tolist() == [True] * 3 + [False] + [True] * 2

@@ -11,10 +11,12 @@ from sprawl.quorum import brokers, elections
 from sprawl.quorum.addresses import HOST_LABEL, WEIGHT_LABEL
 from sprawl.quorum.brokers import RAMP
 from sprawl.quorum.delta import apply
+from sprawl.quorum.features import REGISTERED
 from sprawl.quorum.image import ConfigKind, ListenerImage, MetadataImage, Move
 from sprawl.quorum.isr_changes import IsrChange, alter_partition
 from sprawl.quorum.leadership import LeadershipRules
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord
+from sprawl.quorum.slow_disks import note_slow
 from sprawl.routing.healing import WEIGHT, Healing, HealingAction, MovePartition, SetRamp, weight_of
 from tests.quorum.test_decisions import FIRST, IMAGE
 
@@ -62,6 +64,12 @@ class World:
 
     def set(self, node: int, key: str, value: str | None) -> None:
         self.then([ConfigRecord(resource_type=ConfigKind.BROKER, resource_name=str(node), name=key, value=value)])
+
+    def limp(self, *nodes: int) -> None:
+        """Exactly these nodes have stepped aside from now on."""
+        upgraded = {node: replace(broker, features=REGISTERED) for node, broker in self.image.brokers.items()}
+        self.image = replace(self.image, brokers=upgraded)
+        self.then(note_slow(self.image, set(nodes), dict.fromkeys(nodes, 400.0)))
 
     def set_topic(self, topic: str, key: str, value: str | None) -> None:
         self.then([ConfigRecord(resource_type=ConfigKind.TOPIC, resource_name=topic, name=key, value=value)])
@@ -171,6 +179,27 @@ def test_replicas_go_to_disks_with_room() -> None:
     moves = world.healing.actions(world.image, 0.0, full={4, 5})
     assert [each.reassignment.target for each in moves if isinstance(each, MovePartition)] == [(1, 2, 6)] * 6
     assert world.healing.actions(world.image, 1.0, full={4, 5, 6}) == []
+
+
+def test_replicas_avoid_nodes_that_have_stepped_aside() -> None:
+    world = World(6, [(1, 2, 3)] * 6)
+    world.set(3, WEIGHT, "0")
+    world.limp(4, 5)
+    world.until_quiet()
+    assert world.held == Counter({1: 6, 2: 6, 6: 6})
+
+
+def test_a_new_node_that_has_stepped_aside_gets_its_share_when_it_returns() -> None:
+    world = World(3, THREE)
+    world.step()
+    world.join(4)
+    world.limp(4)
+    assert world.until_quiet() == []
+    world.limp()
+    for _ in range(50):
+        world.step()
+        world.now += STEP
+    assert world.held[4] == 9
 
 
 def test_healing_respects_limit_of_concurrent_moves() -> None:

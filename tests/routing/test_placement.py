@@ -12,6 +12,7 @@ import pytest
 from sprawl.routing.healing import RingPlacement
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.quorum.placed import at, placed
+from tests.quorum.test_slow_disks import with_slow
 
 NEW = UUID(int=77)
 
@@ -43,3 +44,11 @@ def test_a_fenced_node_is_taken_where_the_others_are_drained() -> None:
 
 def test_a_stopped_node_is_taken_where_the_others_are_drained() -> None:
     assert placement({1, 2, 3}, fenced={4}, stopped={4})[1] == [4, 5, 6]
+
+
+@pytest.mark.parametrize(("replicas", "nodes"), [(3, {3, 4, 5, 6}), (5, {1, 2, 3, 4, 5, 6})])
+def test_a_node_with_a_slow_disk_is_taken_only_where_the_others_are_too_few(replicas: int, nodes: set[int]) -> None:
+    image = with_slow({1, 2}, at([1], 1, [1]))
+    ring = RingPlacement(lambda: image, lambda broker: str(broker.id), lambda _: 1.0)
+    homes = ring.propose(NEW, range(6), replicas, list(image.brokers.values()))
+    assert {node for home in homes for node in home} == nodes

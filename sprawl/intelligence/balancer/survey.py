@@ -19,6 +19,7 @@ from sprawl.intelligence.balancer.policy import NodeResource
 from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 from sprawl.quorum.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicIdPartition
+from sprawl.quorum.slow_disks import stepped_aside
 from sprawl.routing.healing_service import NodeDisk
 
 _ENOUGH: Final = 0.5
@@ -71,7 +72,8 @@ def survey(
     found = [(topic, each) for topic in image.topics.values() for each in topic.partitions if each.replicas]
     nodes = tuple(sorted(image.brokers.keys() | {id_ for _, each in found for id_ in each.replicas}))
     facts = {id_: node_of(broker) for id_, broker in image.brokers.items()}
-    alive = np.array([id_ in facts and image.brokers[id_].active and facts[id_].weight > 0 for id_ in nodes], np.bool_)
+    fit = {id_ for id_, node in facts.items() if image.brokers[id_].active and node.weight > 0} - stepped_aside(image)
+    alive = np.array([id_ in fit for id_ in nodes], np.bool_)
     names = tuple((topic.name, each.index) for topic, each in found)
     sizes = np.array([max((disk.sizes.get(name, 0) for disk in disks.values()), default=0) for name in names], float)
     replicas, leader, in_sync = _placed([each for _, each in found], {id_: at for at, id_ in enumerate(nodes)})
