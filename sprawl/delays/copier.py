@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from asyncio.tasks import sleep
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
@@ -71,7 +71,7 @@ class DelayCopier:
         target: DeliveryTarget,
         producer: CopyProducer,
         source: Callable[[], TopicImage],
-        open_index: Callable[[bool], DelayIndex],
+        open_index: Callable[[bool], Awaitable[DelayIndex]],
         runtime: Runtime,
     ) -> None:
         """`find` returns the partition while this node leads it, and otherwise raises `ApiError`. A diskless partition
@@ -176,9 +176,9 @@ class DelayCopier:
         if plan is not None and sent is not None and progress == sent.progress:
             plan.copied(sent)
         elif plan is None or progress != plan.progress:
-            self._plan = self._new_plan(partition, progress)
+            self._plan = await self._new_plan(partition, progress)
 
-    def _new_plan(self, partition: Partition, progress: CopyProgress) -> CopyPlan:
+    async def _new_plan(self, partition: Partition, progress: CopyProgress) -> CopyPlan:
         end = partition.whole_log.epoch_end(progress.epoch)[1]
         if 0 <= end < progress.read:
             log.warning("%s: records from offset %d on were lost; later ones are new", partition, end)
@@ -187,7 +187,7 @@ class DelayCopier:
         self._is_read = False
         self._due_ms = None
         compacted = partition.config.compacts
-        return CopyPlan(progress, self._open_index(compacted), compacted=compacted)
+        return CopyPlan(progress, await self._open_index(compacted), compacted=compacted)
 
     async def _rounds(self, partition: Partition, more: FetchWait) -> AsyncIterator[None]:
         """Yields whenever all went well. Ends if it needs a new plan. Raises `ApiError`, `ClientError`."""

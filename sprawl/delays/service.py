@@ -56,6 +56,7 @@ class DelayService:
         self._groups = groups
         self._topic_config = topic_config
         self._store: KeyValueStore | None = None
+        self._opening: asyncio.Task[None] | None = None
         self._tasks: dict[LedDelayPartition, asyncio.Task[None]] = {}
         self.copiers: dict[LedDelayPartition, DelayCopier] = {}
 
@@ -68,6 +69,8 @@ class DelayService:
                 await changed.wait()
         finally:
             await self._follow(frozenset())
+            if self._opening is not None:
+                await asyncio.gather(self._opening, return_exceptions=True)  # a store that failed needs no closing
             if self._store is not None:
                 self._store.close()
 
@@ -148,6 +151,9 @@ class DelayService:
                 raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name!r} was deleted: create it again")
             return topic, self._topic_config(image, name)
 
+        async def open_index(compacted: bool) -> DelayIndex:
+            return DelayIndex(await self._opened(), led.topic_id, led.partition, compacted=compacted)
+
         producer = CopyProducer(
             self._image.topics_by_id[led.topic_id],
             led.partition,
@@ -161,17 +167,24 @@ class DelayService:
             target,
             producer,
             lambda: self._image.topics_by_id[led.topic_id],
-            lambda compacted: DelayIndex(self._opened(), led.topic_id, led.partition, compacted=compacted),
+            open_index,
             self._runtime,
         )
 
-    def _opened(self) -> KeyValueStore:
-        """Returns an empty store when it is called first. Raises `OSError`."""
-        if self._store is None:
-            if self._runtime.files.exists(self._path):
-                self._runtime.files.remove_tree(self._path)
-            self._store = self._runtime.open_kv(self._path)
+    async def _opened(self) -> KeyValueStore:
+        """Returns an empty store when it is called first. A thread opens it, because RocksDB syncs its new files.
+
+        Raises `OSError`."""
+        while self._store is None:
+            if self._opening is None or self._opening.done():
+                self._opening = asyncio.create_task(self._runtime.in_disk_thread(self._open), name="index of delays")
+            await asyncio.shield(self._opening)
         return self._store
+
+    def _open(self) -> None:
+        if self._runtime.files.exists(self._path):
+            self._runtime.files.remove_tree(self._path)
+        self._store = self._runtime.open_kv(self._path)
 
 
 async def _deliver_now(copier: DelayCopier, described: dict[str, Any]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Iterator
 
@@ -9,6 +10,7 @@ import pytest
 from kafka import KafkaConsumer, KafkaProducer
 from kafka.errors import KafkaError
 
+from sprawl.runtime.real import keyvalue
 from sprawl.testing import Cluster
 
 
@@ -44,6 +46,30 @@ def test_records_arrive_when_they_are_due(sprawl_cluster: Cluster) -> None:
     arrived = list(received(sprawl_cluster, "orders", 3))
     assert [(int(value), timestamp - now) for value, timestamp, _ in arrived] == [(300, 300), (600, 600), (900, 900)]
     assert all(at >= timestamp for _, timestamp, at in arrived), "never early"
+
+
+def test_the_node_serves_while_its_disk_holds_up_the_index(
+    sprawl_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    opening, served = threading.Event(), threading.Event()
+    waits: list[bool] = []
+    open_store = keyvalue.RocksStore
+
+    def open_slowly(*arguments):
+        opening.set()
+        waits.append(served.wait(60))
+        return open_store(*arguments)
+
+    monkeypatch.setattr(keyvalue, "RocksStore", open_slowly)
+    sprawl_cluster.create_topic("orders", partitions=2)
+    sprawl_cluster.create_topic("orders.later", config={"sprawl.deliver.to": "orders"}, partitions=2)
+    assert opening.wait(60)
+    with KafkaProducer(bootstrap_servers=sprawl_cluster.bootstrap_servers) as producer:
+        for partition in (0, 1):
+            producer.send("orders.later", b"x", partition=partition, headers=[("deliverAfter", b"1")]).get(timeout=60)
+    served.set()
+    assert len(list(received(sprawl_cluster, "orders", 2))) == 2
+    assert waits == [True]
 
 
 @pytest.mark.sprawl(nodes=3, min_insync_replicas=2)
