@@ -19,7 +19,7 @@ from sprawl.operations.doctor import CHECKS, NOT_QUICK, Facts, Finding, Level, V
 from sprawl.operations.errors import DENIED, ClusterRefusedError
 from sprawl.operations.features import list_features
 from sprawl.operations.group_lags import GroupLagSummary, group_lags
-from sprawl.operations.groups import DEAD, EMPTY
+from sprawl.operations.groups import DEAD, EMPTY, marker_ends
 from sprawl.operations.layout import Placed, layout
 from sprawl.operations.listings import list_brokers, start_command
 from sprawl.operations.machines import NoSuchPlaceError, machines_of, members_of
@@ -167,7 +167,7 @@ async def facts_of(
     disks = {broker: tuple(await told("disk", disks_of(cluster, broker), [])) for broker in there}
     damaged = await told("damage", damaged_logs(cluster, [each for each in placed if each.leader not in silent]), [])
     if lags is None:
-        lags = [] if silent else await told("lag", group_lags(cluster), [])
+        lags = [] if silent else await told("lag", group_lags(cluster, marker_ends(found.verdicts)), [])
     behind = list(lags)
     return replace(
         found,

@@ -1,8 +1,8 @@
 """Lists all groups with their lag, by few questions: some to each broker for its groups, some to each leader for its
 log offsets.
 
-Deleted records do not count. Partitions without a commit count from where the group would begin
-(`sprawl.groups.consumer_lag`).
+Deleted records do not count, nor do the transaction markers that the verdicts name. Partitions without a commit count
+from where the group would begin (`sprawl.groups.consumer_lag`).
 """
 
 from __future__ import annotations
@@ -14,13 +14,16 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.groups import (
     DEAD,
     DESCRIBE,
     EMPTY,
     SHARE,
+    MarkerEnds,
     committed,
     group_members,
+    marker_ends,
     new_partitions,
     share_lags,
     share_offsets,
@@ -70,7 +73,8 @@ class Read:
         return new_partitions(self.protocol, self.members, self.assigned, self.commits.keys(), partitions)
 
 
-async def group_lags(cluster: ClusterQueries) -> list[GroupLagSummary]:
+async def group_lags(cluster: ClusterQueries, markers: MarkerEnds | None = None) -> list[GroupLagSummary]:
+    """Asks for the `markers` unless the caller has them."""
     groups = await read_by_groups(cluster)
     topics = {topic for group in groups for topic, _ in (*group.commits, *group.assigned)}
     placed = leaders([partition for partition in await layout(cluster) if partition.topic in topics]) if topics else {}
@@ -78,7 +82,15 @@ async def group_lags(cluster: ClusterQueries) -> list[GroupLagSummary]:
     begins, ends = await asyncio.gather(
         known_offsets(cluster, placed, EARLIEST), known_offsets(cluster, placed, LATEST)
     )
-    return lags_of(groups, partitions, begins, ends)
+    return lags_of(groups, partitions, begins, ends, await known_markers(cluster) if markers is None else markers)
+
+
+async def known_markers(cluster: ClusterQueries) -> MarkerEnds:
+    """Returns none if the cluster tells no verdicts. The lag then counts offsets, as Kafka's tools do."""
+    try:
+        return marker_ends(await cluster.verdicts() or ())
+    except ClusterRefusedError:
+        return {}
 
 
 def lags_of(
@@ -86,11 +98,12 @@ def lags_of(
     partitions: Mapping[str, Iterable[int]],
     begins: Mapping[Partition, int],
     ends: Mapping[Partition, int],
+    markers: MarkerEnds,
 ) -> list[GroupLagSummary]:
     """`begins` and `ends`: offsets of logs, as far as their leaders have answered."""
     found = []
     for group in groups:
-        lags = list(_lags(group, partitions, begins, ends))
+        lags = list(_lags(group, partitions, begins, ends, markers))
         known = [lag for lag in lags if lag is not None]
         whole = sum(known) if lags and len(known) == len(lags) else None
         found.append(
@@ -104,10 +117,12 @@ def _lags(
     partitions: Mapping[str, Iterable[int]],
     begins: Mapping[Partition, int],
     ends: Mapping[Partition, int],
+    markers: MarkerEnds,
 ) -> Iterator[int | None]:
     for part, offset in read.commits.items():
         if part[0] in partitions:  # not of a deleted topic
-            yield max(0, ends[part] - max(offset, begins.get(part, 0))) if part in ends else None
+            next_record = markers.get((read.name, part, offset), offset)
+            yield max(0, ends[part] - max(next_record, begins.get(part, 0))) if part in ends else None
     for part in read.new(partitions):
         yield max(0, ends[part] - begins[part]) if part in ends and part in begins else None
     yield from read.left.values()

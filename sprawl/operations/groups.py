@@ -49,6 +49,8 @@ from sprawl_protocol.messages import (
 
 Partitions = dict[str, list[int]]
 """Partitions by topic."""
+MarkerEnds = Mapping[tuple[str, Partition, int | None], int]
+"""The offset behind the transaction markers that follow a commit, by group, partition and committed offset."""
 
 CLASSIC: Final = "classic"
 SHARE: Final = "share"
@@ -230,11 +232,7 @@ async def group_progress(
         known_offsets(cluster, place_leaders, EARLIEST), known_offsets(cluster, place_leaders, LATEST)
     )
     verdicts, unjudged = await _verdicts_on(cluster, name) if judged else ([], "")
-    behind_markers = {
-        (verdict["topic"], markers["partition"], markers["committed"]): markers["until"]
-        for verdict in verdicts
-        for markers in verdict["markers"]
-    }
+    behind_markers = marker_ends(verdicts)
     positions = {}
     async for part in in_turns(sorted(places)):
         place, begin, end = places[part], begins.get(part, 0), ends.get(part)
@@ -242,9 +240,17 @@ async def group_progress(
         if group.type != SHARE and offset is not None and end is not None:
             lag = end - offset
         if lag is not None and end is not None:
-            lag = max(0, min(lag, end - max(begin, behind_markers.get((*part, offset), 0))))
+            lag = max(0, min(lag, end - max(begin, behind_markers.get((name, part, offset), 0))))
         positions[part] = replace(place, end=end, lag=lag)
     return GroupProgress(group, coordinator, positions, verdicts, unjudged)
+
+
+def marker_ends(verdicts: Iterable[Mapping[str, Any]]) -> MarkerEnds:
+    return {
+        (verdict["group"], (verdict["topic"], markers["partition"]), markers["committed"]): markers["until"]
+        for verdict in verdicts
+        for markers in verdict["markers"]
+    }
 
 
 async def _verdicts_on(cluster: ClusterQueries, name: str) -> tuple[list[dict[str, Any]], str]:

@@ -7,7 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from sprawl.admin.session import Session, Target
+from sprawl.admin.tui import survey
 from sprawl.groups.health.verdict import Verdict, VerdictKind, VerdictLevel
+from sprawl.operations.group_lags import group_lags
 from sprawl.reporting.alerts import Alert, Severity
 from tests.api.asked import RESTRICTED, Asked, asked
 from tests.api.test_group_lags import ClassicMember, ConsumerMember, StreamsMember, lags
@@ -74,7 +77,8 @@ async def test_deleted_records_are_no_lag(tmp_path: Path) -> None:
         assert set((await lags(api)).values()) == {3}
 
 
-async def test_transaction_markers_are_no_lag(tmp_path: Path) -> None:
+async def test_transaction_markers_are_no_lag(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(survey, "PATIENCE", 60.0)
     async with asked(tmp_path) as api:
         await behind(api, 10)
         partition = api.world.built[0].records.partitions.find("orders", 0)
@@ -83,6 +87,10 @@ async def test_transaction_markers_are_no_lag(tmp_path: Path) -> None:
         (measured,) = await api.get("/v1/lags")
         (row,) = await api.get("/v1/groups/billing/lag")
         assert (measured["records"], measured["seconds"], row["lag"], row["next_offset"]) == (0, 0, 0, 11)
+        session = Session(api.world.client, Target((), 60.0), api.world.runtime)
+        monkeypatch.setattr(session, "verdicts", lambda: api.get("/v1/verdicts"))
+        listed = [*await group_lags(session), *await survey.Survey().group_lags(session)]
+        assert [group.lag for group in listed] == [0, 0]
         await api.world.produce("orders", 2)
         assert [row["lag"] for row in await api.get("/v1/groups/billing/lag")] == [2]
 

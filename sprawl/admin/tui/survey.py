@@ -18,7 +18,8 @@ from sprawl.admin.session import Session
 from sprawl.operations.doctor import Facts
 from sprawl.operations.doctor_facts import facts_of
 from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.group_lags import GroupLagSummary, lags_of, read_by_groups
+from sprawl.operations.group_lags import GroupLagSummary, known_markers, lags_of, read_by_groups
+from sprawl.operations.groups import MarkerEnds
 from sprawl.operations.layout import Placed, layout, leaders
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
 
@@ -37,11 +38,11 @@ _YOUNG: Final = 1.0
 class Kept(Generic[T]):
     """One answer. Slow data are requested less often."""
 
-    def __init__(self, ask: Callable[[Session], Awaitable[T]], young: float = _YOUNG) -> None:
-        """`young`: seconds for which an answer is new, at least."""
+    def __init__(self, ask: Callable[[Session], Awaitable[T]], young: float = _YOUNG, first: T | None = None) -> None:
+        """`young`: seconds for which an answer is new, at least. Screens show `first` until an answer arrives."""
         self._ask = ask
         self._young = young
-        self._answers: list[T] = []
+        self._answers: list[T] = [] if first is None else [first]
         """The last one."""
         self._due = 0.0
         self._slow = False
@@ -100,9 +101,10 @@ class Survey:
         self.ends = Kept(self._ask_ends)
         self.begins = Kept(self._ask_begins, young=10.0)
         self._read = Kept(read_by_groups)
+        self._markers: Kept[MarkerEnds] = Kept(known_markers, young=10.0, first={})
         self.facts = Kept(self._ask_facts, young=10.0)
         """Facts for the doctor."""
-        self._all = (self.layout, self.ends, self.begins, self._read, self.facts)
+        self._all = (self.layout, self.ends, self.begins, self._read, self._markers, self.facts)
 
     async def prepare(self, session: Session) -> None:
         """Fetches data before a screen needs it. Hides errors, because the screen asks again."""
@@ -115,7 +117,7 @@ class Survey:
         read, placed, begins, ends = await asyncio.gather(
             self._read.get(session), self.layout.get(session), self.begins.get(session), self.ends.get(session)
         )
-        return lags_of(read, by_topic(leaders(placed)), begins, ends)
+        return lags_of(read, by_topic(leaders(placed)), begins, ends, await self._markers.get(session))
 
     async def group_sizes(self, session: Session) -> dict[str, int | None]:
         """Returns the number of members by group; None: unknown. Raises `ClusterRefusedError`."""
