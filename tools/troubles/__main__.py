@@ -1,23 +1,20 @@
 """Stages eight troubles with each client, side by side on three nodes: `python -m tools.troubles`.
 
 All groups have one coordinator. It is killed a minute after the applications start, and then started again. Only
-warnings after that count, apart from the countdown to a loss, which comes earlier.
+warnings after that count.
 
 Exit code 0: each cause was a warning within five minutes of the start, and no healthy group had a warning.
 """
 
 from __future__ import annotations
 
-import base64
-import json
-import secrets
 import sys
 import tempfile
 import threading
 import time
-import urllib.request
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -28,8 +25,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from tools.bench.kafka_dist import obtain
 from tools.exactly_once.applications import Application, compiled, java_command
-from tools.machine_loss import TrialMachine, until_active
-from tools.ports import free_port
+from tools.three_nodes import ThreeNodes
 
 _CLIENTS: Final = ("java", "java-new", "librdkafka", "librdkafka-new", "kafka-python")
 """The suffix `-new` selects the group protocol of KIP-848."""
@@ -37,8 +33,6 @@ _LIMIT: Final = 300.0
 _KILL_SECONDS: Final = 60.0
 _LOOK_SECONDS: Final = 5.0
 _SETTINGS: Final = (
-    "default.replication.factor=3",
-    "min.insync.replicas=2",
     "offsets.topic.num.partitions=1",
     "log.retention.check.interval.ms=10000",
     "remote.log.storage.system.enable=true",
@@ -66,23 +60,6 @@ _CAUSES: Final = {
 }
 """The kinds of warnings that each role must get."""
 _SHARE_CAUSES: Final = {("archiver-java", "about-to-lose"), ("archiver-java", "lost")}
-
-
-def _start_nodes(directory: Path, ending: ExitStack) -> tuple[list[TrialMachine], list[int]]:
-    """Returns the nodes and their HTTP ports."""
-    secret = directory / "cluster.secret"
-    secret.write_bytes(base64.b64encode(secrets.token_bytes(32)))
-    (directory / "tier").mkdir()
-    settings = (*_SETTINGS, f"sprawl.tier.url={(directory / 'tier').as_uri()}")
-    common = ["--secret-file", str(secret), *(f"--set={setting}" for setting in settings)]
-    nodes: list[TrialMachine] = []
-    ports = [free_port() for _ in range(3)]
-    for name, port in zip("abc", ports, strict=True):
-        seeds = ["--seeds", nodes[0].address] if nodes else []
-        nodes.append(TrialMachine(directory, name, 1, [*common, *seeds, "--http", f"127.0.0.1:{port}"]))
-        ending.callback(nodes[-1].kill)
-    until_active(nodes, 3)
-    return nodes, ports
 
 
 def _create_topics(cluster: AdminClient, clients: Sequence[str]) -> None:
@@ -114,28 +91,22 @@ def _application(client: str, bootstrap: str, directory: Path) -> Application:
     return Application(client, java_command("TroubledApplications", client, bootstrap, classpath=classpath), directory)
 
 
-def _get(port: int, path: str) -> Any:
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=30) as answer:
-        return json.load(answer)
-
-
-def _warnings(port: int, clients: Sequence[str]) -> Iterator[tuple[str, str, str]]:
+def _warnings(get: Callable[[str], Any], clients: Sequence[str]) -> Iterator[tuple[str, str, str]]:
     """Yields the group or producer, the kind and the message of each warning about applications."""
-    for verdict in _get(port, "/v1/verdicts"):
+    for verdict in get("/v1/verdicts"):
         if verdict["level"] == "warning":
             yield verdict["group"], verdict["kind"], verdict["message"]
-    for finding in _get(port, "/v1/doctor?checks=quick"):
-        text = f"{finding['message']}; {finding['remedy']}"
+    for alert in get("/v1/alerts?of=cluster"):
+        text = alert["text"]
         for client in clients:
             if f"camera-{client} " in text and "max.message.bytes" in text:
                 yield f"camera-{client}", "refused", text
 
 
-def _coordinator(nodes: Sequence[TrialMachine], cluster: AdminClient) -> int:
-    """Returns the place of the groups' coordinator in `nodes`."""
-    metadata = cluster.list_topics("__consumer_offsets", timeout=30)
-    broker = metadata.brokers[metadata.topics["__consumer_offsets"].partitions[0].leader]
-    return [node.address for node in nodes].index(f"{broker.host}:{broker.port}")
+def _coordinator(nodes: ThreeNodes) -> int:
+    """Returns the place of the groups' coordinator among the nodes."""
+    offsets = nodes.client.list_topics("__consumer_offsets", timeout=30).topics["__consumer_offsets"]
+    return nodes.place_of(offsets.partitions[0].leader)
 
 
 def main(
@@ -149,34 +120,36 @@ def main(
     with ExitStack() as ending:
         directory = logs or Path(ending.enter_context(tempfile.TemporaryDirectory()))
         directory.mkdir(exist_ok=logs is None)
-        nodes, ports = _start_nodes(directory, ending)
-        bootstrap = ",".join(node.address for node in nodes)
-        cluster = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
-        _create_topics(cluster, clients)
-        for application in [_application(name, bootstrap, directory) for name in clients]:
+        (directory / "tier").mkdir()
+        nodes = ThreeNodes(
+            directory, ending, (*_SETTINGS, f"sprawl.tier.url={(directory / 'tier').resolve().as_uri()}")
+        )
+        _create_topics(nodes.client, clients)
+        for application in [_application(name, nodes.bootstrap, directory) for name in clients]:
             application.start()
             ending.callback(application.kill)
         over = threading.Event()
         ending.callback(over.set)
-        threading.Thread(target=_feed, args=(bootstrap, clients, over)).start()
+        threading.Thread(target=_feed, args=(nodes.bootstrap, clients, over)).start()
         began = time.monotonic()
 
         time.sleep(_KILL_SECONDS)
-        former = _coordinator(nodes, cluster)
-        nodes[former].kill()
-        while _coordinator(nodes, cluster) == former:
+        former = _coordinator(nodes)
+        nodes.machines[former].kill()
+        while _coordinator(nodes) == former:
             time.sleep(1)
         print(f"{time.monotonic() - began:3.0f} s: the coordinator has changed", flush=True)
-        nodes[former].start()
+        nodes.machines[former].start()
+        get = partial(nodes.get, former - 1)
         while not expected <= named.keys() and (seconds := time.monotonic() - began) <= _LIMIT:
-            for subject, kind, message in _warnings(ports[former - 1], clients):
+            for subject, kind, message in _warnings(get, clients):
                 if (subject, kind) not in named:
                     named[subject, kind] = seconds
                     print(f"{seconds:3.0f} s: {kind}: {message}", flush=True)
             time.sleep(_LOOK_SECONDS)
         missing = sorted(expected - named.keys())
         for subject in sorted({subject for subject, _ in missing if not subject.startswith("camera")}):
-            print(f"not named: {subject}: {_get(ports[former - 1], f'/v1/verdicts?group={subject}')}")
+            print(f"not named: {subject}: {get(f'/v1/verdicts?group={subject}')}")
     false_alarms = sorted(pair for pair in named if pair[0].startswith("healthy"))
     latest = max((named[pair] for pair in expected & named.keys()), default=0.0)
     print(

@@ -20,6 +20,8 @@ import kafka
 
 _POISON: Final = 50
 _STALLED: Final = 2
+_KAFKA_PYTHON_POLL_MS: Final = 8000
+"""Outlasts a rebalance, because kafka-python 3.0 can lose an assignment that arrives between two polls."""
 
 
 class RecordPlace(NamedTuple):
@@ -60,7 +62,7 @@ class KafkaPythonReader:
 
     def __iter__(self) -> Iterator[RecordPlace]:
         while True:
-            for records in self._consumer.poll(1000).values():
+            for records in self._consumer.poll(_KAFKA_PYTHON_POLL_MS).values():
                 yield from (RecordPlace(record.partition, record.offset) for record in records)
 
     def commit(self, place: RecordPlace) -> None:
