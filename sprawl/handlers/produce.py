@@ -219,7 +219,7 @@ class ProduceHandlers(ApiHandlers):
                 except ApiError as error:
                     answer.refuse_batch(error)
                     name = topic_data.name or self._router.topic_name("", topic_data.topic_id)
-                    self._harm.refused(context, name, error)
+                    self._harm.refused(context, name, error, context.software_name)
                 else:
                     answer.batches.append(appended)
         if batches == 1 and records:

@@ -30,6 +30,8 @@ _MOST_IDS: Final = 20
 _LONGEST_TEXT: Final = 250
 _DAY: Final = 86_400.0
 _CERTIFICATE_DAYS: Final = 14.0
+_STOPS_AT_A_REFUSAL: Final = "kafka-python"
+"""Its default producer drops all further records after one refusal, so the broker never sees a second one."""
 _NUMBER: Final = re.compile(r"(?<=-)\d+$")
 
 _REFUSALS: Final[Mapping[ErrorCode, str]] = {
@@ -80,6 +82,7 @@ class _HarmCounts:
     looks: deque[tuple[float, int]] = field(default_factory=deque)
     """Time and events of the looks in the window that had any."""
     client_ids: Counter[str] = field(default_factory=Counter)
+    may_have_stopped: bool = False
 
     def look(self, now: float) -> int:
         """Returns the events in the window."""
@@ -105,10 +108,11 @@ class ClientHarm:
         self._certificates: dict[tuple[str, str], _SeenCertificate] = {}
         """The latest certificate of each user and host that expires soon."""
 
-    def refused(self, client: ProducingClient, topic: str, refusal: ApiError) -> None:
-        """Counts a batch that was not appended."""
+    def refused(self, client: ProducingClient, topic: str, refusal: ApiError, software: str = "") -> None:
+        """Counts a batch that was not appended. `software` is the name of the client's library."""
         if refusal.code in _REFUSALS:
-            self._count(HarmKind.REFUSED, client, topic[:_LONGEST_TEXT], refusal.code)
+            counts = self._count(HarmKind.REFUSED, client, topic[:_LONGEST_TEXT], refusal.code)
+            counts.may_have_stopped = software == _STOPS_AT_A_REFUSAL
 
     def new_producer(self, client: ProducingClient) -> None:
         self._count(HarmKind.PRODUCERS, client)
@@ -130,7 +134,7 @@ class ClientHarm:
 
     def _count(
         self, kind: HarmKind, client: ProducingClient, topic: str = "", code: ErrorCode = ErrorCode.NONE
-    ) -> None:
+    ) -> _HarmCounts:
         key = _HarmKey(kind, str(client.principal), client.client_host, topic, code)
         counts = self._counts.pop(key, None) or _HarmCounts()
         self._counts[key] = counts
@@ -143,6 +147,7 @@ class ClientHarm:
         if client_id not in counts.client_ids and len(counts.client_ids) >= _MOST_IDS:
             del counts.client_ids[counts.client_ids.most_common()[-1][0]]
         counts.client_ids[client_id] += 1
+        return counts
 
     def look(self, now: float, wall_seconds: float) -> Mapping[str, Sequence[ActiveCondition]]:
         """Returns the harm by the name of its alert. Call it every few seconds."""
@@ -150,8 +155,8 @@ class ClientHarm:
         for key, counts in list(self._counts.items()):
             total = counts.look(now)
             goes_on = len(counts.looks) >= _LOOKS and (key.kind is HarmKind.REFUSED or total >= _MANY)
-            if goes_on or total >= _FLOOD:
-                by_alert[key.kind].append(_condition(key, counts.client_ids.most_common(1)[0][0], total))
+            if goes_on or total >= _FLOOD or (total and counts.may_have_stopped):
+                by_alert[key.kind].append(_condition(key, counts, total))
             elif not total:
                 del self._counts[key]
         by_alert[HarmKind.CERTIFICATE] += self._expiring(wall_seconds)
@@ -169,16 +174,19 @@ class ClientHarm:
                 yield ActiveCondition(f"{principal} on {host}", days, f"{text}; renew it, or the client is locked out")
 
 
-def _condition(key: _HarmKey, client_id: str, total: int) -> ActiveCondition:
+def _condition(key: _HarmKey, counts: _HarmCounts, total: int) -> ActiveCondition:
     subject = f"{key.principal} on {key.host}"
-    client = f"client {client_id} ({subject})"
+    client = f"client {counts.client_ids.most_common(1)[0][0]} ({subject})"
     if key.kind is HarmKind.PRODUCERS:
         text = f"{client} has taken {total:,} new producer ids in 5 minutes, and brokers must remember each"
         return ActiveCondition(subject, total, f"{text}; keep one producer for all records")
     if key.kind is HarmKind.CONNECTIONS:
         text = f"{client} has opened and closed {total:,} connections in 5 minutes"
         return ActiveCondition(subject, total, f"{text}; keep one client for all requests")
-    text = f"{key.topic} has refused {total:,} batches of {client} in 5 minutes with {key.code.name}"
+    batches = "1 batch" if total == 1 else f"{total:,} batches"
+    text = f"{key.topic} has refused {batches} of {client} in 5 minutes with {key.code.name}"
+    if counts.may_have_stopped:
+        text += f". After a refusal, the default producer of {_STOPS_AT_A_REFUSAL} sends nothing until it is restarted"
     command = shlex.join(["sprawl-admin", "config", "describe", "topic", key.topic, "--all"])
     if key.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         command = "sprawl-admin acl list"

@@ -64,6 +64,16 @@ def test_refusals_are_named_if_they_go_on_and_a_retry_does_not_help(code: ErrorC
     assert all("client shop" in text and "max.message.bytes" in text and "quote" not in text for text in named)
 
 
+def test_one_refusal_is_named_if_the_library_then_stops_sending() -> None:
+    harm = ClientHarm()
+    harm.refused(client(), "photos", ApiError(ErrorCode.MESSAGE_TOO_LARGE, ""), "kafka-python")
+    harm.refused(client(), "videos", ApiError(ErrorCode.MESSAGE_TOO_LARGE, ""), "apache-kafka-java")
+    (text,) = texts(harm, 0)
+    assert text.startswith("photos has refused 1 batch of client shop")
+    assert "sends nothing until it is restarted" in text
+    assert not texts(harm, 301)
+
+
 def test_a_certificate_is_named_near_its_end_until_it_is_renewed() -> None:
     harm, now = ClientHarm(), 360 * DAY
     harm.has_certificate(client(host="short-lived"), Validity(now - 3600, now + DAY), now)
