@@ -1,6 +1,6 @@
 """Writes the journal of a node: one numbered object after another, each put only if its number is free.
 
-In: sections with new batches. Out: `Log.stored`, from which the high watermark and the answers to producers follow.
+In: sections with new batches. Out: `LogFlusher.stored`, from which the high watermark and the answers follow.
 
 - An object is closed `interval` after the one before it, or when it is full. So the first record after a pause waits
   for nothing, and the number of requests does not depend on the number of partitions.

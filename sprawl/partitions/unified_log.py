@@ -165,7 +165,7 @@ class RemoteLog(Protocol):
         """Reads as `read` does; returns None if the records are not in memory."""
 
     async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
-        """Reads as `Log.read` does. Returns no records if they did not come in time: ask again, they are on their way.
+        """Reads as `LogReader.read` does. Returns no records if they are still on their way: ask again.
 
         `LogRead.aborted` has the aborted transactions in what was read. The tier knows all of them for each segment,
         because segments are copied once they are below the last stable offset (`ClosedPart.aborted`).
