@@ -147,7 +147,7 @@ class CallersTopics:
         return self._services.metadata.authorizer.authorize(self._caller, Operation.DESCRIBE, topic(name), quiet=True)
 
     def settings(self, name: str) -> TopicConfig:
-        """Raises `ApiError`."""
+        """Returns the settings of a topic that the caller may read. Raises `ApiError`."""
         check_access(self._services.metadata.authorizer, self._caller, Operation.READ, topic(name))
         return self._services.settings.topic(self._services.image(), name)
 

@@ -65,7 +65,7 @@ def new_exporter(environment: Mapping[str, str]) -> Any:
 
 class OtelExport:
     def __init__(self, registry: Registry, runtime: Runtime, node_id: int, environment: Mapping[str, str]) -> None:
-        """Raises `ImportError` if the SDK or the protocol's exporter is not installed, and `ValueError`."""
+        """Loads the SDK and the protocol's exporter. Raises `ImportError` if one is not installed, and `ValueError`."""
         self._registry = registry
         self._runtime = runtime
         self._seconds = interval(environment)
@@ -94,7 +94,7 @@ class OtelExport:
                 log.warning("OpenTelemetry: metrics not exported, retrying in %.0f s: %s", self._seconds, problem)
 
     async def export(self) -> None:
-        """Raises `ConnectionError` if the collector refuses the metrics. The next export includes them."""
+        """Sends the metrics. Raises `ConnectionError` if the collector refuses them; the next export includes them."""
         samples, now = list(self._registry.samples()), self._runtime.clock.wall_ms() * 1_000_000
         result = await in_detached_thread(lambda: self._exporter.export(self.data(samples, now)))
         if result is not self._data.MetricExportResult.SUCCESS:

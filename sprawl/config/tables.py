@@ -100,7 +100,7 @@ def can_write_tables() -> bool:
 
 
 def check_table(config: TopicConfig, broker: BrokerConfig, *, internal: bool, before: TopicConfig | None) -> None:
-    """Raises `ApiError` if the topic cannot get a table. An existing table can stay."""
+    """Checks that the topic can get a table, and raises `ApiError` otherwise. An existing table can stay."""
     if config.sprawl_table_mode == "off" or (before is not None and before.sprawl_table_mode != "off"):
         return
     problem = ""

@@ -385,7 +385,7 @@ def translated(url: str, key: str) -> Iterator[None]:
     except PermissionError as error:
         raise AccessDenied(
             f"the node has no permission for {error.filename or key} for {url}",
-            "Give the user that runs the node the right to read and write there (chown, chmod)",
+            "Give the user that runs the node the permission to read and write there (chown, chmod)",
         ) from error
     except IsADirectoryError as error:
         raise InvalidKey(f"{key} in {url} is a directory: it has objects in it", "Choose another") from error

@@ -72,7 +72,7 @@ Location = DirectoryAt | BucketAt
 
 
 def parse_url(text: str) -> Location:
-    """Raises `BadUrl`, also if the libraries for the store are not installed."""
+    """Parses the URL of a store. Raises `BadUrl`, also if the libraries for the store are not installed."""
     parts = urlsplit(text.strip())
     query = _QUERIES[parts.scheme].fullmatch(parts.query) if parts.scheme in _QUERIES else None
     if (parts.query and query is None) or parts.fragment or "@" in parts.netloc:

@@ -127,7 +127,7 @@ class HttpServer:
         return self._certificate().context
 
     def _certificate(self) -> ListenerTls:
-        """Raises `ConfigError`."""
+        """Returns the certificate of the HTTP listener, and loads it at the first call. Raises `ConfigError`."""
         if self._tls is None:
             self._tls = self._node.certificates.of_listener(HTTP, self._config.http_asks_for_certificate)
         return self._tls
@@ -156,7 +156,7 @@ class HttpServer:
         await self._watch.stop()
 
     async def _open_registry_port(self, where: HttpAddress) -> None:
-        """Raises `ConfigError`, `OSError`."""
+        """Starts the listener that serves only the schema registry. Raises `ConfigError`, `OSError`."""
         needs_login = self._config.registry_needs_login
         registry = RegistryHttp(
             self._registry, lambda request: self._logins.identify(request, required=needs_login), alone=True
@@ -187,7 +187,7 @@ class HttpServer:
         return "" if self._services is None else self._services.present().sprawl_schema_registry_url
 
     async def _operations(self) -> list[HttpOperation]:
-        """Raises `ConfigError`."""
+        """Imports and builds the operations of the HTTP API. Raises `ConfigError`."""
         assert self._services is not None, "the node has started"
         await import_in_thread(self._runtime.in_thread, "sprawl.server.http_operations")
         from sprawl.server.http_operations import all_operations  # 4 MB, and a tenth of the CPU time of a start

@@ -27,7 +27,7 @@ NOT_RUN = {
     r"\bdoctor --strict --wait\b": "would wait for what this page breaks; tests/admin/test_doctor.py waits",
     r"\bpip install\b": "asks a package registry; tests/test_packaging.py installs without one",
 }
-"""Exit codes by pattern of the command, without the variables in front of it."""
+"""Reasons by pattern of the command, without the variables in front of it."""
 
 ELSEWHERE = {
     "docs/testing.md": "tests/testing/test_plugin.py runs this page",
@@ -117,7 +117,7 @@ _EXIT_CODES = {
 
 
 def why_not(page: str, step: Step) -> str | None:
-    """None: it is to be run."""
+    """Returns the reason why the step cannot run here, or None if it can."""
     if page in ELSEWHERE:
         return ELSEWHERE[page]
     if step.kind is Kind.PYTHON:

@@ -36,7 +36,7 @@ def refusal_finding(group: str, error: ErrorCode) -> LinkFinding:
         return LinkFinding(FindingKind.UNCHECKED, subject, f"the source answers {error.name}", "try again")
     if error is ErrorCode.GROUP_AUTHORIZATION_FAILED:
         text = "its positions are not copied, because the link's user lacks DESCRIBE on it at the source"
-        remedy = "grant that right, or add the group to groups.exclude"
+        remedy = "grant that permission, or add the group to groups.exclude"
     else:
         text = f"its positions are not copied, because the source answers {error.name}"
         remedy = "set them with `group seek` when the group moves, and add it to groups.exclude"

@@ -190,7 +190,7 @@ class SourceInventory:
         sizes = await local_sizes(self._source, [broker.node_id for broker in answer.brokers])
         if sizes is None:
             text = "topics and groups that the link's user may not see cannot be listed"
-            remedy = "grant it DESCRIBE on the cluster if the source has that right"
+            remedy = "grant it DESCRIBE on the cluster if the source has that permission"
             finding = LinkFinding(FindingKind.UNCHECKED, "hidden topics", text, remedy, aspect=LinkAspect.TOPICS)
             return [finding.acceptable("", MoveStep.DELETE)]
         unlisted = [name for name in sizes.keys() - _names(answer.topics) if is_followed(self._source.settings, name)]
@@ -316,7 +316,7 @@ class SourceInventory:
             subject = f"group {group}"
             if needed is ErrorCode.GROUP_AUTHORIZATION_FAILED:
                 text = "its settings are not copied, because the link's user lacks DESCRIBE_CONFIGS on it"
-                remedy = "grant that right, or add the group to groups.exclude"
+                remedy = "grant that permission, or add the group to groups.exclude"
                 findings.append(LinkFinding(FindingKind.GROUP_NOT_COPIED, subject, text, remedy))
             elif isinstance(needed, ErrorCode):
                 text = f"its settings are not copied, because the source answers {needed.name}"
