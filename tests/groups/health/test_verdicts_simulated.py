@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import ExitStack
 from itertools import count
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
 
 from sprawl.collectors.watch import Watch
-from sprawl.groups.health.verdict import VerdictKind
+from sprawl.groups.health.verdict import Verdict, VerdictKind
+from sprawl.reporting.alerts import Alert
 from sprawl.routing.topic_client import LATEST
 from sprawl.wire.client import ClientError
 from sprawl_protocol import messages as m
@@ -18,6 +20,7 @@ from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch
 from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import OpenNode, SimulatedCluster
+from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import Simulation
 
 SETTINGS = {
@@ -39,6 +42,41 @@ TOPICS = {
     "photos": (1, {"max.message.bytes": "100"}),
 }
 STEP = 5
+CAUSES = {
+    "audit": VerdictKind.LOST,
+    "indexer": VerdictKind.SKIPPED,
+    "billing": VerdictKind.CRASH_LOOP,
+    "shipping": VerdictKind.STALLED_PARTITION,
+    "reports": VerdictKind.SLOW_POLL,
+    "scoring": VerdictKind.HOT_KEY,
+    "ledger": VerdictKind.OPEN_TRANSACTION,
+    "healthy": VerdictKind.WELL,
+}
+HEALTH = "sprawl.groups.health"
+BUGS = {
+    "audit": Mutant(
+        "a loss needs members",
+        f"{HEALTH}.losses:LossCase._may_have_fetched",
+        "partitions and",
+        "partitions or not case.members or",
+    ),
+    "indexer": Mutant("resets of members ignored", f"{HEALTH}.losses:LossCase._note_skips", "is_member or ", ""),
+    "billing": Mutant(
+        "only long stays are restarts", f"{HEALTH}.member_stays:MemberStays.restarts", "<= _SHORT", ">= _SHORT"
+    ),
+    "shipping": Mutant(
+        "member at the end is busy", f"{HEALTH}.causes:TopicCase._stalled", "part in working}", "part in keeping_up}"
+    ),
+    "reports": Mutant("poll interval in milliseconds", f"{HEALTH}.activity:GroupActivity.joined", " / 1000", ""),
+    "scoring": Mutant("keys never sampled", f"{HEALTH}.judge:GroupJudge.judge", "case.wanted_keys", "[]"),
+    "ledger": Mutant(
+        "open records count as readable",
+        f"{HEALTH}.causes:TopicCase._open_transaction",
+        "< unread.stable",
+        "<= unread.stable",
+    ),
+}
+"""One bug for each group, which must cost the group its verdict."""
 
 
 class Client:
@@ -194,7 +232,14 @@ class Stage:
         return [asyncio.create_task(role) for role in roles]
 
 
-def test_troubles_are_named_on_three_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+class Outcome(NamedTuple):
+    verdicts: dict[str, Verdict]
+    alerts: dict[str, Alert]
+    events: list[dict]
+    jump: tuple[int, int]
+
+
+def staged(monkeypatch: pytest.MonkeyPatch) -> Outcome:
     watches: dict[int, Watch] = {}
     start = OpenNode.start
 
@@ -205,7 +250,7 @@ def test_troubles_are_named_on_three_nodes(monkeypatch: pytest.MonkeyPatch) -> N
         watches[node.services.identity.node_id] = watch
         watch.start()
 
-    async def scene(world: Simulation, cluster: SimulatedCluster) -> None:
+    async def scene(world: Simulation, cluster: SimulatedCluster) -> Outcome:
         cluster.start()
         links = ClientLinks(world.driver.runtime, ["n1"])
         for topic, (partitions, settings) in TOPICS.items():
@@ -228,30 +273,35 @@ def test_troubles_are_named_on_three_nodes(monkeypatch: pytest.MonkeyPatch) -> N
         assert coordinator != former
         assert not watches[former].health.verdicts
         verdicts = {verdict.group: verdict for verdict in watches[coordinator].health.verdicts}
-        assert {group: verdict.kind for group, verdict in verdicts.items()} == {
-            "audit": VerdictKind.LOST,
-            "indexer": VerdictKind.SKIPPED,
-            "billing": VerdictKind.CRASH_LOOP,
-            "shipping": VerdictKind.STALLED_PARTITION,
-            "reports": VerdictKind.SLOW_POLL,
-            "scoring": VerdictKind.HOT_KEY,
-            "ledger": VerdictKind.OPEN_TRANSACTION,
-            "healthy": VerdictKind.WELL,
-        }
-        assert (verdicts["scoring"].key, verdicts["ledger"].transactional_id) == ("tenant-7", "etl")
         alerts = {alert.subject: alert for watch in watches.values() for alert in watch.alerts.firing}
-        assert {subject.split("/")[0] for subject in alerts} >= verdicts.keys() - {"healthy"}
-        (refused,) = (alert for alert in alerts.values() if alert.name == "SprawlProducerRefused")
-        assert refused.text.startswith("photos has refused")
-        assert "max.message.bytes" in refused.text
-        assert "tenant-7" not in alerts["scoring/clicks"].text
         events = await cluster.members[1].machine.run(services.metadata.events.past(200))
-        losses = {(event["kind"], event["subject"]): event["offsets"][0] for event in events if "offsets" in event}
-        skipped = losses["records-skipped", "group indexer"]
-        assert (skipped["first"], skipped["last"]) == stage.jump
-        assert losses["unread-records-deleted", "group audit"]["first"] == 2
         cluster.stop()
+        return Outcome(verdicts, alerts, events, stage.jump)
 
     monkeypatch.setattr(OpenNode, "start", start_watched)
     with Simulation(1, strict=False) as world:
-        world.run(scene(world, SimulatedCluster(world, 3, SETTINGS)), limit=400)
+        return world.run(scene(world, SimulatedCluster(world, 3, SETTINGS)), limit=400)
+
+
+def test_troubles_are_named_on_three_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+    verdicts, alerts, events, jump = staged(monkeypatch)
+    assert {group: verdict.kind for group, verdict in verdicts.items()} == CAUSES
+    assert (verdicts["scoring"].key, verdicts["ledger"].transactional_id) == ("tenant-7", "etl")
+    assert {subject.split("/")[0] for subject in alerts} >= verdicts.keys() - {"healthy"}
+    (refused,) = (alert for alert in alerts.values() if alert.name == "SprawlProducerRefused")
+    assert refused.text.startswith("photos has refused")
+    assert "max.message.bytes" in refused.text
+    assert "tenant-7" not in alerts["scoring/clicks"].text
+    losses = {(event["kind"], event["subject"]): event["offsets"][0] for event in events if "offsets" in event}
+    skipped = losses["records-skipped", "group indexer"]
+    assert (skipped["first"], skipped["last"]) == jump
+    assert losses["unread-records-deleted", "group audit"]["first"] == 2
+
+
+def test_planted_bugs_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One run is enough, because each bug lies in the evidence for another trouble."""
+    with ExitStack() as planting:
+        for bug in BUGS.values():
+            planting.enter_context(planted(bug))
+        verdicts = staged(monkeypatch).verdicts
+    assert {group for group, kind in CAUSES.items() if verdicts[group].kind is not kind} == BUGS.keys()
