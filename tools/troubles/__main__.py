@@ -59,7 +59,13 @@ _CAUSES: Final = {
     "camera": ("refused",),
 }
 """The kinds of warnings that each role must get."""
-_SHARE_CAUSES: Final = {("archiver-java", "about-to-lose"), ("archiver-java", "lost")}
+_SLOW_SHARE: Final = "mailer-java"
+"""Advice counts for this group, because growing lag becomes a warning only after five minutes."""
+_SHARE_CAUSES: Final = {
+    ("archiver-java", "about-to-lose"),
+    ("archiver-java", "lost"),
+    (_SLOW_SHARE, "too-few-consumers"),
+}
 
 
 def _create_topics(cluster: AdminClient, clients: Sequence[str]) -> None:
@@ -94,7 +100,7 @@ def _application(client: str, bootstrap: str, directory: Path) -> Application:
 def _warnings(get: Callable[[str], Any], clients: Sequence[str]) -> Iterator[tuple[str, str, str]]:
     """Yields the group or producer, the kind and the message of each warning about applications."""
     for verdict in get("/v1/verdicts"):
-        if verdict["level"] == "warning":
+        if verdict["level"] == "warning" or (verdict["group"], verdict["level"]) == (_SLOW_SHARE, "advice"):
             yield verdict["group"], verdict["kind"], verdict["message"]
     for alert in get("/v1/alerts?of=cluster"):
         text = alert["text"]
