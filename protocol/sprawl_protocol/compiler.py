@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
+from itertools import starmap
 from typing import Any, Final, NoReturn
 from uuid import UUID, SafeUUID
 
@@ -148,6 +149,7 @@ _RUNTIME: Final = {
     "ProtocolError": ProtocolError,
     "struct_error": struct.error,
     "unpack_from": struct.unpack_from,
+    "starmap": starmap,
     "put_frame_head": struct.Struct(">ii").pack_into,
     "PASS_THROUGH_BYTES": PASS_THROUGH_BYTES,
 }
@@ -322,20 +324,38 @@ class _ParserEmitter(_Emitter):
         if isinstance(element, Fixed) and not isinstance(element, Boolean):
             self.line(f"{target} = list(unpack_from('>%d{element.format}' % {n}, buf, pos))")
             self.line(f"pos += {n} * {element.size}")
+        elif isinstance(element, Layout) and (letters := _row_letters(element)):
+            self.rows(element, letters, n, target)
         else:
-            self.line(f"{target} = []")
-            self.line(f"for _ in range({n}):")
-            self.depth += 1
-            one = self.var("e")
-            convert: list[str] = []
-            self.value(element, one, convert)
-            self.flush()
-            for line in convert:
-                self.line(line)
-            self.line(f"{target}.append({one})")
-            self.depth -= 1
+            self.elements(element, n, target)
         self.depth -= 1
         self.null(content, n, target)
+
+    def elements(self, element: construct.Construct, n: str, target: str) -> None:
+        self.line(f"{target} = []")
+        self.line(f"for _ in range({n}):")
+        self.depth += 1
+        one = self.var("e")
+        convert: list[str] = []
+        self.value(element, one, convert)
+        self.flush()
+        for line in convert:
+            self.line(line)
+        self.line(f"{target}.append({one})")
+        self.depth -= 1
+
+    def rows(self, element: Layout, letters: str, n: str, target: str) -> None:
+        """Emit what reads structs of numbers in one call. All have the same size unless one has tagged fields."""
+        size = element.least
+        self.line(f"end = pos + {n} * {size}")
+        self.line(f"if any(buf[pos + {size - 1}:end:{size}]):")
+        self.depth += 1
+        self.elements(element, n, target)
+        self.depth -= 1
+        self.line("else:")
+        rows = f"{self.struct_for(letters + 'x')}.iter_unpack(buf[pos:end])"
+        self.line(f"    {target} = [*starmap({self.refer('cls', element.cls)}, {rows})]")
+        self.line("    pos = end")
 
     def tags(self, layout: Layout, values: dict[str, str]) -> None:
         assert layout.tags is not None
@@ -529,6 +549,10 @@ class _BuilderEmitter(_Emitter):
         self.depth += 1
         self.line(f"for {element} in {items}:")
         self.depth += 1
+        if isinstance(content.element, Layout) and "encoded" in content.element.cls.__struct_fields__:
+            self.line(f"if {element}.encoded:")
+            self.line(f"    {self.out} += {element}.encoded")
+            self.line("    continue")
         self.value(content.element, element, name)
         self.flush()
         self.depth -= 2
@@ -581,6 +605,14 @@ class _Constant:
         if isinstance(value, Struct):
             return value
         return cls._known.setdefault((type(value), value), value)
+
+
+def _row_letters(layout: Layout) -> str:
+    """Returns the letters for `struct` if a flexible struct has only numbers: the first fields of its class."""
+    numbers = [content for _, content in layout.fields if isinstance(content, Fixed) and type(content) is not Boolean]
+    first_fields = [field for field, _ in layout.fields] == list(layout.cls.FIELDS[: len(layout.fields)])
+    is_row = first_fields and len(numbers) == len(layout.fields) and layout.tags is not None
+    return "".join(number.format for number in numbers) if is_row else ""
 
 
 def _object_cost(content: construct.Construct) -> int:

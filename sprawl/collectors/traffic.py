@@ -20,6 +20,7 @@ from typing import Any, Final, cast
 from uuid import UUID
 
 from sprawl.partitions.partition import Partition
+from sprawl.partitions.topic_traffic import TopicTraffic, TrafficByTopic
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas, QuotaUse
@@ -35,16 +36,6 @@ from sprawl_protocol.messages import ProduceResponse
 SAMPLED: Final = 32
 """One request out of this many is timed."""
 _RECENT_TIMES: Final = 2000
-
-
-class TopicTraffic:
-    """Traffic of one topic through this node since its start."""
-
-    __slots__ = ("bytes_in", "bytes_out", "failed_fetches", "failed_produces", "fetches", "produces", "records_in")
-
-    def __init__(self) -> None:
-        self.bytes_in = self.records_in = self.produces = self.failed_produces = 0
-        self.bytes_out = self.fetches = self.failed_fetches = 0
 
 
 class RequestTraffic:
@@ -75,7 +66,7 @@ class Traffic:
         partitions: Callable[[], Iterable[Partition]],
         now: Callable[[], float],
         *,
-        max_topics: int = 1000,
+        by_topic: TrafficByTopic | None = None,
         note_writer: Callable[[str, TopicWriter], None] = lambda *_: None,
     ) -> None:
         """`note_writer` gets topics and clients that write to them: for the first Produce request of each connection,
@@ -84,10 +75,10 @@ class Traffic:
         self._image = image
         self._partitions = partitions
         self._now = now
-        self._max_topics = max_topics
-        self.topics: dict[str, TopicTraffic] = {}
+        self.by_topic = by_topic or TrafficByTopic(image)
+        """The fetch handler counts here by itself."""
+        self.topics = self.by_topic.topics
         self.requests: dict[ApiKey, RequestTraffic] = {}
-        self.replication_bytes_out = 0
         self._counted: dict[tuple[UUID, int], tuple[Partition, int, int, int]] = {}
         """Counts of each partition at the last look. They are kept because a partition may be closed."""
         self._seconds = registry.histograms(
@@ -100,8 +91,6 @@ class Traffic:
         for key, handler in routes.items():
             name = "".join(word.capitalize() for word in key.name.split("_"))
             counts = self.requests[key] = RequestTraffic(name, self._seconds)
-            if key is ApiKey.FETCH:
-                handler = self._fetch(handler)
             routes[key] = self._counting(counts, handler, self._look_at_produced if key is ApiKey.PRODUCE else None)
 
     def update(self) -> dict[str, TopicTraffic]:
@@ -121,7 +110,7 @@ class Traffic:
                 continue
             known = before[1:] if before is not None and before[0] is partition else (0, 0, 0)
             self._counted[key] = (partition, appends, records, size)
-            topic = self._of(partition.topic, partition.topic_id)
+            topic = self.by_topic.of(partition.topic, partition.topic_id)
             topic.produces += appends - known[0]
             topic.records_in += records - known[1]
             topic.bytes_in += size - known[2]
@@ -187,46 +176,8 @@ class Traffic:
         for topic in cast("ProduceResponse", answer).responses:
             for partition in topic.partition_responses:
                 if partition.error_code:
-                    self._of(topic.name, topic.topic_id).failed_produces += 1
+                    self.by_topic.of(topic.name, topic.topic_id).failed_produces += 1
         return answer
-
-    def _fetch(self, handler: Handler) -> Handler:
-        def counted(context: RequestContext, result: Any) -> Any:
-            if isinstance(result, Response):
-                self._count_fetched(context, result)
-                return result
-            if isinstance(result, Later):
-                return result.through(partial(counted, context))
-            return _Watched(result, lambda answer: self._count_fetched(context, answer))
-
-        return lambda context, request: counted(context, handler(context, request))
-
-    def _count_fetched(self, context: RequestContext, answer: Any) -> None:
-        if context.peer is not None:
-            for topic in answer.responses:
-                for data in topic.partitions:
-                    self.replication_bytes_out += len(data.records or b"")
-            return
-        for topic in answer.responses:
-            counts = self._of(topic.topic, topic.topic_id)
-            counts.fetches += len(topic.partitions)
-            for data in topic.partitions:
-                if data.records:
-                    counts.bytes_out += len(data.records)
-                elif data.error_code:
-                    counts.failed_fetches += 1
-
-    def _of(self, name: str, topic_id: UUID) -> TopicTraffic:
-        """Returns the counts of a topic. Unknown topics share one entry, because clients choose their names."""
-        image = self._image()
-        topic = image.topics.get(name) if name else image.topics_by_id.get(topic_id)
-        known = OTHER if topic is None else topic.name
-        counts = self.topics.get(known)
-        if counts is None:
-            if len(self.topics) >= self._max_topics:
-                known = OTHER
-            counts = self.topics.setdefault(known, TopicTraffic())
-        return counts
 
 
 class _Watched:
@@ -268,7 +219,7 @@ def _register(registry: Registry, traffic: Traffic) -> None:
     registry.counter(
         "kafka_server_brokertopicmetrics_replicationbytesout_total",
         "Bytes of records fetched by followers.",
-        lambda: traffic.replication_bytes_out,
+        lambda: traffic.by_topic.to_nodes.bytes_out,
     )
     registry.table(
         "kafka_network_requestmetrics_requests_total",

@@ -93,6 +93,7 @@ class Watch:
             services.image,
             lambda: services.records.partitions,
             clock.monotonic,
+            by_topic=services.records.traffic,
             note_writer=lambda topic, writer: services.monitoring.history.writers.note(topic, writer, clock.wall_ms()),
         )
         self.traffic.count(routes)

@@ -298,7 +298,7 @@ class ShareFetchHandlers(ApiHandlers):
             if delivered.acquired:
                 fetched[partition] = delivered
                 records.add(delivered.size)
-                share.partition.gave(delivered.size, None)
+                share.partition.gave(delivered.size)
                 max_records -= delivered.records
                 max_bytes -= delivered.counted
 

@@ -31,6 +31,7 @@ from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.repair import DirectoryReports, Repair, SegmentRepair
 from sprawl.partitions.replica_reader import ReplicaReader
 from sprawl.partitions.throttle import LeaderThrottle, ReplicationThrottle
+from sprawl.partitions.topic_traffic import TrafficByTopic
 from sprawl.partitions.transaction_verification import TransactionGuard
 from sprawl.quorum.brokers import BrokerRegistration
 from sprawl.quorum.cluster_control import HeartbeatTimes
@@ -86,6 +87,7 @@ class RecordsFeature(NodeFeature):
             self._broker_epoch,
             config.replica_lag_time_max_ms / 1000,
         )
+        self.traffic = TrafficByTopic(node.image)
         self.fetch_sessions = FetchSessions(
             config.max_incremental_fetch_session_cache_slots, _SESSION_EVICTION_SECONDS, node.runtime.rng
         )
@@ -197,6 +199,7 @@ class RecordsFeature(NodeFeature):
             read_scheduler=self.read_scheduler,
             certain=lambda: self.lifecycle.surely_active,
             memory=node.listeners.answers,
+            traffic=self.traffic,
         )
         return (
             self._fetch,
@@ -221,7 +224,7 @@ class RecordsFeature(NodeFeature):
 
     def any_node_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
         fetch, has = self._fetch, self._fetch.has if self._by_rack else None
-        return {key: AnyNodeFetch(own, fetch.session_of, forwarder, has).handle for key, own in fetch.routes().items()}
+        return {ApiKey.FETCH: AnyNodeFetch(fetch.fetch, fetch.session_of, forwarder, self.traffic, has).handle}
 
     async def start(self) -> None:
         self._node.quorum.subscribe(self.partitions.image_changed)

@@ -12,8 +12,8 @@ match is refused, and the client starts a new one.
     (N, -1)                 drop session N, and this request is without one
     (N, next epoch)         changes to session N
 
-librdkafka and others never use sessions. Their connection keeps the partitions of its last fetch (`Sessionless`), so
-that only those with a change are looked at, too.
+librdkafka and others never use sessions. Their connection keeps a session without an id, so that only partitions with a
+change are looked at, too.
 """
 
 from __future__ import annotations
@@ -21,230 +21,281 @@ from __future__ import annotations
 import random
 from collections import OrderedDict
 from collections.abc import Callable
-from dataclasses import dataclass
+from itertools import groupby
+from operator import attrgetter
 from typing import Final
 from uuid import UUID
 
 from sprawl.partitions.insync import FollowerState, LatestFetch
 from sprawl.partitions.partition import Partition
-from sprawl.partitions.watchers import Watchers
+from sprawl.partitions.topic_traffic import TopicTraffic
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic
+from sprawl_protocol.messages import (
+    FetchableTopicResponse,
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    PartitionData,
+)
 
 NO_SESSION: Final = 0
 FINAL_EPOCH: Final = -1
 INITIAL_EPOCH: Final = 0
+UNTOLD: Final = -1
+"""In place of an offset that the client has not been told."""
+UNCHECKED: Final = object()
 _LARGEST: Final = 2**31 - 1
-
-Key = tuple[str, UUID, int]
-"""Topic name or topic id, whichever the request's version carries, and the partition."""
+_TOPIC_OF: Final = attrgetter("topic")
 
 
-@dataclass(slots=True, eq=False)
+class SessionTopic:
+    """A topic in a session. Requests name it by `name` or by `id`, as their version demands."""
+
+    __slots__ = ("id", "name", "partitions", "traffic")
+
+    def __init__(self, name: str, topic_id: UUID) -> None:
+        self.name = name
+        self.id = topic_id
+        self.partitions: dict[int, Wanted] = {}
+        self.traffic = TopicTraffic()
+        """Counts the responses. The handler puts the node's counts here when it looks the topic up."""
+
+
 class Wanted:
-    """One partition that a client wants to read, and what it was last told of it."""
+    """One partition that a client wants to read, and what the client was last told of it."""
 
-    session: FetchSession
-    topic: str
-    topic_id: UUID
-    index: int
-    offset: int = 0
-    max_bytes: int = 0
-    leader_epoch: int = -1
-    last_fetched_epoch: int = -1
-    start: int = 0
-    """Replicas only: start of the replica's log."""
-    told_high_watermark: int = -1
-    told_log_start: int = -1
-    told_error: int = 0
-    partition: Partition | None = None
-    """The partition as the last look found it."""
-    authorized_on: object = None
-    """Consumers only: the session's terms on which the client was last allowed to read the partition."""
-    follower: FollowerState | None = None
-    """Set while a follower has everything, and each fetch in its session counts as one from here."""
-    room: Watchers | None = None
-    """The place that reports changes of the partition to this object."""
-    committed: bool = True
-    appended: bool = False
+    __slots__ = (
+        "follower",
+        "idle_row",
+        "leadership",
+        "partition",
+        "place",
+        "session",
+        "told_high_watermark",
+        "told_log_start",
+        "topic",
+        "watched",
+    )
 
-    @property
-    def key(self) -> Key:
-        return (self.topic, self.topic_id, self.index)
+    def __init__(self, session: FetchSession, topic: SessionTopic, place: FetchPartition) -> None:
+        self.session = session
+        self.topic = topic
+        self.place = place
+        """The client's position and limit, as it named them last."""
+        self.told_high_watermark = UNTOLD
+        self.told_log_start = UNTOLD
+        self.idle_row: PartitionData | None = None
+        """The row of a response that names all partitions, while this one has no news."""
+        self.partition: Partition | None = None
+        """The partition, once the client was allowed to read it on the session's terms."""
+        self.leadership: object = UNCHECKED
+        """The leader's `InSync` of the epoch in which `place` was found valid, or `UNCHECKED`."""
+        self.watched: Partition | None = None
+        self.follower: FollowerState | None = None
+        """Set while a follower has everything, and each fetch in its session counts as one from here."""
 
-    def fetch_from(self, place: FetchPartition) -> None:
-        """The client names the partition. The last answer stays valid if the client continues from there."""
-        if place.fetch_offset <= self.offset:
-            self.told_high_watermark = -1  # it may have passed over an answer, as a replica does when epochs change
-        self.offset = place.fetch_offset
-        self.max_bytes = place.partition_max_bytes
-        self.leader_epoch = place.current_leader_epoch
-        self.last_fetched_epoch = place.last_fetched_epoch
-        self.start = place.log_start_offset
-
-    def goes_on(self, place: FetchPartition, expected_offset: int | None) -> bool:
-        """Returns True, and moves on, if the client asks as before but from the expected offset."""
-        if (
-            place.fetch_offset != expected_offset
-            or place.current_leader_epoch != self.leader_epoch
-            or place.last_fetched_epoch != self.last_fetched_epoch
-        ):
-            return False
-        self.offset = place.fetch_offset
-        self.max_bytes = place.partition_max_bytes
-        return True
-
-    def listen(self, room: Watchers) -> None:
+    def watch(self, partition: Partition, *, commits: bool, appends: bool) -> None:
         """Lets the partition report its changes from now on."""
-        if self.room is not room:
+        if self.watched is not partition:
             self.leave()
-            self.room = room
-            room.add(self, commits=self.committed, appends=self.appended)
+            self.watched = partition
+            partition.watchers.add(self, commits=commits, appends=appends)
 
     def leave(self) -> None:
-        if self.room is not None:
-            self.room.remove(self)
-            self.room = None
+        """Stops watching, until the next look."""
+        self._end_rest()
+        self.leadership = UNCHECKED
+        if self.watched is not None:
+            self.watched.watchers.remove(self)
+            self.watched = None
 
     def wake(self) -> None:
-        """The partition has changed."""
+        """Marks the partition as due, and lets a waiting fetch go on at the end of the round."""
         session = self.session
-        session.due[self] = None
         if self.follower is not None:
-            self.follower.has_news(session.latest_fetch)
+            self._end_rest()
+        if session.resume is None:
+            if session.due.get(self):
+                self.leave()  # the client may have gone, and its next fetch looks at the partition anyway
+        elif not session.has_news and self.watched is not None:
+            self.watched.log.round.add(session.resume)
+        session.has_news = session.due[self] = True
+
+    def new_idle_row(self, version: int) -> PartitionData:
+        """Returns the partition's state, encoded once for all responses until the next news."""
+        assert self.partition is not None, "a partition that was not found has a row with an error"
+        log, high_watermark = self.partition.log, self.partition.replica.high_watermark
+        row = self.idle_row = PartitionData(
+            partition_index=self.place.partition,
+            high_watermark=high_watermark,
+            last_stable_offset=log.last_stable_offset(high_watermark),
+            log_start_offset=log.log_start_offset,
+        )
+        row.encoded = row.encode(version)
+        return row
+
+    def _end_rest(self) -> None:
+        if self.follower is not None:
+            self.follower.has_news(self.session.latest_fetch)
             self.follower = None
-        if session.news is None:
-            self.leave()  # the next fetch looks at it anyway, if there is one
-        else:
-            session.news()
 
 
 class FetchSession:
-    __slots__ = ("_sent_until", "by_topic_id", "due", "epoch", "id", "latest_fetch", "news", "partitions", "terms")
+    """The partitions of one client. It serves one request at a time: a later request supersedes an unanswered one."""
 
-    def __init__(self, session_id: int, topics: list[FetchTopic], *, by_topic_id: bool, now: float) -> None:
-        """`session_id` is `NO_SESSION` for a single request."""
+    __slots__ = (
+        "_terms",
+        "_topics",
+        "by_topic_id",
+        "due",
+        "epoch",
+        "has_news",
+        "id",
+        "is_answering",
+        "is_kept",
+        "latest_fetch",
+        "partitions",
+        "resume",
+        "sent_until",
+    )
+
+    def __init__(self, session_id: int, *, by_topic_id: bool, now: float) -> None:
         self.id = session_id
         self.epoch = INITIAL_EPOCH + 1
         self.by_topic_id = by_topic_id
         self.latest_fetch = LatestFetch(now)
-        self.partitions: dict[Key, Wanted] = {}
-        self.due: dict[Wanted, None] = {}
-        """Partitions to look at for the next response, in turn. The others report their changes."""
-        self.news: Callable[[], None] | None = None
-        """Called with each change, while a fetch waits for one."""
-        self.terms: object = None
-        """Terms of the latest fetch; see `agree_on`."""
-        self._sent_until: dict[Wanted, int] = {}
-        """Partitions whose newest records the last response had, with the offsets behind them."""
-        self.take(topics)
+        self.is_kept = session_id != NO_SESSION
+        """False if the session ends with its request."""
+        self.is_answering = False
+        self.partitions: dict[Wanted, None] = {}
+        """All partitions, in the order in which the client named them."""
+        self.due: dict[Wanted, bool] = {}
+        """Partitions to look at next, in turn; True for those that reported a change. The others watch for changes."""
+        self.has_news = False
+        """True if a partition has reported a change since the last look began."""
+        self.resume: Callable[[], None] | None = None
+        """Continues the fetch that waits for news."""
+        self.sent_until: dict[Wanted, int] = {}
+        """Offsets behind the records of the latest response. Each request has a dictionary of its own."""
+        self._topics: dict[str | int, SessionTopic] = {}
+        self._terms: object = None
 
-    def take(self, topics: list[FetchTopic]) -> None:
-        """Takes over the partitions that a request names."""
-        sent_until = self._sent_until
-        for topic in topics:
-            for place in topic.partitions:
-                key = topic.topic, topic.topic_id, place.partition
-                wanted = self.partitions.get(key)
+    def take(self, topics: list[FetchTopic], *, is_full: bool) -> None:
+        """Begins a request. If it `is_full`, the session forgets the partitions that the request does not name."""
+        if self.is_answering:
+            self.withdraw()
+        self.is_answering = True
+        before, due, sent_until = self.partitions, self.due, self.sent_until
+        named = self.partitions = {} if is_full else before
+        self.sent_until = {}
+        for listed in topics:
+            key = listed.topic or listed.topic_id.int
+            topic = self._topics.get(key)
+            if topic is None:
+                topic = self._topics[key] = SessionTopic(listed.topic, listed.topic_id)
+            known = topic.partitions
+            for place in listed.partitions:
+                wanted = known.get(place.partition)
                 if wanted is None:
-                    wanted = self.partitions[key] = Wanted(self, *key)
-                if not wanted.goes_on(place, sent_until.pop(wanted, None)):
-                    wanted.fetch_from(place)
-                    self.due[wanted] = None
-        if sent_until:  # the client has not taken these records
-            self.due.update(dict.fromkeys(sent_until))
-            sent_until.clear()
+                    wanted = known[place.partition] = Wanted(self, topic, place)
+                    due[wanted] = False
+                elif not is_full or place != wanted.place:
+                    earlier = wanted.place
+                    wanted.place = place
+                    if (
+                        place.fetch_offset != sent_until.pop(wanted, None)
+                        or place.current_leader_epoch != earlier.current_leader_epoch
+                        or place.last_fetched_epoch != earlier.last_fetched_epoch
+                    ):
+                        due[wanted] = False
+                        wanted.leadership = UNCHECKED
+                        if place.fetch_offset <= earlier.fetch_offset:
+                            wanted.told_high_watermark = UNTOLD  # a replica passes over answers when epochs change
+                named[wanted] = None
+            if not known:
+                del self._topics[key]
+        for wanted in sent_until:  # the client has not taken these records
+            due[wanted] = False
+        if is_full:
+            for wanted in before.keys() - named.keys():
+                self._drop(wanted)
+            if due:
+                self.due = {wanted: False for wanted in named if wanted in due}
 
-    def take_only(self, topics: list[FetchTopic]) -> None:
-        """Takes over the partitions that a request names, in their order, and forgets all others."""
-        before, was_due, sent_until = self.partitions, self.due, self._sent_until
-        self.partitions = {}
-        self.due = {}
-        for topic in topics:
-            for place in topic.partitions:
-                key = topic.topic, topic.topic_id, place.partition
-                wanted = before.pop(key, None) or self.partitions.get(key) or Wanted(self, *key)
-                self.partitions[key] = wanted
-                is_known = wanted.room is not None and wanted not in was_due
-                if not is_known or not wanted.goes_on(place, sent_until.get(wanted, wanted.offset)):
-                    wanted.fetch_from(place)
-                    self.due[wanted] = None
-        sent_until.clear()
-        for wanted in before.values():
-            wanted.leave()
+    def forget(self, name: str, topic_id: UUID, index: int) -> None:
+        topic = self._topics.get(name or topic_id.int)
+        if topic is not None and index in topic.partitions:
+            self._drop(topic.partitions[index])
 
-    def forget(self, key: Key) -> None:
-        wanted = self.partitions.pop(key, None)
-        if wanted is not None:
-            self.due.pop(wanted, None)
-            wanted.leave()
+    def _drop(self, wanted: Wanted) -> None:
+        wanted.leave()
+        self.partitions.pop(wanted, None)
+        self.due.pop(wanted, None)
+        topic = wanted.topic
+        del topic.partitions[wanted.place.partition]
+        if not topic.partitions:
+            del self._topics[topic.name or topic.id.int]
 
     def agree_on(self, terms: object) -> None:
-        """Looks at all partitions again if the client fetches on other terms than before."""
-        if terms != self.terms:
-            self.terms = terms
-            self.look_at_all()
+        """Looks all partitions up again if the client fetches on other terms than before."""
+        if terms != self._terms:
+            self._terms = terms
+            for wanted in self.partitions:
+                wanted.leave()
+                wanted.partition = wanted.idle_row = None
+                self.due[wanted] = False
 
-    def look_at_all(self) -> None:
-        self.due.update(dict.fromkeys(self.partitions.values()))
+    def take_due(self) -> list[Wanted]:
+        """Begins a look: returns the partitions that are due, the first one last. Changes make them due again."""
+        due = [*reversed(self.due)]
+        self.due = {}
+        self.has_news = False
+        self.resume = None
+        return due
 
-    def is_known(self, wanted: Wanted, room: Watchers) -> None:
-        """The client has everything of a partition, and knows it. The partition reports its next change."""
-        wanted.listen(room)
-        self.due.pop(wanted, None)
-
-    def is_sent(self, wanted: Wanted, room: Watchers, next_offset: int) -> None:
-        """A response has the newest records of a partition. It needs no look if the client goes on behind them."""
-        self._sent_until[wanted] = next_offset
-        self.is_known(wanted, room)
-
-    def had_news(self, wanted: Wanted) -> None:
-        """A partition that returned data goes to the end of the line, so that the next one gets its turn."""
-        if wanted in self.due:
-            del self.due[wanted]
-            self.due[wanted] = None
-
-    def end_request(self) -> None:
-        """Ends a session that was made for one request."""
-        if self.id == NO_SESSION:
+    def withdraw(self) -> None:
+        """Takes back a response that the client does not get, so that the next one tells everything."""
+        self.is_answering = False
+        self.resume = None
+        for wanted in self.partitions:
+            wanted.told_high_watermark = UNTOLD
+            self.due[wanted] = False
+        if not self.is_kept:
             self.end()
 
+    def move_served_to_end(self) -> None:
+        """Puts partitions that returned records at the end of the line, so that the others get their turn."""
+        for wanted in self.sent_until:
+            if wanted in self.due:
+                self.due[wanted] = self.due.pop(wanted)
+
+    def respond(self, rows: dict[Wanted, PartitionData], version: int, *, is_full: bool) -> FetchResponse:
+        """Ends the request with a response that has `rows`. If it `is_full`, it names all other partitions, too."""
+        topics: list[FetchableTopicResponse] = []
+        for _, alike in groupby(self.partitions if is_full else rows, _TOPIC_OF):
+            partitions: list[PartitionData] = []
+            for wanted in alike:
+                partitions.append(rows.get(wanted) or wanted.idle_row or wanted.new_idle_row(version))
+            topic = wanted.topic
+            topic.traffic.fetches += len(partitions)
+            topics.append(FetchableTopicResponse(topic=topic.name, topic_id=topic.id, partitions=partitions))
+        self.is_answering = False
+        self.resume = None
+        if not self.is_kept:
+            self.end()
+        return FetchResponse(session_id=self.id, responses=topics)
+
     def end(self) -> None:
-        for wanted in self.partitions.values():
+        for wanted in self.partitions:
             wanted.leave()
-        self.partitions.clear()  # no cycle must be left for the garbage collector
-        self.due.clear()
-        self._sent_until.clear()
-
-
-class Sessionless:
-    """The partitions of the last fetch that a connection has sent without a session."""
-
-    __slots__ = ("_is_closed", "_session")
-
-    def __init__(self) -> None:
-        self._session: FetchSession | None = None
-        self._is_closed = False
-
-    def lend(self, request: FetchRequest, *, by_topic_id: bool, now: float) -> FetchSession:
-        """Returns the partitions that a request names, for this request alone."""
-        session, self._session = self._session, None
-        if session is None:
-            return FetchSession(NO_SESSION, request.topics, by_topic_id=by_topic_id, now=now)
-        session.take_only(request.topics)
-        return session
-
-    def take_back(self, session: FetchSession) -> None:
-        """Keeps the partitions of an answered request for the next one."""
-        if self._is_closed or self._session is not None:
-            session.end()
-        else:
-            self._session = session
-
-    def close(self) -> None:
-        self._is_closed = True
-        if self._session is not None:
-            self._session.end()
+        for topic in self._topics.values():
+            topic.partitions.clear()  # no cycle must be left for the garbage collector
+        self.partitions = {}
+        self.due = {}
+        self.sent_until = {}
+        self.resume = None
+        self.is_kept = False
 
 
 class FetchSessions:
@@ -276,9 +327,8 @@ class FetchSessions:
             if replica is not None:
                 self._end(self._of_replicas.pop(replica, NO_SESSION))
             kept = epoch == INITIAL_EPOCH and (self._make_room(now) or replica is not None)
-            session = FetchSession(
-                self._new_id() if kept else NO_SESSION, request.topics, by_topic_id=by_topic_id, now=now
-            )
+            session = FetchSession(self._new_id() if kept else NO_SESSION, by_topic_id=by_topic_id, now=now)
+            session.take(request.topics, is_full=True)
             if kept:
                 self._sessions[session.id] = session
                 if replica is not None:
@@ -299,10 +349,10 @@ class FetchSessions:
                 ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
                 f"fetch session {session_id} was created {'with' if known.by_topic_id else 'without'} topic ids",
             )
-        known.take(request.topics)
+        known.take(request.topics, is_full=False)
         for topic in request.forgotten_topics_data:
             for index in topic.partitions:
-                known.forget((topic.topic, topic.topic_id, index))
+                known.forget(topic.topic, topic.topic_id, index)
         known.epoch = 1 if epoch == _LARGEST else epoch + 1
         known.latest_fetch.at = now
         self._sessions.move_to_end(session_id)
@@ -318,9 +368,7 @@ class FetchSessions:
         session = self._sessions.get(session_id)
         if session is None:
             return False
-        for wanted in session.partitions.values():
-            wanted.told_high_watermark = -1
-        session.look_at_all()
+        session.withdraw()
         return True
 
     def _end(self, session_id: int) -> None:

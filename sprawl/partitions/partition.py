@@ -282,12 +282,6 @@ class Partition:
         self.replica.refuse_if_closed()
         return self.whole_log.read_now(offset, max_bytes, until, minimum_one, with_aborted)
 
-    def read_newest(self, offset: int, until: int) -> memoryview | None:
-        """Returns all records from `offset` up to `until`, if they lie together in memory; None otherwise.
-
-        That is the whole read of a consumer or follower that keeps up."""
-        return self.log.tail.newest(offset, until) if offset >= self.log.log_start_offset else None
-
     def part_now(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool, verify: bool
     ) -> LogPart | LogRead | None:
@@ -302,15 +296,10 @@ class Partition:
         self.replica.refuse_if_closed()
         return await self.whole_log.read(offset, max_bytes, until, minimum_one, with_aborted)
 
-    def gave(self, size: int, replica: int | None) -> None:
-        """Counts a response with `size` bytes from here, to a consumer or to a `replica`.
-
-        Copies for replicas outside of the ISR are not counted, because that load ends soon.
-        """
-        insync = self.replica.insync
-        if replica is None or (insync is not None and replica in insync.isr):
-            self.reads += 1
-            self.bytes_out += size
+    def gave(self, size: int) -> None:
+        """Counts a response with `size` bytes from here."""
+        self.reads += 1
+        self.bytes_out += size
 
     def delete_records(self, before_offset: int) -> int:
         """Moves the log start offset up; -1 means to the high watermark. Returns the new log start offset."""

@@ -233,13 +233,18 @@ class Tail:
         self._budget.add(piece)
         return piece
 
-    def newest(self, offset: int, until: int) -> memoryview | None:
-        """Returns the batches from the one with `offset` up to `until`, if the last piece has them; else None."""
-        if self._pieces and offset >= self._forgotten:
-            piece = self._pieces[-1]
-            if piece.base_offset <= offset < until <= piece.next_offset:
-                return piece.between(offset, until)
-        return None
+    def newest(self, offset: int, until: int, max_bytes: int) -> Buffer | None:
+        """Returns all batches from the one with `offset` up to `until`; None unless they are here and fit."""
+        if not self._pieces or offset < self._forgotten:
+            return None
+        piece = self._pieces[-1]
+        if piece.base_offset <= offset < until <= piece.next_offset:
+            batches = piece.between(offset, until)
+            return batches if len(batches) <= max_bytes else None
+        read = self.find(offset, until, max_bytes, False)
+        if read is None or read.next_offset < until or not read.size:
+            return None
+        return read.buffers[0] if len(read.buffers) == 1 else b"".join(read.buffers)
 
     def find(self, offset: int, until: int, max_bytes: int, minimum_one: bool) -> LogRead | None:
         """The batches from the one that holds `offset` on; None if that one is not here."""

@@ -4,32 +4,38 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import random
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 from uuid import UUID
 
 import pytest
 
 from sprawl.collectors.traffic import SAMPLED, Traffic
+from sprawl.handlers.fetch import FetchHandlers
+from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.reporting.metrics import OTHER, Registry
-from sprawl.security.access import ANONYMOUS
+from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.security.peers import PeerIdentity
-from sprawl.wire.dispatch import Later, RequestContext, close_unstarted
+from sprawl.wire.dispatch import Later, RequestContext, answer_of, close_unstarted
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
-    FetchableTopicResponse,
+    FetchPartition,
     FetchRequest,
     FetchResponse,
+    FetchTopic,
     MetadataRequest,
-    PartitionData,
     PartitionProduceResponse,
     ProduceRequest,
     ProduceResponse,
     TopicProduceResponse,
 )
 from sprawl_protocol.records import Record, build_batch
+from tests.handlers.test_fetch_waits import Router
+from tests.partitions.test_partition import TestClock, partition, send
 
 TOPIC_ID = UUID(int=7)
 
@@ -129,20 +135,23 @@ def test_deleted_topics_are_forgotten() -> None:
     assert not world.traffic.topics
 
 
-async def test_follower_fetches_are_counted_as_replication_bytes() -> None:
-    partitions = [PartitionData(partition_index=0, records=THREE), PartitionData(partition_index=1, error_code=6)]
-    answer = FetchResponse(responses=[FetchableTopicResponse(topic_id=ORDERS.id, partitions=partitions)])
-
-    async def later() -> FetchResponse:
-        return answer
-
-    world = World(ApiKey.FETCH, later)
-    assert await world.handle(context(), FetchRequest()) is answer
-    assert world.value("kafka_server_brokertopicmetrics_bytesout_total", 'topic="orders"') == len(THREE)
-    assert world.value("kafka_server_brokertopicmetrics_failedfetchrequests_total", 'topic="orders"') == 1
-    await world.handle(context(PeerIdentity(2, "d", "c")), FetchRequest())
-    assert world.value("kafka_server_brokertopicmetrics_bytesout_total", 'topic="orders"') == len(THREE)
-    assert world.value("kafka_server_brokertopicmetrics_replicationbytesout_total", "") == len(THREE)
+async def test_follower_fetches_are_counted_as_replication_bytes(tmp_path: Path) -> None:
+    world = World(ApiKey.FETCH, None)
+    async with partition(tmp_path, (1, 2)) as led:
+        await send(led).wait()
+        size, sessions = led.log.size_bytes, FetchSessions(10, 60.0, random.Random(1))
+        router: Any = Router([led, led])
+        handlers = FetchHandlers(router, sessions, AllowAll(), TestClock(), 1 << 20, traffic=world.traffic.by_topic)
+        places = [FetchPartition(partition=at, fetch_offset=9 * at, partition_max_bytes=1000) for at in (0, 1)]
+        request = FetchRequest(topics=[FetchTopic(topic="orders", partitions=places)])
+        await answer_of(handlers.fetch(context(), request))
+        assert world.value("kafka_server_brokertopicmetrics_bytesout_total", 'topic="orders"') == size
+        assert world.value("kafka_server_brokertopicmetrics_totalfetchrequests_total", 'topic="orders"') == 2
+        assert world.value("kafka_server_brokertopicmetrics_failedfetchrequests_total", 'topic="orders"') == 1
+        request.replica_id = 2
+        await answer_of(handlers.fetch(context(PeerIdentity(2, "d", "c")), request))
+        assert world.value("kafka_server_brokertopicmetrics_bytesout_total", 'topic="orders"') == size
+        assert world.value("kafka_server_brokertopicmetrics_replicationbytesout_total", "") == size
 
 
 async def test_one_request_of_many_is_timed_however_it_is_answered() -> None:

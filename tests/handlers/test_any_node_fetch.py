@@ -11,6 +11,8 @@ from uuid import UUID
 from sprawl.handlers.any_node_fetch import AnyNodeFetch
 from sprawl.handlers.forwarder import NOBODY
 from sprawl.partitions.fetch_sessions import FetchSession, FetchSessions
+from sprawl.partitions.topic_traffic import TrafficByTopic
+from sprawl.quorum.image import MetadataImage
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import ANONYMOUS
 from sprawl.wire.dispatch import RequestContext
@@ -25,6 +27,8 @@ from sprawl_protocol.messages import (
     PartitionData,
 )
 from sprawl_protocol.records import Record, build_batch
+
+TRAFFIC = TrafficByTopic(lambda: MetadataImage("cluster"))
 
 
 class Leaders:
@@ -50,7 +54,7 @@ def session_of(context: RequestContext, request: FetchRequest) -> FetchSession:
 
 
 async def fetched_from(leaders: Leaders) -> PartitionData:
-    fetch = AnyNodeFetch(cast(Any, None), session_of, cast(Any, leaders))
+    fetch = AnyNodeFetch(cast(Any, None), session_of, cast(Any, leaders), TRAFFIC)
     partitions = [FetchPartition(partition=1, fetch_offset=0, partition_max_bytes=1 << 20)]
     request = FetchRequest(
         max_wait_ms=60_000, min_bytes=1 << 20, topics=[FetchTopic(topic="orders", partitions=partitions)]
@@ -73,7 +77,7 @@ async def test_the_answers_of_all_leaders_together_keep_the_limit_of_the_request
             data.partition_index = node
             return FetchResponse(responses=[FetchableTopicResponse(topic="orders", partitions=[data])])
 
-    fetch = AnyNodeFetch(cast(Any, None), session_of, cast(Any, EachItsOwn(committed=1)))
+    fetch = AnyNodeFetch(cast(Any, None), session_of, cast(Any, EachItsOwn(committed=1)), TRAFFIC)
     both = [FetchPartition(partition=index, partition_max_bytes=1 << 20) for index in (1, 2)]
     context = RequestContext(12, "test", "", ANONYMOUS, "PLAINTEXT", 0)
     sizes = []
@@ -103,7 +107,7 @@ async def test_a_partition_without_leader_has_an_error_that_consumers_know() -> 
 async def test_records_of_several_nodes_are_no_parts_of_files() -> None:
     connection = RequestContext(0, "", "", ANONYMOUS, "PLAINTEXT", 0, takes_files=lambda: True)
     context = RequestContext(12, "test", "", ANONYMOUS, "PLAINTEXT", 0, connection=connection)
-    fetch = AnyNodeFetch(cast(Any, None), session_of, cast(Any, Leaders(committed=2)))
+    fetch = AnyNodeFetch(cast(Any, None), session_of, cast(Any, Leaders(committed=2)), TRAFFIC)
     partitions = [FetchPartition(partition=1, fetch_offset=0, partition_max_bytes=1 << 20)]
     await fetch.handle(context, FetchRequest(topics=[FetchTopic(topic="orders", partitions=partitions)]))
     assert connection.takes_files is None
@@ -119,7 +123,7 @@ async def test_a_fetch_can_end_while_it_waits_for_leaders() -> None:
             await asyncio.Event().wait()
             raise AssertionError("cancelled before")
 
-    fetch = AnyNodeFetch(cast(Any, None), session_of, cast(Any, Silent(committed=0)))
+    fetch = AnyNodeFetch(cast(Any, None), session_of, cast(Any, Silent(committed=0)), TRAFFIC)
     partitions = [FetchPartition(partition=1, partition_max_bytes=1 << 20)]
     request = FetchRequest(max_wait_ms=60_000, topics=[FetchTopic(topic="orders", partitions=partitions)])
     waiting = fetch.handle(RequestContext(12, "test", "", ANONYMOUS, "PLAINTEXT", 0), request)

@@ -4,90 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections import defaultdict
-from typing import Any, cast
-from uuid import UUID
 
 import pytest
 
 from sprawl.handlers.fetch import FetchHandlers
 from sprawl.partitions.fetch_sessions import FetchSessions
-from sprawl.partitions.watchers import Watchers
 from sprawl.runtime.real import RealRuntime
+from sprawl.runtime.turns import TURN
 from sprawl.security.access import AllowAll, Principal
-from sprawl.storage.reading import LogRead
 from sprawl.wire.dispatch import RequestContext, answer_of
-from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic
+from sprawl_protocol.records import Record, build_batch, read_header
+from tests.handlers.test_fetch_waits import Router
+from tests.partitions.test_partition import partition, send
 
 
-class Full:
-    """Stands in for a partition and its log, with more records than any fetch may take."""
-
-    log_start_offset = local_start_offset = 0
-    log_end_offset = high_watermark = 1000
-    established = True
-    looks = 0
-
-    def __init__(self) -> None:
-        self.watchers = Watchers()
-
-    @property
-    def log(self) -> Full:
-        return self
-
-    @property
-    def reader(self) -> Full:
-        return self
-
-    @property
-    def replica(self) -> Full:
-        return self
-
-    insync = readers = replica
-
-    def began(self, *_: Any) -> None: ...
-
-    def last_stable_offset(self, high_watermark: int) -> int:
-        return high_watermark
-
-    def read_newest(self, *_: Any) -> None: ...
-
-    def check_epoch(self, epoch: int) -> None: ...
-
-    def gave(self, size: int, replica: int | None) -> None: ...
-
-    def readable_until(self, isolation: int) -> int:
-        self.looks += 1
-        return self.high_watermark
-
-    def in_memory(self, offset: int) -> bool:
-        return True
-
-    def read_now(self, offset: int, room: int, until: int, *_: bool) -> LogRead:
-        return LogRead([bytes(room)], room, until)
-
-
-class Router:
-    """All of whose partitions are full."""
-
-    def __init__(self) -> None:
-        self.partitions: defaultdict[int, Full] = defaultdict(Full)
-
-    def topic_name(self, name: str, topic_id: UUID) -> str:
-        return name
-
-    def find(self, name: str, topic_id: UUID, index: int, **_: Any) -> Any:
-        return self.partitions[index]
-
-    replica = find
-
-
-def fetch(router: Router, partitions: int, offset: int, max_wait_ms: int = 0) -> asyncio.Future[Any]:
-    """Fetches without a session, as librdkafka does."""
-    handlers = FetchHandlers(
-        cast(Any, router), FetchSessions(10, 60.0, random.Random(1)), AllowAll(), RealRuntime().clock, 100 << 20
-    )
-    wanted = [FetchPartition(partition=n, fetch_offset=offset, partition_max_bytes=1 << 20) for n in range(partitions)]
+def fetch(partitions, max_wait_ms=0):
+    """Fetches without a session, as librdkafka does. One partition may stand for many."""
+    sessions = FetchSessions(10, 60.0, random.Random(1))
+    handlers = FetchHandlers(Router(partitions), sessions, AllowAll(), RealRuntime().clock, 100 << 20)
+    wanted = [FetchPartition(partition=index, partition_max_bytes=1 << 20) for index in range(len(partitions))]
     request = FetchRequest(
         max_wait_ms=max_wait_ms,
         min_bytes=1,
@@ -99,35 +35,41 @@ def fetch(router: Router, partitions: int, offset: int, max_wait_ms: int = 0) ->
     return asyncio.ensure_future(answer_of(handlers.fetch(context, request)))
 
 
-async def test_fetch_of_many_partitions_yields_to_other_requests() -> None:
-    fetching = fetch(Router(), 20, 0)
+async def turns_of(fetching):
     turns = 0
     while not fetching.done():
         await asyncio.sleep(0)
         turns += 1
-    answer = await fetching
-    assert isinstance(answer, FetchResponse)
-    answers = answer.responses[0].partitions
-    assert [len(answer.records or b"") for answer in answers] == [1 << 20] * 20
-    assert turns >= 20
+    return turns
+
+
+@pytest.mark.parametrize(("size", "count", "least_turns"), [(900_000, 20, 20), (60_000, 200, 20)])
+async def test_fetch_of_many_partitions_yields_to_other_requests(tmp_path, size, count, least_turns):
+    async with partition(tmp_path) as led:
+        batch = memoryview(build_batch([Record(0, 1_000, None, bytes(size))]))
+        await led.append(batch, read_header(batch), all_replicas=True).wait()
+        fetching = fetch([led] * count)
+        assert await turns_of(fetching) >= least_turns
+        answers = (await fetching).responses[0].partitions
+        assert [len(answer.records) for answer in answers] == [len(batch)] * count
 
 
 @pytest.mark.parametrize("max_wait_ms", [0, 50])
-async def test_a_fetch_of_many_partitions_without_news_ends_in_time(max_wait_ms: int) -> None:
-    router = Router()
-    answer = await fetch(router, 1000, 1000, max_wait_ms)
-    assert len(answer.responses[0].partitions) == 1000
-    assert all(each.looks <= 3 and not each.watchers for each in router.partitions.values())
+async def test_a_fetch_of_many_partitions_without_news_ends_in_time(tmp_path, max_wait_ms):
+    async with partition(tmp_path) as led:
+        fetching = fetch([led] * 2000, max_wait_ms)
+        assert await turns_of(fetching) >= 2000 // TURN
+        assert len((await fetching).responses[0].partitions) == 2000
+        assert not led.watchers
 
 
-async def test_news_of_any_partition_ends_a_fetch_of_many() -> None:
-    router = Router()
-    fetching = fetch(router, 1000, 1000, 60_000)
-    while not (router.partitions and router.partitions[0].watchers):
-        await asyncio.sleep(0)
-    grown = router.partitions[0]
-    grown.high_watermark = 1001
-    grown.watchers.committed()
-    answer = await fetching
-    assert sum(bool(each.records) for each in answer.responses[0].partitions) == 1
-    assert not any(each.watchers for each in router.partitions.values())
+async def test_news_of_any_partition_ends_a_fetch_of_many(tmp_path):
+    async with partition(tmp_path / "a") as grown, partition(tmp_path / "b") as idle:
+        fetching = fetch([grown, *[idle] * 999], 60_000)
+        while not grown.watchers:
+            await asyncio.sleep(0)
+        send(grown)
+        answer = await fetching
+        assert sum(bool(row.records) for row in answer.responses[0].partitions) == 1
+        assert not grown.watchers
+        assert not idle.watchers

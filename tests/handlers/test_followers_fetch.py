@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any, cast
 from uuid import UUID
 
 import pytest
 
-from sprawl.handlers.fetch import FetchHandlers
+from sprawl.handlers.fetch import FetchHandlers, FollowerFetch
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.partitions.partition import Partition
 from sprawl.runtime.real import RealRuntime
@@ -21,7 +20,14 @@ from sprawl.security.peers import PeerIdentity
 from sprawl.storage.segment import DamagedError
 from sprawl.wire.dispatch import Later, RequestContext, answer_of
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState
+from sprawl_protocol.messages import (
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    ForgottenTopic,
+    ReplicaState,
+)
 from tests.partitions.test_partition import TestClock, image, partition, send
 
 FOLLOWER = 2
@@ -29,22 +35,30 @@ TOPICS = [UUID(int=number) for number in (1, 2, 3)]
 
 
 class Router:
-    """Counts how often a fetch looks at its partitions."""
-
     def __init__(self, partitions: list[Partition]) -> None:
         self._partitions = dict(zip(TOPICS, partitions, strict=False))
-        self.looks = 0
-        for each in {*partitions}:
-            each.check_epoch = partial(self._look, each.check_epoch)  # type: ignore[method-assign]
-
-    def _look(self, check_epoch: Callable[[int], None], epoch: int) -> None:
-        self.looks += 1
-        check_epoch(epoch)
 
     def find(self, _: str, topic_id: UUID, index: int) -> Partition:
         found = self._partitions[topic_id]
         found.replica.refuse_unless_leading()
         return found
+
+
+class Looks:
+    count = 0
+
+
+@pytest.fixture
+def looks(monkeypatch: pytest.MonkeyPatch) -> Looks:
+    """Counts how often a fetch looks at its partitions."""
+    looks, look_at = Looks(), FollowerFetch.look_at
+
+    def counted(fetch: FollowerFetch, wanted: Any) -> Any:
+        looks.count += 1
+        return look_at(fetch, wanted)
+
+    monkeypatch.setattr(FollowerFetch, "look_at", counted)
+    return looks
 
 
 class Follower:
@@ -56,10 +70,9 @@ class Follower:
         self.leader_epoch = self.last_epoch = -1
         self.high_watermark = -1
         self.broker_epoch = 7
-        self.router = Router([])
         self.errors: list[int] = []
 
-    def begin(self, offsets: dict[UUID, int], max_wait_ms: int) -> Any:
+    def begin(self, offsets: dict[UUID, int], max_wait_ms: int, forgotten: list[ForgottenTopic] | None = None) -> Any:
         """Returns what the handler does."""
         session_id, epoch = self._session
         request = FetchRequest(
@@ -69,6 +82,7 @@ class Follower:
             max_bytes=1 << 20,
             session_id=session_id,
             session_epoch=epoch,
+            forgotten_topics_data=forgotten or [],
             topics=[
                 FetchTopic(
                     topic_id=topic,
@@ -110,7 +124,7 @@ class Follower:
         return {topic.topic_id: len(topic.partitions[0].records or b"") for topic in answer.responses}
 
 
-async def test_only_partitions_with_news_are_looked_at(tmp_path: Path) -> None:
+async def test_only_partitions_with_news_are_looked_at(tmp_path: Path, looks: Looks) -> None:
     async with (
         partition(tmp_path / "a", (1, 2), (1, 2)) as a,
         partition(tmp_path / "b", (1, 2), (1, 2)) as b,
@@ -122,24 +136,24 @@ async def test_only_partitions_with_news_are_looked_at(tmp_path: Path) -> None:
         follower = Follower(handlers)
         assert await follower.fetch(dict.fromkeys(TOPICS, 0)) == dict.fromkeys(TOPICS, 0)
         assert await follower.fetch({}) == {}
-        router.looks = 0
+        looks.count = 0
 
         waiting = asyncio.ensure_future(follower.fetch({}, max_wait_ms=60_000))
         while not b.watchers:
             await asyncio.sleep(0)
-        assert router.looks == 0, "it has all there is"
+        assert looks.count == 0, "it has all there is"
         commit = send(b)
         (found,) = (await waiting).items()
         assert found[0] == TOPICS[1]
         assert found[1] > 0
-        assert router.looks == 1
+        assert looks.count == 1
 
         assert TOPICS[1] in await follower.fetch({TOPICS[1]: 1}), "the new high watermark"
         await commit.wait()
-        assert router.looks == 2
+        assert looks.count == 2
         for _ in range(5):
             assert await follower.fetch({}) == {}
-        assert router.looks == 3
+        assert looks.count == 2
 
 
 async def test_a_follower_that_has_everything_waits_without_a_task(tmp_path: Path) -> None:
@@ -192,6 +206,17 @@ async def test_a_follower_stays_in_sync_while_its_fetches_name_no_partition(tmp_
         assert led.replica.wanted_isr(10.0, lambda *_: True) == (1,)
 
 
+async def test_a_follower_that_stops_fetching_one_partition_falls_behind_in_it(tmp_path: Path) -> None:
+    now = 100.0
+    async with partition(tmp_path, (1, 2), (1, 2), lambda: now) as led:
+        follower = await up_to_date(led, lambda: now)
+        await follower.take(follower.begin({}, 0, forgotten=[ForgottenTopic(topic_id=TOPICS[0], partitions=[0])]))
+        send(led)
+        now = 111.0
+        await follower.fetch({})
+        assert led.replica.wanted_isr(10.0, lambda *_: True) == (1,)
+
+
 def lead(epoch: int = 3, replicas: tuple[int, ...] = (1, 2), isr: tuple[int, ...] = (1, 2)) -> Callable[..., None]:
     return lambda led: led.lead(image(epoch, replicas, isr, epoch=1))
 
@@ -210,27 +235,29 @@ def lead(epoch: int = 3, replicas: tuple[int, ...] = (1, 2), isr: tuple[int, ...
     ],
     ids=["new epoch", "not in sync", "no replica", "deleted", "damaged", "full", "closed", "appended"],
 )
-async def test_a_partition_is_looked_at_after_each_change(happens: Callable[..., None], tmp_path: Path) -> None:
+async def test_a_partition_is_looked_at_after_each_change(
+    happens: Callable[..., None], tmp_path: Path, looks: Looks
+) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         follower = await up_to_date(led)
-        looks = follower.router.looks
+        before = looks.count
         await follower.fetch({})
-        assert follower.router.looks == looks
+        assert looks.count == before
         happens(led)
         led.log.write_pending()
         await follower.fetch({})
-        assert follower.router.looks > looks or follower.errors
+        assert looks.count > before or follower.errors
 
 
-async def test_a_follower_that_may_not_join_yet_costs_nothing_more(tmp_path: Path) -> None:
+async def test_a_follower_that_may_not_join_yet_costs_nothing_more(tmp_path: Path, looks: Looks) -> None:
     """A broker that restarts with thousands of partitions has all their records long before it is unfenced."""
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         follower = await up_to_date(led)
         lead(isr=(1,))(led)
         await follower.fetch({})
-        looks = follower.router.looks
+        before = looks.count
         await follower.fetch({})
-        assert follower.router.looks == looks
+        assert looks.count == before
         assert led.replica.wanted_isr(10.0, lambda *_: True) == (1, FOLLOWER)
 
 
@@ -250,7 +277,6 @@ async def up_to_date(led: Partition, now: Callable[[], float] = lambda: 0.0) -> 
     router = Router([led] * len(TOPICS))
     sessions = FetchSessions(10, 60.0, random.Random(1))
     follower = Follower(FetchHandlers(cast(Any, router), sessions, AllowAll(), cast(Any, TestClock(now)), 1 << 20))
-    follower.router = router
     await follower.fetch({TOPICS[0]: 1})
     await follower.fetch({})
     await commit.wait()

@@ -12,7 +12,7 @@ from typing import Any, cast
 import pytest
 
 from sprawl.handlers.fetch import FetchHandlers
-from sprawl.partitions.fetch_sessions import FetchSession, FetchSessions
+from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.partitions.partition import Partition
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import ANONYMOUS, Operation
@@ -25,35 +25,19 @@ from tests.partitions.test_partition import image, partition, send
 VERSION = 12
 
 
-class Thorough(FetchHandlers):
-    """Looks at all partitions for each answer."""
-
-    def session_of(self, context: RequestContext, request: FetchRequest, *replica: Any) -> FetchSession:
-        session = super().session_of(context, request, *replica)
-        session.look_at_all()
-        return session
-
-
 class Consumer:
     """Has a session with all partitions."""
 
-    def __init__(self, partitions: list[Partition], handlers: type[FetchHandlers] = FetchHandlers) -> None:
+    def __init__(self, partitions: list[Partition], *, thorough: bool = False) -> None:
+        """`thorough`: the node looks all partitions up again for each answer."""
         self.access = Denying()
         self.looks = 0
-        self._handlers = handlers(
-            cast(Any, Router(partitions)),
-            FetchSessions(10, 60.0, random.Random(1)),
-            self.access,
-            RealRuntime().clock,
-            1 << 20,
+        """Partitions that were due, or named, at the arrival of requests."""
+        self._thorough = thorough
+        self._sessions = FetchSessions(10, 60.0, random.Random(1))
+        self._handlers = FetchHandlers(
+            cast(Any, Router(partitions)), self._sessions, self.access, RealRuntime().clock, 1 << 20
         )
-        look = self._handlers._look_for_consumer
-
-        def counted(*arguments: Any) -> Any:
-            self.looks += 1
-            return look(*arguments)
-
-        self._handlers._look_for_consumer = counted
         self._offsets = dict.fromkeys(range(len(partitions)), 0)
         self._changed = set(self._offsets)
         self._session = self._epoch = 0
@@ -73,6 +57,11 @@ class Consumer:
             session_epoch=self._epoch,
             topics=[FetchTopic(topic="orders", partitions=wanted)] if wanted else [],
         )
+        session = self._sessions._sessions.get(self._session)
+        if session is not None:
+            if self._thorough:
+                session.agree_on(None)
+            self.looks += len({*(due.place.partition for due in session.due), *self._changed})
         return self._handlers.fetch(RequestContext(VERSION, "test", "", ANONYMOUS, "PLAINTEXT", 0), request)
 
     async def poll(self, max_wait_ms: int = 1, isolation_level: int = 0) -> FetchResponse:
@@ -99,7 +88,7 @@ async def two(tmp_path: Path) -> AsyncIterator[list[Partition]]:
 async def test_idle_fetch_returns_the_same_as_full_check(tmp_path: Path) -> None:
     rng = random.Random(5)
     async with two(tmp_path) as partitions:
-        short, thorough = Consumer(partitions), Consumer(partitions, Thorough)
+        short, thorough = Consumer(partitions), Consumer(partitions, thorough=True)
         for step in range(150):
             led = rng.choice(partitions)
             match rng.randrange(12):

@@ -37,12 +37,14 @@ class Client:
             topics=[FetchTopic(topic="orders", partitions=named)],
             forgotten_topics_data=[ForgottenTopic(topic="orders", partitions=forgotten or [])],
         )
-        return self.sessions.of(request, by_topic_id=by_topic_id, now=self.now)
+        found = self.sessions.of(request, by_topic_id=by_topic_id, now=self.now)
+        found.is_answering = False
+        return found
 
 
 def due(session: FetchSession) -> list[tuple[int, int]]:
     """Partitions to look at, with their offsets."""
-    return [(each.index, each.offset) for each in session.due]
+    return [(each.place.partition, each.place.fetch_offset) for each in session.due]
 
 
 @pytest.fixture
@@ -68,7 +70,8 @@ def test_forgotten_partitions_are_not_read_again(client: Client) -> None:
 
 def test_a_partition_with_data_goes_to_the_end_of_the_line(client: Client) -> None:
     first = client.ask(0, 0, [wanted(0), wanted(1), wanted(2)])
-    first.had_news(next(iter(first.due)))
+    first.sent_until[next(iter(first.due))] = 1
+    first.move_served_to_end()
     assert due(client.ask(first.id, 1, [])) == [(1, 0), (2, 0), (0, 0)]
 
 

@@ -235,8 +235,8 @@ MUTANTS: Final = (
     Mutant("truncation-skipped", f"{_FETCHER}._cut", "await partition.replica.truncate_to(target)", "pass"),
     Mutant(
         "divergence-not-told",
-        "sprawl.handlers.fetch:FetchHandlers._diverged",
-        "if epoch == wanted.last_fetched_epoch and end_offset >= wanted.offset:",
+        "sprawl.handlers.fetch:_diverged",
+        "if epoch == place.last_fetched_epoch and end_offset >= place.fetch_offset:",
         "if True:",
     ),
     Mutant(

@@ -47,7 +47,7 @@ class AbortedTransaction(Struct):
     first_offset: int = field(int64, "4+", default=0)
 
 
-class PartitionData(Struct):
+class PartitionData(Struct, versions="4-18", flexible="12+"):
     partition_index: int = field(int32, default=0)
     error_code: int = field(int16, default=0)
     high_watermark: int = field(int64, default=0)
@@ -61,6 +61,8 @@ class PartitionData(Struct):
     )
     preferred_read_replica: int = field(int32, "11+", default=-1)
     records: Buffer | None = field(records, default=b"", nullable="0+")
+    encoded: bytes = b""
+    """The result of `encode`, for a row that many responses of one version share. They are built from these bytes."""
 
 
 class FetchableTopicResponse(Struct):
