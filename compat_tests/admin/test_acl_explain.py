@@ -5,13 +5,14 @@ The client of these tests is no super user, and resources without entries are op
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 import pytest
 
 from sprawl.admin.session import Session, Target, run
 from sprawl.operations.acl_reasons import explain, questions
-from sprawl.operations.acls import THE_CLUSTER, Rule, What, create_acls, operation_named
+from sprawl.operations.acls import THE_CLUSTER, Rule, What, create_acls, delete_acls, operation_named
 from sprawl.operations.seeking import seek
 from sprawl.operations.topics import NewTopic, create_topic
 from sprawl.security.access import Operation, ResourceType
@@ -47,33 +48,34 @@ ENTRIES: Final = {
 }
 """Entries by topic and group. A name that ends in `-` is a prefix."""
 NAMES: Final = [*(name for name in ENTRIES if not name.endswith("-")), "team-a", "team", "unheard-of"]
+RULES: Final = [
+    Rule(
+        What(kind, name, Pattern.PREFIXED if name.endswith("-") else Pattern.LITERAL),
+        principal,
+        operation_named(operation),
+        Permission[permission.upper()],
+        host,
+    )
+    for name, texts in ENTRIES.items()
+    for permission, principal, operation, host in (text.split() for text in texts.split("; "))
+    for kind in (ResourceType.TOPIC, ResourceType.GROUP)
+]
 
 
 @pytest.fixture(scope="module")
-def bootstrap(one_kafka: KafkaServer) -> str:
-    run(Target((one_kafka.bootstrap,), 60.0), prepared)
-    return one_kafka.bootstrap
+def bootstrap(one_kafka: KafkaServer) -> Iterator[str]:
+    """Deletes the entries afterwards: other tests follow this Kafka, and `link verify` minds its ACLs."""
+    target = Target((one_kafka.bootstrap,), 60.0)
+    run(target, prepared)
+    yield one_kafka.bootstrap
+    run(target, lambda session: delete_acls(session, RULES, execute=True))
 
 
 async def prepared(session: Session) -> None:
     for name in NAMES:
         await create_topic(session, NewTopic(name, 1, 1, {}))
         await seek(session, name, [{"topic": name, "partition": 0, "target": 0}])
-    await create_acls(
-        session,
-        [
-            Rule(
-                What(kind, name, Pattern.PREFIXED if name.endswith("-") else Pattern.LITERAL),
-                principal,
-                operation_named(operation),
-                Permission[permission.upper()],
-                host,
-            )
-            for name, texts in ENTRIES.items()
-            for permission, principal, operation, host in (text.split() for text in texts.split("; "))
-            for kind in (ResourceType.TOPIC, ResourceType.GROUP)
-        ],
-    )
+    await create_acls(session, RULES)
 
 
 async def agreed(session: Session, what: What, error_code: int, operations: int) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+import time
 
 import pytest
 from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
@@ -37,9 +37,12 @@ def follow(kafka: KafkaServer, start_broker: StartBroker, *topics: str) -> str:
     return here
 
 
-def verified(here: str) -> Callable[[], bool]:
-    """A verification also exchanges the positions of groups."""
-    return lambda: admin(here, "link verify old --quick", None).exit_code == 0
+def verify(here: str) -> None:
+    """Waits until no finding matters. A verification also exchanges the positions of groups."""
+    deadline = time.monotonic() + PATIENCE
+    while (result := admin(here, "link verify old --quick", None)).exit_code:
+        assert time.monotonic() < deadline, result.output
+        time.sleep(0.2)
 
 
 def test_a_share_group_gets_its_waiting_jobs_on_either_side(kafka: KafkaServer, start_broker: StartBroker) -> None:
@@ -61,7 +64,7 @@ def test_a_share_group_gets_its_waiting_jobs_on_either_side(kafka: KafkaServer, 
     assert work(kafka.bootstrap, 99) == list(range(100))
     produce(kafka.bootstrap, "jobs", range(100, 600))
     admin(here, "link resume old")
-    until(verified(here))
+    verify(here)
     assert "earliest" in admin(here, "config describe group jobs-workers").output
     assert work(here, 599) == list(range(100, 600))
     until(lambda: '"lag": 0' in admin(kafka.bootstrap, "share describe jobs-workers").output)
@@ -102,7 +105,7 @@ def test_an_exactly_once_application_skips_no_input_when_it_goes_back(
     here = follow(kafka, start_broker, "once", "once-out")
     produce(kafka.bootstrap, "once", range(100))
     assert copy_up_to(kafka.bootstrap, 99) == list(range(100))
-    until(verified(here))
+    verify(here)
     until(lambda: admin(here, "link promote old --all --quiet 0 --yes", None).exit_code == 0)
     produce(here, "once", range(100, 200))
     assert copy_up_to(here, 199) == list(range(100, 200))
