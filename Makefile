@@ -16,6 +16,9 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-com
 INDEX = $(addprefix --default-index ,$(or $(PIP_INDEX_URL),$(shell $(BIN)/python -m pip config get global.index-url 2>/dev/null)))
 # What a start imports: shells and containers may forbid Python to keep what it compiles (PYTHONDONTWRITEBYTECODE).
 COMPILE := $(BIN)/python -c 'import sprawl.node.node, sprawl.server.process, sprawl.server.commands, sprawl.gossip.gossip, sprawl.operations.record_reading'
+# Sets `build` to the compiled copy of the sources as they are now, or to nothing without a C compiler.
+COMPILED_BUILD := build=$$($(BIN)/python -m tools.compiled)
+WITH_BUILD := PYTHONPATH="$$build$${build:+$${PYTHONPATH:+:}}$$PYTHONPATH"
 PYTEST_ARGS ?=
 CORES := $(shell getconf _NPROCESSORS_ONLN)
 # One more than there are cores, as a third of what most unit tests take is waiting.
@@ -30,12 +33,12 @@ LISTENERS ?= PLAINTEXT://127.0.0.1:9092
 HTTP ?= 127.0.0.1:9644
 
 .DEFAULT_GOAL := help
-.PHONY: help setup start hello test lint unit oldest search compat kafka minio emulators bench docs lock release clean
+.PHONY: help setup start hello test lint unit oldest search compiled compat kafka minio emulators bench docs lock release clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-8s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo
-	@echo "Settings of make start: DATA=$(DATA) LISTENERS=$(LISTENERS) HTTP=$(HTTP) ARGS='--set num.partitions=4'"
+	@echo "Settings of make start: DATA=$(DATA) LISTENERS=$(LISTENERS) HTTP=$(HTTP) ARGS='--set num.partitions=4' SPRAWL_COMPILE=0"
 
 $(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || { \
@@ -45,9 +48,12 @@ $(BIN)/python:
 		echo "This Python cannot make virtual environments. On Debian and Ubuntu: sudo apt-get install python3-venv"; exit 1; }
 	$(PYTHON) -m venv $(VENV)
 
+# An editable install is never compiled, so its build needs no mypy.
+$(BROKER) $(TOOLS): export SPRAWL_COMPILE := 0
+
 $(BROKER): pyproject.toml $(LOCK) | $(BIN)/python
 	@echo "Installing Sprawl and what it needs into $(VENV): a minute or two, this once."
-	@$(PIP) --constraint $(LOCK) --editable '.[sql]'
+	@$(PIP) --constraint $(LOCK) --editable '.[compile,sql]'
 	@$(COMPILE)
 	@touch $@
 
@@ -61,7 +67,8 @@ $(TOOLS): pyproject.toml $(LOCK) | $(BIN)/python
 setup: $(TOOLS) ## create .venv with all dependencies
 
 start: $(BROKER) ## start a broker on 127.0.0.1:9092
-	$(BIN)/sprawl start --data-dir $(DATA) --listeners $(LISTENERS) --http $(HTTP) \
+	@$(COMPILED_BUILD) || echo "Starting without compiled code."; \
+	$(WITH_BUILD) exec $(BIN)/sprawl start --data-dir $(DATA) --listeners $(LISTENERS) --http $(HTTP) \
 		--set auto.create.topics.enable=true $(ARGS)
 
 hello: $(BROKER) ## write a record to this broker, and read it
@@ -72,7 +79,7 @@ hello: $(BROKER) ## write a record to this broker, and read it
 test: export REPEATED_TESTS := $(CURDIR)/$(VENV)/repeated-tests.txt
 test: ## run all checks: lint, unit and simulation tests, real clients
 	@# MinIO is built while .venv is made, and Kafka fetched while the code is looked at: none of them fills all cores.
-	@$(MAKE) --no-print-directory --jobs=4 minio emulators kafka lint
+	@$(MAKE) --no-print-directory --jobs=5 minio emulators kafka lint compiled
 	@: > "$$REPEATED_TESTS"
 	@$(MAKE) --no-print-directory unit
 	@$(MAKE) --no-print-directory oldest
@@ -130,13 +137,17 @@ minio: | $(BIN)/python ## build MinIO, an object store for tests (needs Go; take
 emulators: | $(BIN)/python ## fetch fake-gcs-server and Azurite, for tests of gs:// and az:// (needs Go and npm)
 	$(BIN)/python -m tools.emulators
 
-compat: $(TOOLS) minio emulators ## test real clients with a real broker, and print the matrix
+compiled: $(TOOLS) ## compile the data path, and print the directory for PYTHONPATH
+	@$(BIN)/python -m tools.compiled
+
+compat: $(TOOLS) minio emulators ## test real clients with a real, compiled broker, and print the matrix
+	$(COMPILED_BUILD) && $(WITH_BUILD) \
 	$(BIN)/python -m tools.run_tests compat_tests -n 3 --dist loadgroup --no-loadscope-reorder $(PYTEST_ARGS)
 
 bench: $(TOOLS) ## measure the hot paths, and compare with Apache Kafka (needs Java and Maven)
-	for one in $(BENCHES); do $(BIN)/python -m tools.bench.$$one || exit 1; done
-	$(BIN)/python -m tools.bench.lockstep
-	$(BIN)/python -m tools.bench.versus_kafka $(ARGS)
+	$(COMPILED_BUILD) && for one in $(BENCHES); do $(WITH_BUILD) $(BIN)/python -m tools.bench.$$one || exit 1; done
+	$(BIN)/python -m tools.bench.lockstep --compiled
+	$(COMPILED_BUILD) && $(WITH_BUILD) $(BIN)/python -m tools.bench.versus_kafka $(ARGS)
 
 docs: $(TOOLS) ## generate pages of docs/, and the site in build/site
 	$(BIN)/python -m tools.docs

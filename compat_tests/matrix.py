@@ -73,6 +73,7 @@ OTHERS = (
     "cluster",
     "chaos",
     "compaction",
+    "compiled",
     "formats",
     "logins",
     "programs",

@@ -33,7 +33,9 @@ def run(*command: str | Path, cwd: Path, **env: str) -> str:
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
-    """Both, built by the backend itself: the wheel from the unpacked source distribution, as installers do it."""
+    """Both, built by the backend itself: the wheel from the unpacked source distribution, as installers do it.
+
+    There is no C compiler. `compat_tests/compiled` tries the compiled wheel."""
     pytest.importorskip("hatchling")
     out = tmp_path_factory.mktemp("dist")
     build = "import sys; from hatchling.build import {0}; print({0}(sys.argv[1]))"
@@ -41,13 +43,14 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     with tarfile.open(out / name) as archive:
         archive.extractall(out)  # the sdist is our own, and Python 3.11.2 knows no filters
     source = out / name.removesuffix(".tar.gz")
-    wheel = run(sys.executable, "-c", build.format("build_wheel"), out, cwd=source).split()[-1]
+    wheel = run(sys.executable, "-c", build.format("build_wheel"), out, cwd=source, CC="/no/compiler").split()[-1]
     return {"sdist": out / name, "source": source, "wheel": out / wheel}
 
 
 def test_the_wheel_has_both_packages_and_the_files_of_services(built: dict[str, Path]) -> None:
     with zipfile.ZipFile(built["wheel"]) as wheel:
         names = wheel.namelist()
+    assert built["wheel"].name.endswith("-py3-none-any.whl")
     tops = {name.split("/")[0] for name in names}
     assert {top for top in tops if not top.endswith((".dist-info", ".data"))} == {"sprawl", "sprawl_protocol"}
     modules = {path.relative_to(TOP).as_posix() for path in (TOP / "sprawl").rglob("*.py")}
@@ -91,7 +94,7 @@ def installed(built: dict[str, Path], tmp_path_factory: pytest.TempPathFactory) 
 
 
 def test_a_node_and_its_administration_run_outside_the_checkout(installed: Path, tmp_path: Path) -> None:
-    assert run(installed / "sprawl", "version", cwd=tmp_path).strip()
+    assert run(installed / "sprawl", "--version", cwd=tmp_path).endswith(", not compiled\n")
     run(installed / "sprawl", "format", "--data-dir", tmp_path / "data", cwd=tmp_path)
     node = subprocess.Popen(
         [installed / "sprawl", "start", "-d", tmp_path / "data", "--listeners", "PLAINTEXT://127.0.0.1:0"],

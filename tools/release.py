@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sprawl import __version__
+from tools.compiled import SWITCH, compiled_build, obstacle
 from tools.ports import free_port
 
 _TOP: Final = Path(__file__).parents[1]
@@ -33,14 +34,19 @@ def _run(*command: str | Path, cwd: Path = _TOP) -> str:
 
 
 def build_packages(out: Path) -> Path:
-    """Builds the source archive, both wheels and the chart. Returns the broker's wheel."""
-    _run(sys.executable, "-m", "hatchling", "build", "--directory", out)
-    _run(
-        sys.executable, "-m", "hatchling", "build", "--directory", out, "--target", "wheel", cwd=_TOP / "deploy/testing"
-    )
+    """Builds the source archive, the wheels and the chart. Returns the broker's wheel: the compiled one, if any."""
+    build = (sys.executable, "-m", "hatchling", "build", "--directory", out)
+    _run("env", f"{SWITCH}=0", *build)
+    (wheel,) = out.glob("sprawl_broker-*.whl")
+    if reason := obstacle():
+        print(f"The release has no compiled wheel, because {reason}.")
+    else:
+        compiled_build()  # raises, where a wheel would be left plain
+        _run(*build, "--target", "wheel")
+        (wheel,) = set(out.glob("sprawl_broker-*.whl")) - {wheel}
+    _run(*build, "--target", "wheel", cwd=_TOP / "deploy/testing")
     with tarfile.open(out / f"sprawl-{__version__}.tgz", "w:gz") as chart:
         chart.add(_TOP / "deploy/helm/sprawl", "sprawl")
-    (wheel,) = out.glob("sprawl_broker-*.whl")
     return wheel
 
 

@@ -1,14 +1,22 @@
 # Sprawl as a container: `docker build -f deploy/docker/Dockerfile -t sprawl .` from the top of the project.
 # Takes the KAFKA_* variables of Apache Kafka's image; docs/packaging.md has what is different.
 FROM python:3.12-slim-bookworm AS build
+# `--build-arg SPRAWL_COMPILE=0` leaves the data path uncompiled. The compiler does not enter the image.
+ARG SPRAWL_COMPILE=1
+# hadolint ignore=DL3008
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends gcc libc6-dev \
+    && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY pyproject.toml README.md CHANGELOG.md LICENSE ./
 COPY protocol ./protocol
 COPY docs/alerts.md docs/operations.md ./docs/
 COPY sprawl ./sprawl
 COPY deploy ./deploy
+COPY tools/__init__.py tools/built_once.py tools/compiled.py tools/wheel_hook.py ./tools/
 RUN python -m venv /opt/sprawl \
-    && /opt/sprawl/bin/pip install --no-cache-dir --constraint deploy/constraints.txt '.[azure,gcs,otel,sql]'
+    && /opt/sprawl/bin/pip install --no-cache-dir --constraint deploy/constraints.txt '.[azure,gcs,otel,sql]' \
+    && /opt/sprawl/bin/sprawl --version
 
 FROM python:3.12-slim-bookworm
 # LightGBM's wheel needs the OpenMP runtime of the system. Debian keeps one version of it, so that none can be named.

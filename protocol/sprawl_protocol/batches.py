@@ -30,7 +30,6 @@ from collections.abc import Iterable
 from typing import Final
 
 from crc32c import crc32c
-from msgspec import Struct
 
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ProtocolError
@@ -67,24 +66,45 @@ _COUNT_AT: Final = 57
 _TIMESTAMP: Final = struct.Struct(">q")
 
 
-class BatchHeader(Struct, eq=False, gc=False):
-    """A batch's first 61 bytes. Made by `read_header` only."""
+class BatchHeader:
+    """A batch's first 61 bytes, read from `buf` at `pos`. Made by `read_header` only, which checks them."""
 
-    base_offset: int
-    batch_length: int
-    partition_leader_epoch: int
-    magic: int
-    crc: int
-    attributes: int
-    last_offset_delta: int
-    base_timestamp: int
-    max_timestamp: int
-    producer_id: int
-    producer_epoch: int
-    base_sequence: int
-    record_count: int
-    size: int = 0
-    """Bytes of the whole batch."""
+    __slots__ = (
+        "attributes",
+        "base_offset",
+        "base_sequence",
+        "base_timestamp",
+        "batch_length",
+        "crc",
+        "last_offset_delta",
+        "magic",
+        "max_timestamp",
+        "partition_leader_epoch",
+        "producer_epoch",
+        "producer_id",
+        "record_count",
+        "size",
+    )
+
+    def __init__(self, buf: Buffer, pos: int) -> None:
+        fields: tuple[int, ...] = _HEADER.unpack_from(buf, pos)
+        (
+            self.base_offset,
+            self.batch_length,
+            self.partition_leader_epoch,
+            self.magic,
+            self.crc,
+            self.attributes,
+            self.last_offset_delta,
+            self.base_timestamp,
+            self.max_timestamp,
+            self.producer_id,
+            self.producer_epoch,
+            self.base_sequence,
+            self.record_count,
+        ) = fields
+        self.size = LOG_OVERHEAD + self.batch_length
+        """Bytes of the whole batch."""
 
     @property
     def last_offset(self) -> int:
@@ -136,11 +156,10 @@ def read_header(buf: Buffer, pos: int = 0) -> BatchHeader:
     left = len(buf) - pos
     if left < HEADER_SIZE:
         raise ProtocolError(f"a batch header takes {HEADER_SIZE} bytes, {left} are left")
-    header = BatchHeader(*_HEADER.unpack_from(buf, pos))
-    header.size = size = LOG_OVERHEAD + header.batch_length
+    header = BatchHeader(buf, pos)
     if header.magic != MAGIC:
         raise ProtocolError(f"record batch magic {header.magic}; only version {MAGIC} is kept here")
-    if not HEADER_SIZE <= size <= left:
+    if not HEADER_SIZE <= header.size <= left:
         raise ProtocolError(f"a batch of {header.size} bytes where {left} are left")
     if header.last_offset_delta < 0:
         raise ProtocolError(f"a last offset delta of {header.last_offset_delta}")

@@ -12,8 +12,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from msgspec import Struct
-
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.primitives import Buffer
 
@@ -28,18 +26,28 @@ _COPIED: Final = 1024 * 1024
 """Bytes of content that the loop copies, because that makes reading faster. Copying more would block other threads."""
 
 
-class Contents(Struct, frozen=True):
+class Contents:
     """Facts about the records of a batch, in order."""
 
-    times: Sequence[int] | Column
-    """Each record's timestamp, less the batch's base timestamp."""
-    oldest: int
-    newest: int
-    """The least and the greatest of `times`."""
-    keyless: Sequence[int] | Column
-    """Indexes of records without a key."""
-    offsets: Sequence[int] | Column
-    """Each record's offset, less the batch's base offset."""
+    __slots__ = ("keyless", "newest", "offsets", "oldest", "times")
+
+    def __init__(
+        self,
+        times: Sequence[int] | Column,
+        oldest: int,
+        newest: int,
+        keyless: Sequence[int] | Column,
+        offsets: Sequence[int] | Column,
+    ) -> None:
+        self.times = times
+        """Each record's timestamp, less the batch's base timestamp."""
+        self.oldest = oldest
+        self.newest = newest
+        """The least and the greatest of `times`."""
+        self.keyless = keyless
+        """Indexes of records without a key."""
+        self.offsets = offsets
+        """Each record's offset, less the batch's base offset."""
 
     def times_and_offsets(self) -> Iterable[tuple[int, int]]:
         return zip(_listed(self.times), _listed(self.offsets), strict=True)

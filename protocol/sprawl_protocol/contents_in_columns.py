@@ -6,7 +6,7 @@ Only the places where records begin are found one after the other. Imported when
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from sprawl_protocol.contents import LEAST_RECORD
 from sprawl_protocol.primitives import Buffer
 
-Column = NDArray[np.int64]
+Column: TypeAlias = NDArray[np.int64]
 Bytes = NDArray[np.uint8]
 
 _AT_ONCE: Final = 4096

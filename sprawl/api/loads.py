@@ -33,6 +33,7 @@ NODE_LOAD = obj(
         "commit_p99_ms": nullable("number", "The same for commits of offsets."),
         "loop_lag_ms": nullable("number", "Longest delay of a timer, and so of a request before the node reads it."),
         "clients": array(CLIENT_LOAD, "The ten costliest producers, the costliest first."),
+        "compiled": nullable("boolean", "False if the data path runs as plain Python, which takes more CPU time."),
     }
 )
 

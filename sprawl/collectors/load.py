@@ -10,6 +10,7 @@ from sprawl.collectors.traffic import Traffic
 from sprawl.reporting.metrics import Registry, Rows
 from sprawl.reporting.node_load import ClientLoad, LoopUse, NodeLoad, SmallBatches, costliest, percentile_ms
 from sprawl.reporting.producer_traffic import ProducerTraffic
+from sprawl.runtime.build import IS_COMPILED
 from sprawl_protocol.api import ApiKey
 
 
@@ -27,7 +28,7 @@ class NodeLoadMetrics:
         self._loop_use = loop_use
         self._now = now
         self._measured_at = now()
-        self.latest = NodeLoad()
+        self.latest = NodeLoad(compiled=IS_COMPILED)
         self.small_batches: SmallBatches | None = None
         registry.gauge(
             "sprawl_loop_busy_ratio",
@@ -76,6 +77,7 @@ class NodeLoadMetrics:
             commit_p99_ms=percentile_ms(self._traffic.take_times(ApiKey.OFFSET_COMMIT), 99),
             loop_lag_ms=None if use.longest_lag is None else round(use.longest_lag * 1000, 2),
             clients=costliest(producers, seconds),
+            compiled=IS_COMPILED,
         )
         return self.latest
 

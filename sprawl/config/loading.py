@@ -313,9 +313,9 @@ _PREFIXES: Final = ("KAFKA_CFG_", "KAFKA_", "SPRAWL_")
 _NOT_SETTINGS: Final = re.compile(
     r"KAFKA_(HOME|VERSION|DEBUG|HEAP_OPTS|OPTS|JMX_.*|GC_LOG_OPTS|JVM_.*|LOG4J_.*|.*_LOG4J_.*|.*_OPTS)"
     r"|KAFKA_(CLUSTER_ID|KRAFT_CLUSTER_ID|ENABLE_KRAFT)"
-    r"|SPRAWL_(HOME|VERSION|CONFIG|BOOTSTRAP|HTTP|PROFILE)"
+    r"|SPRAWL_(HOME|VERSION|CONFIG|BOOTSTRAP|HTTP|PROFILE|COMPILE)"
 )
-"""Variables of start scripts, of container images and of `sprawl-admin`, which are no broker settings there either."""
+"""Variables of start scripts, container images, the build and `sprawl-admin`, which are no broker settings."""
 _SERVICE_LINK: Final = re.compile(
     r"(KAFKA|SPRAWL)_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)"
 )

@@ -28,7 +28,7 @@ def inactive_row(node: int) -> dict[str, Any]:
 def load_row(node: int, answer: Mapping[str, Any] | None, *, is_silent: bool) -> dict[str, Any]:
     """`answer` has the fields of `NodeLoad`; None if the node has not told them."""
     if answer is not None:
-        return {"node": node, "unknown": None, **answer}
+        return {"node": node, "unknown": None, "compiled": False, **answer}  # no node before 0.3.0 is compiled
     reason = "does not answer" if is_silent else "did not tell its load: it is overloaded, or older than version 0.2.0"
     return _unknown_load(node, reason)
 

@@ -223,7 +223,8 @@ class Overloaded:
         has_started = readings.now - self._serving_since >= BUSY_SECONDS
         self._holds = has_started and load.busy >= (_RELIEVED if self._holds else OVERLOADED)
         if self._holds:
-            yield ActiveCondition(NODE, load.busy, overload_text(load.busy, load.cores, readings.small_batches))
+            text = overload_text(load.busy, load.cores, readings.small_batches, load.compiled)
+            yield ActiveCondition(NODE, load.busy, text)
 
 
 def of_applications(name: str) -> AlertRule:

@@ -68,6 +68,8 @@ class NodeLoad:
     loop_lag_ms: float | None = None
     clients: Sequence[ClientLoad] = ()
     """The costliest producers first."""
+    compiled: bool | None = None
+    """True if the node runs the compiled data path."""
 
 
 def costliest(producers: Sequence[ProducerCounts], seconds: float) -> list[ClientLoad]:
@@ -112,7 +114,7 @@ class SmallBatches:
         return cls(costliest(named, seconds)[0], sum(counts.cost >= _ALIKE_PART * most for counts in named))
 
 
-def overload_text(busy: float, cores: float | None, small: SmallBatches | None) -> str:
+def overload_text(busy: float, cores: float | None, small: SmallBatches | None, compiled: bool | None = None) -> str:
     """Returns the cause, a colon, and the steps that help."""
     causes = [f"this node is {busy:.0%} busy, so clients wait"]
     steps = []
@@ -128,4 +130,7 @@ def overload_text(busy: float, cores: float | None, small: SmallBatches | None) 
     if cores is not None and cores < _STARVED_PART * busy:
         causes.append(f"The node gets only {cores:.0%} of a core, was paused, or waits for its disk")
         steps.append("give the node a whole core")
+    if compiled is False:
+        causes.append("The node is not compiled, so each batch takes more CPU time")
+        steps.append("install Sprawl again where a C compiler is present")
     return f"{'. '.join(causes)}: {', or '.join([*steps, 'add nodes'])}"

@@ -25,6 +25,7 @@ from sprawl.config.loading import Loaded, check_file, load, parse_pair
 from sprawl.config.members import members_of
 from sprawl.config.pitfalls import pitfalls
 from sprawl.quorum.features import initial_levels
+from sprawl.runtime.build import IS_COMPILED
 from sprawl.server import health_check
 from sprawl.server.data_directory import accept_losses, has_single_node, prepare, prepare_all, read_secret
 from sprawl.server.options import (
@@ -296,7 +297,8 @@ def status(
 @app.command()
 def version() -> None:
     """Print the version. Example: `sprawl version`"""
-    typer.echo(f"sprawl {__version__} (Python {sys.version.split()[0]})")
+    build = "compiled" if IS_COMPILED else "not compiled"
+    typer.echo(f"sprawl {__version__} (Python {sys.version.split()[0]}), {build}")
 
 
 @config_app.command("list")

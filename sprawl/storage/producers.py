@@ -34,10 +34,7 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass
 from itertools import islice
-from typing import Final
-
-from msgspec import Struct
-from msgspec.structs import replace
+from typing import Final, NamedTuple
 
 from sprawl.storage.transactions import EndedTransaction, TransactionIndexEntry, UnstableTransactions
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL
@@ -66,7 +63,7 @@ _ENTRY: Final = struct.Struct(">qhiqB")
 _BATCH: Final = struct.Struct(">iqiq")
 
 
-class Batch(Struct, frozen=True, gc=False):
+class Batch(NamedTuple):
     """One batch that a producer wrote."""
 
     base_sequence: int
@@ -94,7 +91,7 @@ class Forgotten:
     before: int
 
 
-class Producer(Struct, frozen=True, gc=False):
+class Producer(NamedTuple):
     """Replaced with each batch, so that a former state can be restored."""
 
     epoch: int
@@ -269,7 +266,7 @@ class ProducerStates:
     def end_open_transactions(self) -> None:
         """Ends transactions without markers, because no coordinator would end those of a restored log."""
         for producer_id in self._open_transactions():
-            self._producers[producer_id] = replace(self._producers[producer_id], transaction_start=_NONE)
+            self._producers[producer_id] = self._producers[producer_id]._replace(transaction_start=_NONE)
         self.unstable = UnstableTransactions()
 
     def note(self, header: BatchHeader, buffer: Buffer, pos: int, now_ms: int) -> TransactionIndexEntry | None:
@@ -342,7 +339,7 @@ class ProducerStates:
                 short_lived += 1
                 kept_ms = expiration_ms if short_lived <= MOST_SHORT_LIVED else min(expiration_ms, SHORT_LIVED_MS)
             if producer.heard_ms <= 0:
-                self._producers[producer_id] = replace(producer, heard_ms=now_ms)
+                self._producers[producer_id] = producer._replace(heard_ms=now_ms)
             elif producer.is_silent_since(now_ms - kept_ms) and producer_id not in waiting:
                 del self._producers[producer_id]
 

@@ -64,6 +64,7 @@ def follow(pages: Sequence[str], apart: list[str], tmp_path: Path) -> None:
     (tmp_path / ".curlrc").write_text("fail-with-body\n")  # an answer that is an error is none that the page promised
     env = {name: value for name, value in os.environ.items() if not name.startswith(("SPRAWL_", "KAFKA_", "PYTEST_"))}
     env |= {"HOME": str(tmp_path), "PYTHONPATH": str(TOP), "PATH": PATH}
+    env["SPRAWL_COMPILE"] = "0"  # each clone would compile for minutes; compat_tests/compiled runs `make start` with it
     env["KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS"] = "3"  # 50 take a busy machine longer than a command is ready to wait
     command = [*apart, sys.executable, "-m", "tests.docs.reader", *pages]
     done = subprocess.run(command, cwd=tmp_path / "sprawl", env=env, capture_output=True, text=True, timeout=880)

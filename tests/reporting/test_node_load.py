@@ -68,6 +68,16 @@ def test_the_step_fits_the_cause(producers, cores, step):
     assert cause_and_step({"name": "SprawlNodeOverloaded", "text": text})[1] == step
 
 
+@pytest.mark.parametrize("compiled", [True, False])
+def test_an_overloaded_node_says_if_it_is_not_compiled(compiled):
+    alerts = Alerts(built_in())
+    for look in range(3):
+        alerts.evaluate(Readings(10.0 * look, load=NodeLoad(busy=1.0, cores=1.0, compiled=compiled)))
+    (alert,) = alerts.firing
+    cause, step = cause_and_step({"name": alert.name, "text": alert.text})
+    assert ("not compiled" in cause, "C compiler" in step) == (not compiled, not compiled)
+
+
 def test_only_clients_that_cost_about_as_much_count_as_such_clients():
     assert SmallBatches.among([SINGLE, RARE, SINGLE, RARE], 10.0, 0.95).clients == 2
 

@@ -52,6 +52,7 @@ def sprawl(*arguments: str) -> Result:
 
 def test_version() -> None:
     assert __version__ in sprawl("version").stdout
+    assert sprawl("version").stdout.endswith(", not compiled\n")
     assert sprawl("--version").stdout == sprawl("version").stdout
 
 

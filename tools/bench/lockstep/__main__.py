@@ -19,6 +19,7 @@ from typing import Final
 
 from tools.bench.lockstep.nodes import CountedFunction, MeteredNodes
 from tools.bench.lockstep.traffic import PARTITIONS, SHAPES, LockstepTraffic
+from tools.compiled import compiled_build, obstacle
 from tools.earlier_version import earlier_version
 
 _REPOSITORY: Final = Path(__file__).resolve().parents[3]
@@ -144,6 +145,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tools.bench.lockstep", description=__doc__)
     parser.add_argument("shapes", nargs="*", metavar="SHAPE", help=f"{', '.join(SHAPES)} (default: all)")
     parser.add_argument("--beside", default="c6626e3", metavar="COMMIT", help="the commit to compare with, or 'none'")
+    parser.add_argument("--compiled", action="store_true", help="also the compiled build; counts show what is left")
     parser.add_argument("--tree", type=Path, action="append", default=[], help="one more directory with a build")
     parser.add_argument("--by", choices=["module", "function"], help="break the instructions down")
     parser.add_argument("--batches", type=int, default=12, help="batches in a round")
@@ -157,6 +159,10 @@ def main() -> None:
         if options.beside != "none":
             trees[options.beside] = earlier_version(options.beside, Path(scratch, "earlier")).parent
         trees["source"] = _REPOSITORY
+        if options.compiled and (reason := obstacle()):
+            print(f"The compiled build is left out, because {reason}.")
+        elif options.compiled:
+            trees["compiled"] = compiled_build()
         trees |= {str(tree): tree.resolve() for tree in options.tree}
         for shape_name in options.shapes or SHAPES:
             compare(shape_name, trees, Path(scratch), options)

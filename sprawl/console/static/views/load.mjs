@@ -20,6 +20,12 @@ function Busy({ load }) {
   return html`<${Badge} tone=${tone}>${percent(load.busy)}<//>`;
 }
 
+function NotCompiled({ nodes }) {
+  if (!nodes.length) return null;
+  const subject = nodes.length === 1 ? `Broker ${nodes[0]} is` : `Brokers ${nodes.join(", ")} are`;
+  return html`<p class="inside muted">${subject} not compiled, so each batch takes more CPU time. Install Sprawl where a C compiler is present.</p>`;
+}
+
 const figure = (title, name, format, kind = "number") => ({ title, kind, by: (row) => row[name], of: (row) => format(row[name]) });
 
 const NODES = [
@@ -57,7 +63,8 @@ export function Load({ broker, clients = false }) {
   return html`<${Panel} title="Load" note="the last ten seconds">
       <${Loaded} live=${live} what="the load">
         ${() => html`<${Table} columns=${NODES} rows=${loads} label="Load" keyOf=${(row) => row.node} />
-          ${loads.filter((load) => load.unknown).map((load) => html`<p class="inside muted">Broker ${load.node} ${visible(load.unknown)}.</p>`)}`}
+          ${loads.filter((load) => load.unknown).map((load) => html`<p class="inside muted">Broker ${load.node} ${visible(load.unknown)}.</p>`)}
+          <${NotCompiled} nodes=${loads.filter((load) => load.compiled === false).map((load) => load.node)} />`}
       <//>
     <//>
     ${clients &&

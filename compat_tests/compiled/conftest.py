@@ -1,0 +1,15 @@
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tools.compiled import compiled_build, obstacle
+
+
+@pytest.fixture(scope="session")
+def build() -> Path:
+    """The compiled build of this checkout. `make compat` has made it already."""
+    if reason := obstacle():
+        pytest.skip(f"nothing is compiled, because {reason}")
+    return compiled_build()

@@ -1,0 +1,5 @@
+"""Tells whether this installation runs the compiled data path. `tools/compiled.py` compiles this module with it."""
+
+from typing import Final
+
+IS_COMPILED: Final = not __file__.endswith((".py", ".pyc"))

@@ -1,0 +1,55 @@
+"""The bookkeeping of compiled builds, on a project of two small modules. `compat_tests/compiled` tries the real build."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tools import compiled
+
+TOP = Path(__file__).parents[2]
+
+
+def test_every_listed_module_exists():
+    for module in compiled.MODULES:
+        path = module.replace(".", "/") + ".py"
+        assert (TOP / path).exists() or (TOP / "protocol" / path).exists(), module
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "reason"),
+    [("SPRAWL_COMPILE", "0", "SPRAWL_COMPILE is 0"), ("CC", "/none", "no C compiler"), ("CC", "false", "headers")],
+)
+def test_an_obstacle_is_named_and_is_no_failure(variable, value, reason, monkeypatch, capsys):
+    monkeypatch.delenv("SPRAWL_COMPILE", raising=False)
+    monkeypatch.setenv(variable, value)
+    monkeypatch.setattr(sys, "argv", ["compiled"])
+    assert compiled.main() == 0
+    printed = capsys.readouterr()
+    assert printed.out == ""
+    assert reason in printed.err
+
+
+@pytest.mark.real_processes
+def test_no_edit_is_hidden_by_an_earlier_build(tmp_path):
+    if reason := compiled.obstacle():
+        pytest.skip(reason)
+    for folder in ("sprawl", "protocol/sprawl_protocol"):
+        (tmp_path / folder).mkdir(parents=True)
+        (tmp_path / folder / "__init__.py").touch()
+    (tmp_path / "sprawl/hot.py").write_text("from sprawl.cold import LIMIT\ndef limit() -> int:\n    return LIMIT\n")
+    make = "from tools import compiled as c; c.MODULES[:] = ['sprawl.hot']; print(c.compiled_build(c.Path.cwd(), '0'))"
+
+    def python(program, path):
+        environment = os.environ | {"PYTHONPATH": str(path)}
+        command = [sys.executable, "-P", "-c", program]
+        return subprocess.check_output(command, cwd=tmp_path, env=environment, text=True).strip()
+
+    for limit in (1, 2):  # the compiled module has a copy of this constant, although its own source stays the same
+        (tmp_path / "sprawl/cold.py").write_text(f"from typing import Final\nLIMIT: Final = {limit}\n")
+        build = python(make, TOP)
+        assert python("from sprawl import hot; print(hot.limit(), hot.__file__[-3:])", build) == f"{limit} .so"
+    assert python(make, TOP) == build
+    assert not [*(tmp_path / "sprawl").rglob("*.so"), *(tmp_path / "protocol").rglob("*.so")]

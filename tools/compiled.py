@@ -1,0 +1,137 @@
+"""Compiles the data path with mypyc, and prints the directory of the build: `python -m tools.compiled`.
+
+A build is a copy of both packages in `build/compiled`, with an extension module beside each compiled source. Programs
+use it through `PYTHONPATH`. Its name is a hash of all files in the copy, so an edit leads to another build, and the
+checkout itself never holds a compiled file. Nothing is printed if there is no C compiler, or with `SPRAWL_COMPILE=0`.
+See docs/decisions/0029-compiled-data-path.md.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tempfile
+from importlib.metadata import PackageNotFoundError, version
+from pathlib import Path
+from typing import Final
+
+from tools.built_once import built_once
+
+MODULES: Final = """
+    sprawl_protocol.batches
+    sprawl_protocol.contents
+    sprawl_protocol.framing
+    sprawl.runtime.build
+    sprawl.storage.epochs
+    sprawl.storage.producers
+    sprawl.storage.segment
+    sprawl.storage.segments
+""".split()  # noqa: SIM905
+"""The modules that every batch passes. `python -m tools.bench.lockstep --compiled --by module` shows the others."""
+
+SWITCH: Final = "SPRAWL_COMPILE"
+_TOP: Final = Path(__file__).resolve().parents[1]
+_PACKAGES: Final = {"sprawl": "sprawl", "sprawl_protocol": "protocol/sprawl_protocol"}
+_MYPY_OPTIONS: Final = (
+    "--config-file=",
+    "--follow-imports=silent",
+    # Libraries count as untyped, so that the C code is the same wherever it is made.
+    "--no-site-packages",
+    "--ignore-missing-imports",
+)
+
+
+class CompilerError(Exception):
+    """mypyc or the C compiler has refused the source, and has printed the reason."""
+
+
+def obstacle() -> str | None:
+    """Returns the reason why nothing is compiled here, or None."""
+    if os.environ.get(SWITCH) == "0":
+        return f"{SWITCH} is 0"
+    compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
+    trial = [*compiler, "-I", sysconfig.get_path("include"), "-fsyntax-only", "-x", "c", "-"]
+    try:
+        tried = subprocess.run(trial, input=b"#include <Python.h>\n", capture_output=True, check=False)
+    except OSError:
+        return f"there is no C compiler '{compiler[0]}' (on Debian and Ubuntu, install gcc and python3-dev)"
+    if tried.returncode:
+        return f"'{compiler[0]}' cannot read Python's headers (on Debian and Ubuntu, install python3-dev)"
+    return None
+
+
+def compiled_build(top: Path = _TOP, optimization: str = "2") -> Path:
+    """Returns the build of the sources below `top` as they are now; a new one is made. Raises `CompilerError`."""
+    cache = top / "build/compiled"
+    try:
+        toolchain = f"{sys.version} {sysconfig.get_platform()} mypy {version('mypy')} -O{optimization}"
+    except PackageNotFoundError:
+        raise CompilerError("mypy is not installed: install Sprawl with the extra 'compile'") from None
+    files = {
+        Path(package, path.relative_to(top / folder)): path
+        for package, folder in _PACKAGES.items()
+        for path in sorted((top / folder).rglob("*"))
+        if path.is_file() and "__pycache__" not in path.parts
+    }
+
+    def build(tree: Path) -> None:
+        print("Compiling the data path: about two minutes, once. SPRAWL_COMPILE=0 runs without it.", file=sys.stderr)
+        for name, path in files.items():
+            (tree / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(path, tree / name)
+        shutil.copytree(_extensions(tree, cache / "extensions", optimization, toolchain), tree, dirs_exist_ok=True)
+
+    return built_once(cache, [Path(__file__), *files.values()], build, f"{toolchain} {MODULES} {list(map(str, files))}")
+
+
+def _extensions(tree: Path, cache: Path, optimization: str, toolchain: str) -> Path:
+    """Returns a directory with the extension modules. The C compiler only runs if an edit has changed the C code."""
+    from mypyc.build import mypycify
+    from setuptools import setup
+
+    paths = [module.replace(".", "/") + ".py" for module in MODULES]
+    with tempfile.TemporaryDirectory() as scratch, contextlib.chdir(tree), contextlib.redirect_stdout(sys.stderr):
+        try:
+            extensions = mypycify(
+                [*_MYPY_OPTIONS, f"--cache-dir={os.devnull}", *paths],
+                opt_level=optimization,
+                debug_level="0",
+                target_dir=scratch,
+                group_name="sprawl_protocol.data_path",
+            )
+            for extension in extensions:
+                # Calls between the modules become direct, and a newer compiler's warning is no error.
+                extension.extra_compile_args += ["-fvisibility=hidden", "-w"]
+
+            def build(out: Path) -> None:
+                places = ["--build-lib", str(out), "--build-temp", f"{scratch}/objects"]
+                setup(ext_modules=extensions, packages=[], script_args=["--quiet", "build_ext", "-j2", *places])
+
+            return built_once(cache, [Path(__file__), *sorted(Path(scratch).rglob("*.[ch]"))], build, toolchain)
+        except SystemExit as end:  # both tools are programs
+            raise CompilerError(end.code if isinstance(end.code, str) else "mypyc has refused the source") from None
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tools.compiled", description=__doc__)
+    parser.add_argument("-O", choices="012", default="2", help="optimization of the C code; 0 compiles much sooner")
+    optimization = parser.parse_args().O
+    if reason := obstacle():
+        print(f"The data path is not compiled, because {reason}. Sprawl works, with more CPU time.", file=sys.stderr)
+        return 0
+    try:
+        print(compiled_build(optimization=optimization))
+    except CompilerError as error:
+        print(f"The data path could not be compiled: {error}", file=sys.stderr)
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
