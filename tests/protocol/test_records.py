@@ -143,7 +143,7 @@ def test_log_append_time_is_every_records_time(codec: Codec) -> None:
     again = read_header(data, 2)
     assert again.log_append_time
     assert check_crc(data, 2, again)
-    assert repr(again) == repr(header)
+    assert all(getattr(again, name) == getattr(header, name) for name in header.__slots__)
     assert {one.timestamp for one in records_of(data, 2)} == {NOW + 99}
     theirs = KafkaPythonBatch(bytes(data[2:]))
     assert theirs.validate_crc()

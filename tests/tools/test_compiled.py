@@ -1,4 +1,4 @@
-"""The bookkeeping of compiled builds, on a project of two small modules. `compat_tests/compiled` tries the real build."""
+"""Tests the bookkeeping of builds on two small modules. `compat_tests/compiled` tries the real build."""
 
 import os
 import subprocess
