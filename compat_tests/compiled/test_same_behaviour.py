@@ -180,7 +180,8 @@ def test_fuzzed_requests_and_batches_do_not_harm_a_compiled_node(
             with Connection(node.port) as connection, suppress(ClosedByBrokerError, ConnectionError):
                 if rng.random() < 0.25 or getattr(request, "acks", 1) == 0:  # no answer is certain
                     connection.send_bytes(frame_of(request, version, rng) * 2)
-                    connection.socket.shutdown(socket.SHUT_WR)
+                    with suppress(OSError):  # the node may have hung up already
+                        connection.socket.shutdown(socket.SHUT_WR)
                     connection.receive_frame()
                 else:
                     codes += error_codes(ask(connection, request, version))
