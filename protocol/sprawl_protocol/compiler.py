@@ -223,6 +223,15 @@ class _ParserEmitter(_Emitter):
         self.line(f"pos += {self.names[name].size}")
         self.group.clear()
 
+    def byte(self, name: str) -> None:
+        """Read one byte, together with the waiting fixed-width fields."""
+        if self.group:
+            self.group.append(("B", name))
+            self.flush()
+        else:
+            self.line(f"{name} = buf[pos]")
+            self.line("pos += 1")
+
     def layout(self, layout: Layout, target: str) -> None:
         """Emit what puts a struct (or None) in `target`; afterwards `target` is readable."""
         if not layout.nullable:
@@ -243,11 +252,11 @@ class _ParserEmitter(_Emitter):
             variable = self.var("v")
             values[field.name] = variable
             self.value(content, variable, convert)
+        if layout.tags is not None:
+            self.tags(layout, values)
         self.flush()
         for line in convert:
             self.line(line)
-        if layout.tags is not None:
-            self.tags(layout, values)
         arguments = [
             values.get(field.name)
             or ("[]" if field.factory is list else f"{self.refer('make', field.factory)}()" if field.factory else None)
@@ -279,9 +288,7 @@ class _ParserEmitter(_Emitter):
         """Emit what reads a length (-1 for null), checked for sign."""
         n = self.var("n")
         if content.compact:
-            self.flush()
-            self.line(f"{n} = buf[pos]")
-            self.line("pos += 1")
+            self.byte(n)
             if isinstance(content, Blob):  # records of one small batch: their length takes two bytes
                 self.line(f"if {n} > 127 and buf[pos] < 128: {n}, pos = {n} + (buf[pos] - 1 << 7), pos + 1")
                 self.line(f"elif {n} > 127: {n}, pos = read_varint(buf, pos - 1)")
@@ -315,7 +322,8 @@ class _ParserEmitter(_Emitter):
         n = self.length(content)
         element = content.element
         cost = _object_cost(element)
-        self.line(f"if {n} >= 0:")
+        self.line(f"if not {n}: {target} = []")
+        self.line(f"elif {n} > 0:")
         self.depth += 1
         self.line(f"if {n} * {content.least} > size - pos: bad_length({n}, size - pos)")
         if cost > ALLOCATION_FACTOR * content.least:
@@ -366,8 +374,7 @@ class _ParserEmitter(_Emitter):
                 default = self.refer("default", _Constant.of(field.default))
             self.line(f"{variable} = {default}")
         n, tag, previous, length, stop = (self.var(stem) for stem in ("n", "tag", "previous", "length", "stop"))
-        self.line(f"{n} = buf[pos]")
-        self.line("pos += 1")
+        self.byte(n)
         self.line(f"if {n}:")
         self.depth += 1
         self.line(f"if {n} > 127: {n}, pos = read_varint(buf, pos - 1)")
@@ -398,8 +405,7 @@ class _ParserEmitter(_Emitter):
 
     def short_varint(self, name: str) -> None:
         """Reads a number that nearly always has one byte."""
-        self.line(f"{name} = buf[pos]")
-        self.line("pos += 1")
+        self.byte(name)
         self.line(f"if {name} > 127: {name}, pos = read_varint(buf, pos - 1)")
 
 
@@ -435,9 +441,22 @@ class _BuilderEmitter(_Emitter):
         if not self.group:
             return
         letters = "".join(letter for letter, _ in self.group)
-        values = ", ".join(value for _, value in self.group)
-        self.line(f"{self.out} += {self.struct_for(letters)}.pack({values})")
+        values = ", ".join(value for _, value in self.group if value)
+        if letters in ("B", "x"):
+            self.line(f"{self.out}.append({values or 0})")
+        else:
+            self.line(f"{self.out} += {self.struct_for(letters)}.pack({values})")
         self.group.clear()
+
+    def flush_with(self, condition: str, *more: tuple[str, str]) -> None:
+        """Emit a branch that writes the waiting fields and `more` at once. They still wait for the other branches."""
+        waiting = self.group
+        self.group = [*waiting, *more]
+        self.line(condition)
+        self.depth += 1
+        self.flush()
+        self.depth -= 1
+        self.group = waiting
 
     def layout(self, layout: Layout, source: str) -> None:
         if not layout.nullable:
@@ -488,11 +507,13 @@ class _BuilderEmitter(_Emitter):
             case Fixed():
                 self.group.append((content.format, source))
             case Uuid():
-                self.group.append(("16s", f"{source}.bytes"))
+                self.group.append(("16s", f"{source}.int.to_bytes(16)"))
             case Layout():
                 self.flush()
-                variable = self.var("v")
-                self.line(f"{variable} = {source}")
+                variable = source
+                if not source.isidentifier():
+                    variable = self.var("v")
+                    self.line(f"{variable} = {source}")
                 self.layout(content, variable)
                 self.flush()
             case Text():
@@ -521,14 +542,17 @@ class _BuilderEmitter(_Emitter):
             self.group.append(("h" if isinstance(content, Text) else "i", count))
             self.flush()
             return
-        self.flush()
         n = self.var("n")
         count = f"0 if {data} is None else len({data}) + 1" if content.nullable else f"len({data}) + 1"
         self.line(f"{n} = {count}")
-        self.line(f"if {n} < 128: {self.out}.append({n})")
+        self.flush_with(f"if {n} < 128:", ("B", n))
         if isinstance(content, Blob):  # records of one small batch: their length takes two bytes
-            self.line(f"elif {n} < 16384: {self.out} += {self.struct_for('BB')}.pack({n} & 127 | 128, {n} >> 7)")
-        self.line(f"else: put_varint({self.out}, {n})")
+            self.flush_with(f"elif {n} < 16384:", ("B", f"{n} & 127 | 128"), ("B", f"{n} >> 7"))
+        self.line("else:")
+        self.depth += 1
+        self.flush()
+        self.line(f"put_varint({self.out}, {n})")
+        self.depth -= 1
 
     def blob(self, data: str) -> None:
         if self.in_tag:
@@ -559,15 +583,16 @@ class _BuilderEmitter(_Emitter):
 
     def tags(self, layout: Layout, source: str) -> None:
         assert layout.tags is not None
-        self.flush()
         if not layout.tags.known:
-            self.line(f"{self.out}.append(0)")
+            self.group.append(("x", ""))
+            self.flush()
             return
         fields = [field for field, _ in layout.tags.known.values()]
         is_set = [self.differs(f"{source}.{field.name}", field, self.default(field)) for field in fields]
-        self.line(f"if not ({' or '.join(is_set)}): {self.out}.append(0)")
+        self.flush_with(f"if not ({' or '.join(is_set)}):", ("x", ""))
         self.line("else:")
         self.depth += 1
+        self.flush()
         tagged = self.var("tags")
         self.line(f"{tagged} = []")
         outer, outer_in_tag = self.out, self.in_tag

@@ -12,6 +12,14 @@ from hypothesis import strategies as st
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.layout import interpret, interpret_build
 from sprawl_protocol.message import Struct
+from sprawl_protocol.messages import (
+    FetchableTopicResponse,
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    PartitionData,
+)
 from tools.arbitrary_messages import TOP_LEVEL, every_version, message, versions_of
 
 EVERY_VERSION = list(every_version())
@@ -60,3 +68,22 @@ def test_compiled_and_interpreted_refuse_alike(which: tuple[type[Struct], int], 
     ours = outcome(lambda: cls.parse(cut, version))
     truth = outcome(lambda: interpret(cls, cut, version))
     assert ours == truth or repr(ours) == repr(truth), f"{cls.__name__} v{version}: {cut.hex()}"
+
+
+@pytest.mark.parametrize("tagged", [None, 0, 2])
+def test_rows_of_numbers_are_read_whether_or_not_one_has_a_tagged_field(tagged: int | None) -> None:
+    rows = [FetchPartition(partition=at, fetch_offset=at << 33, partition_max_bytes=at) for at in range(3)]
+    if tagged is not None:
+        rows[tagged].high_watermark = 0
+    request = FetchRequest(topics=[FetchTopic(partitions=rows)], rack_id="a")
+    assert FetchRequest.parse(request.encode(18), 18) == request
+
+
+@pytest.mark.parametrize("version", versions_of(FetchResponse))
+def test_an_encoded_row_gives_the_same_response(version: int) -> None:
+    rows = [PartitionData(partition_index=at, high_watermark=7, last_stable_offset=5) for at in range(3)]
+    response = FetchResponse(responses=[FetchableTopicResponse(partitions=rows)])
+    expected = interpret_build(response, version)
+    rows[1].encoded = rows[1].encode(version)
+    rows[1].high_watermark = 8  # shows that the kept bytes are used
+    assert response.encode(version) == expected
