@@ -227,7 +227,8 @@ class FollowerFetch(PendingFetch):
     ) -> None:
         super().__init__(node, context, request, session)
         self._follower = follower
-        session.agree_on(request.replica_state.replica_epoch)
+        self._broker_epoch = request.replica_state.replica_epoch
+        session.agree_on(self._broker_epoch)
         self._looks = 0 if session.due else 1
         """The first look, at the request's arrival, notes the follower's progress."""
 
@@ -238,8 +239,7 @@ class FollowerFetch(PendingFetch):
         partition = wanted.partition
         if partition is None or wanted.leadership is not partition.replica.insync:
             partition = self._admit(wanted)
-        session, replica, log, place = self.session, partition.replica, partition.log, wanted.place
-        offset = place.fetch_offset
+        replica, log, offset = partition.replica, partition.log, wanted.place.fetch_offset
         if log.damaged is not None:
             replica.refuse_if_damaged()
         until = log.servable_offset
@@ -250,27 +250,24 @@ class FollowerFetch(PendingFetch):
                 f"{log.local_start_offset} on",
             )
         if self._looks == 1:
-            if place.last_fetched_epoch >= 0 and _diverged(self, wanted, partition):
+            if wanted.place.last_fetched_epoch >= 0 and _diverged(self, wanted, partition):
                 return None
             if log.log_start_offset <= offset <= log.log_end_offset:
-                epoch = self.request.replica_state.replica_epoch
-                replica.fetched_by(self._follower, epoch, offset, place.log_start_offset)
-        if session.id != NO_SESSION and (
-            log.log_start_offset != wanted.told_log_start  # the client that deleted records waits for it
-            or (self.node.nearest is not None and replica.high_watermark != wanted.told_high_watermark)
+                replica.fetched_by(self._follower, self._broker_epoch, offset, wanted.place.log_start_offset)
+        if log.log_start_offset != wanted.told_log_start or (  # the client that deleted records waits for it
+            self.node.nearest is not None and replica.high_watermark != wanted.told_high_watermark
         ):
-            self.is_urgent = True
-        insync = replica.insync
+            self.is_urgent = self.is_urgent or self.session.id != NO_SESSION
         if offset == until:
-            wanted.follower = replica.has_everything(self._follower, session.latest_fetch)
-        elif insync is not None and self._follower in insync.isr:
-            session.due[wanted] = False
-            return self.read(wanted, partition, until)
-        elif room := UNLIMITED if self.node.throttle is None else self.node.throttle.room(partition, self._follower):
-            session.due[wanted] = False
-            return partial(self.read_slowly, wanted, partition, until, room)
-        if wanted.follower is None:
-            session.due[wanted] = False  # each fetch must note that the follower keeps up
+            wanted.follower = replica.has_everything(self._follower, self.session.latest_fetch)
+            if wanted.follower is None:
+                self.session.due[wanted] = False  # each fetch must note that the follower keeps up
+        else:
+            self.session.due[wanted] = False
+            if replica.insync is not None and self._follower in replica.insync.isr:
+                return self.read(wanted, partition, until)
+            if room := UNLIMITED if self.node.throttle is None else self.node.throttle.room(partition, self._follower):
+                return partial(self.read_slowly, wanted, partition, until, room)
         self.tell_state(wanted, partition)
         return None
 

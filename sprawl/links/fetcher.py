@@ -229,6 +229,7 @@ class MirrorFetcher:
                 topic.topic_id = self._ids[topic.topic]
         size = 0
         for key, mirror, place, data in self._followed.answered(answer):
+            self._followed.changed(key)
             size += _PARTITION_BYTES + len(data.records or b"")
             if size > _TURN_BYTES:
                 size = 0

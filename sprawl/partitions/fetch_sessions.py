@@ -52,8 +52,6 @@ _TOPIC_OF: Final = attrgetter("topic")
 class SessionTopic:
     """A topic in a session. Requests name it by `name` or by `id`, as their version demands."""
 
-    __slots__ = ("id", "name", "partitions", "traffic")
-
     def __init__(self, name: str, topic_id: UUID) -> None:
         self.name = name
         self.id = topic_id
@@ -64,19 +62,6 @@ class SessionTopic:
 
 class Wanted:
     """One partition that a client wants to read, and what the client was last told of it."""
-
-    __slots__ = (
-        "follower",
-        "idle_row",
-        "leadership",
-        "partition",
-        "place",
-        "session",
-        "told_high_watermark",
-        "told_log_start",
-        "topic",
-        "watched",
-    )
 
     def __init__(self, session: FetchSession, topic: SessionTopic, place: FetchPartition) -> None:
         self.session = session
@@ -143,22 +128,6 @@ class Wanted:
 
 class FetchSession:
     """The partitions of one client. It serves one request at a time: a later request supersedes an unanswered one."""
-
-    __slots__ = (
-        "_terms",
-        "_topics",
-        "by_topic_id",
-        "due",
-        "epoch",
-        "has_news",
-        "id",
-        "is_answering",
-        "is_kept",
-        "latest_fetch",
-        "partitions",
-        "resume",
-        "sent_until",
-    )
 
     def __init__(self, session_id: int, *, by_topic_id: bool, now: float) -> None:
         self.id = session_id

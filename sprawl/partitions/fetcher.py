@@ -30,7 +30,7 @@ from sprawl.wire.client import ClientError
 from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.batches import HEADER_SIZE, empty_batch
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
-from sprawl_protocol.messages import FetchResponse, PartitionData
+from sprawl_protocol.messages import EpochEndOffset, FetchResponse, PartitionData
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import BatchHeader, check_crc, read_header
 
@@ -45,6 +45,7 @@ _AT_ONCE: Final = 500
 """Batches that are appended in one turn of the event loop: about 3 ms, however small they are."""
 _FEW_BATCHES: Final = _AT_ONCE * HEADER_SIZE
 """Bytes of records that cannot hold more than `_AT_ONCE` batches."""
+_NO_DIVERGENCE: Final = EpochEndOffset()
 _METADATA_DIFFERS: Final = frozenset(
     {
         ErrorCode.UNKNOWN_TOPIC_ID,
@@ -182,6 +183,8 @@ class ReplicaFetcher:
         """Waits for syncs. Returns False if a log does not have all records below its offset afterwards."""
         durable = True
         for partition, end in fetched:
+            if partition.log.durable_offset >= end and partition.log.failed is None:
+                continue  # one sync mostly serves all partitions
             key = (partition.topic_id, partition.index)
             try:
                 await partition.replica.until_durable()
@@ -207,17 +210,20 @@ class ReplicaFetcher:
                 await sleep(0)
             steps += 2  # a partition takes as long as two batches
             try:
-                if not _only_appends(partition, data):
+                if not _only_appends(partition, data) or not self._is_as_asked(partition, place):
+                    self._followed.changed(key)
                     async with partition.replica.lock:
                         steps += await self._take_one(partition, place, data)
-                elif self._is_as_asked(partition, place):
-                    if data.records:
-                        self._throttle.took(partition, len(data.records))
-                        steps += _append_some(partition, memoryview(data.records), 0, fills_gaps=False)[1]
-                    partition.replica.take_offsets(data.high_watermark, data.log_start_offset)
+                    continue
+                if data.records:  # a high watermark alone does not change what is fetched next
+                    self._followed.changed(key)
+                    self._throttle.took(partition, len(data.records))
+                    steps += _append_some(partition, memoryview(data.records), 0, fills_gaps=False)[1]
+                partition.replica.take_offsets(data.high_watermark, data.log_start_offset)
             except (ApiError, ProtocolError, OSError, ValueError) as problem:
                 kind = problem.code if isinstance(problem, ApiError) else type(problem)
                 failed.setdefault(kind, []).append((partition, problem))
+                self._followed.changed(key)
                 self._followed.pause(key)
         for what, alike in failed.items():  # thousands of lines would hold up the node
             first, reason = alike[0]
@@ -239,7 +245,7 @@ class ReplicaFetcher:
         if data.error_code:
             await self._refused(partition, data)
             return 0
-        if _diverges(data):
+        if data.diverging_epoch.epoch >= 0 or data.diverging_epoch.end_offset >= 0:
             await self._cut(partition, data.diverging_epoch.epoch, data.diverging_epoch.end_offset)
             return 0
         batches = 0
@@ -317,13 +323,9 @@ class ReplicaFetcher:
 def _only_appends(partition: Partition, data: PartitionData) -> bool:
     """Returns True if an answer has at most a few batches for a log that can take them now, as nearly all do."""
     log_ = partition.log
-    if data.error_code or _diverges(data) or log_.full or partition.replica.lock.locked():
+    if data.error_code or data.diverging_epoch != _NO_DIVERGENCE or log_.full or partition.replica.lock.locked():
         return False
-    return len(data.records or b"") <= _FEW_BATCHES and _has_records(log_, data.log_start_offset)
-
-
-def _diverges(data: PartitionData) -> bool:
-    return data.diverging_epoch.epoch >= 0 or data.diverging_epoch.end_offset >= 0
+    return not data.records or (len(data.records) <= _FEW_BATCHES and _has_records(log_, data.log_start_offset))
 
 
 def _has_records(log_: Log, leader_start: int) -> bool:

@@ -56,8 +56,9 @@ class FollowedPartitions(Generic[P]):
         self._requests.leave_out(key)
 
     def changed(self, key: TopicIdPartition) -> None:
-        if key in self.all:
-            self._changes[key] = self.all[key]
+        partition = self.all.get(key)
+        if partition is not None:
+            self._changes[key] = partition
 
     def pause(self, key: TopicIdPartition) -> None:
         """Tries a partition again later. Thousands take turns, because a leader that starts refuses all of them."""
@@ -83,5 +84,4 @@ class FollowedPartitions(Generic[P]):
                 key = (topic.topic_id, data.partition_index)
                 partition, place = self.all.get(key), self._requests.asked(key)
                 if partition is not None and place is not None:
-                    self._changes[key] = partition
                     yield key, partition, place, data

@@ -13,7 +13,7 @@ from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import AllowAll, Principal
 from sprawl.wire.dispatch import RequestContext, answer_of
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic
+from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from sprawl_protocol.records import headers
 from tests.partitions.test_partition import partition, send
 
@@ -35,7 +35,7 @@ class Reader:
 
     def __init__(self, partitions, *, in_session):
         sessions = FetchSessions(10, 60.0, random.Random(1))
-        self._handlers = FetchHandlers(Router(partitions), sessions, AllowAll(), RealRuntime().clock, 1 << 20)
+        self.handlers = FetchHandlers(Router(partitions), sessions, AllowAll(), RealRuntime().clock, 1 << 20)
         self.connection = RequestContext(0, "", "", Principal("User", "one"), "PLAINTEXT", 0)
         self._session_id = 0
         self._epoch = 0 if in_session else -1
@@ -58,7 +58,7 @@ class Reader:
             session_epoch=self._epoch,
             topics=[FetchTopic(topic="orders", partitions=named)],
         )
-        answer = await answer_of(self._handlers.fetch(self.connection.of_request(12, "test"), request))
+        answer = await answer_of(self.handlers.fetch(self.connection.of_request(12, "test"), request))
         if self._epoch >= 0:
             self._session_id = answer.session_id
             self._epoch += 1
@@ -118,3 +118,56 @@ async def test_partitions_forget_a_consumer_without_a_session_that_drops_them_or
         for callback in reader.connection.at_close:
             callback()
         assert [len(led.watchers) for led in partitions] == [0, 0, 0]
+
+
+def request_of(offsets, **fields):
+    named = [FetchPartition(partition=at, fetch_offset=offset, partition_max_bytes=1 << 20) for at, offset in offsets]
+    return FetchRequest(topics=[FetchTopic(topic="orders", partitions=named)], **fields)
+
+
+async def test_rows_without_news_are_kept_until_the_partition_or_the_version_changes(tmp_path):
+    async with three_partitions(tmp_path) as partitions:
+        reader = Reader(partitions, in_session=False)
+        await send(partitions[0]).wait()
+        await reader.fetch({0: 0, 1: 0})
+        first, second = await reader.fetch({0: 1, 1: 0}), await reader.fetch({1: 0, 0: 1})
+        assert first[0] is second[0]
+        assert first[1] is second[1]
+        partitions[0].delete_records(1)
+        for version in (12, 12, 11, 11):
+            context = reader.connection.of_request(version, "test")
+            answer = await answer_of(reader.handlers.fetch(context, request_of([(0, 1), (1, 0)])))
+            rows = FetchResponse.parse(answer.encode(version), version).responses[0].partitions
+            assert [(row.high_watermark, row.log_start_offset) for row in rows] == [(1, 1), (0, 0)]
+
+
+@pytest.mark.parametrize("ending", ["superseded", "cancelled"])
+async def test_records_of_an_unanswered_fetch_come_with_the_next_one(tmp_path, ending):
+    async with three_partitions(tmp_path) as partitions:
+        reader = Reader(partitions, in_session=True)
+        context = reader.connection.of_request(12, "test")
+        session = reader.handlers.fetch(context, request_of([(0, 0), (1, 0)], session_epoch=0)).session_id
+        await send(partitions[0]).wait()
+        greedy = request_of([], session_id=session, session_epoch=1, min_bytes=1 << 20, max_wait_ms=20)
+        unanswered = reader.handlers.fetch(context, greedy)
+        if ending == "cancelled":
+            unanswered.cancel()
+        answer = await answer_of(reader.handlers.fetch(context, request_of([], session_id=session, session_epoch=2)))
+        assert [offsets_in(row) for row in answer.responses[0].partitions if row.records] == [[0]]
+        if ending == "superseded":
+            assert not (await answer_of(unanswered)).responses
+
+
+async def test_a_first_batch_beyond_its_limit_is_not_starved_by_a_busy_partition(tmp_path):
+    async with three_partitions(tmp_path) as partitions:
+        reader = Reader(partitions, in_session=True)
+        context = reader.connection.of_request(12, "test")
+        for led in partitions[:2]:
+            await send(led).wait()
+        request = request_of([(0, 0), (1, 0)], session_epoch=0, max_bytes=1)
+        first = await answer_of(reader.handlers.fetch(context, request))
+        assert [offsets_in(row) for row in first.responses[0].partitions] == [[0], []]
+        await send(partitions[0]).wait()
+        request = request_of([(0, 1)], session_id=first.session_id, session_epoch=1, max_bytes=1)
+        second = await answer_of(reader.handlers.fetch(context, request))
+        assert [row.partition_index for row in second.responses[0].partitions if row.records] == [1]
