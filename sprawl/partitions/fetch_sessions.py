@@ -155,6 +155,7 @@ class FetchSession:
         if self.is_answering:
             self.withdraw()
         self.is_answering = True
+        self.has_news = False  # the request looks at all that is due
         before, due, sent_until = self.partitions, self.due, self.sent_until
         named = self.partitions = {} if is_full else before
         self.sent_until = {}

@@ -171,3 +171,15 @@ async def test_a_first_batch_beyond_its_limit_is_not_starved_by_a_busy_partition
         request = request_of([(0, 1)], session_id=first.session_id, session_epoch=1, max_bytes=1)
         second = await answer_of(reader.handlers.fetch(context, request))
         assert [row.partition_index for row in second.responses[0].partitions if row.records] == [1]
+
+
+async def test_news_of_a_dropped_partition_does_not_keep_a_fetch_busy(tmp_path):
+    async with three_partitions(tmp_path) as partitions:
+        reader = Reader(partitions, in_session=False)
+        await reader.fetch({0: 0, 1: 0})
+        await send(partitions[0]).wait()
+        context = reader.connection.of_request(12, "test")
+        waiting = reader.handlers.fetch(context, request_of([(1, 0)], min_bytes=1, max_wait_ms=60_000))
+        assert not waiting.session.has_news
+        await send(partitions[1]).wait()
+        assert offsets_in((await answer_of(waiting)).responses[0].partitions[0]) == [0]
