@@ -27,7 +27,7 @@ from typer.core import TyperCommand, TyperGroup
 from typer.main import get_command_from_info
 
 from sprawl.admin.errors import tolerate
-from sprawl.admin.kafka_flags import CommandShape, KafkaFlagError, other_command, translated, verb_first
+from sprawl.admin.kafka_flags import CommandShape, KafkaFlagError, other_command, own_verb, translated, verb_first
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE
 
 _LAST_COUNTS: Final = frozenset(("bootstrap", "http", "output", "timeout", "watch"))
@@ -130,7 +130,7 @@ class Noun(ModuleGroup):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         if told := other_command(self.name or "", args):
             ctx.fail(f"these flags of Kafka's tools have a command of their own: sprawl-admin {told}")
-        return super().parse_args(ctx, verb_first(args, lambda: self.list_commands(ctx)))
+        return super().parse_args(ctx, verb_first(own_verb(self.name or "", args), lambda: self.list_commands(ctx)))
 
 
 def bytes_of(word: str) -> bytes:

@@ -1,4 +1,4 @@
-"""Flags of Kafka's command-line tools, on the commands of `sprawl-admin`.
+"""Flags of Kafka's command-line tools, of rpk and of kcat, on the commands of `sprawl-admin`.
 
 `topic create --topic orders --replication-factor 3` means `topic create orders --replicas 3`. The tables below hold all
 there is to know. A command's own options come first: the tables count only for flags that the command does not have.
@@ -16,6 +16,7 @@ from typing import Any, Final
 
 _MEANINGS: Final = {
     "--add-config": ("--set",),
+    "--brokers": ("--bootstrap-server",),
     "--compression-codec": ("--compression",),
     "--config": ("--set",),
     "--delete-config": ("--unset",),
@@ -23,18 +24,39 @@ _MEANINGS: Final = {
     "--entity-type": ("kind",),
     "--group": ("group", "groups"),
     "--max-messages": ("--count",),
+    "--num": ("--count",),
     "--offset": ("--from",),
     "--partition": ("partition",),
     "--replication-factor": ("--replicas",),
     "--shift-by": ("--by",),
     "--topic": ("name", "names", "topic", "topics"),
+    "--topic-config": ("--set",),
     "--transactional-id": ("--txn", "name"),
 }
 """Options and arguments that a flag may stand for. Each command has at most one of the options."""
-_DEFAULTS: Final = {"--all-topics": "--topic", "--exclude-internal": "--internal", "--from-beginning": "--from"}
+_LETTERS: Final = {
+    "topic consume": {"-e": "--exit", "-n": "--count", "-o": "--output", "-p": "--partition", "-t": "--topic"},
+    "topic create": {"-c": "--set"},
+    "topic produce": {"-p": "--partition", "-t": "--topic"},
+}
+"""Short flags of rpk and kcat, by command. Other commands have other meanings for these letters."""
+_DEFAULTS: Final = {
+    "--all-topics": "--topic",
+    "--exclude-internal": "--internal",
+    "--exit": "--follow",
+    "--from-beginning": "--from",
+}
 """Flags that ask for the default of an option."""
 _VERBS: Final = {"delete-offsets": "delete", "reset-offsets": "seek"}
 """Actions of Kafka's tools that have another name here."""
+_OTHER_VERBS: Final = {
+    ("cluster", "health"): "doctor",
+    ("cluster", "info"): "describe",
+    ("cluster", "metadata"): "describe",
+    ("group", "ls"): "list",
+    ("topic", "ls"): "list",
+}
+"""Verbs of rpk that have another name here."""
 _KINDS: Final = {"brokers": "broker", "groups": "group", "topics": "topic"}
 NOUNS: Final = {
     "acls": "acl",
@@ -71,6 +93,7 @@ _ELSEWHERE: Final = {
         "topic consume",
         "--group",
     ): "it reads without a group; kafka-console-consumer takes one (`sprawl-admin shims`)",
+    ("topic consume", "--output"): "instead of -o, --from takes the position, and --format json writes JSON",
     ("topic describe", "--unavailable-partitions"): "it is `sprawl-admin partition list --offline`",
     ("topic describe", "--under-replicated-partitions"): "it is `sprawl-admin partition list --under-replicated`",
 }
@@ -117,6 +140,11 @@ class CommandShape:
         """Returns True if the next word is the value of this option, or of the last one in `-Fc 5`."""
         letters = [f"-{letter}" for letter in word[1:]] if word.startswith("-") else []
         return bool(letters) and [self.options.get(each) for each in letters] == [False] * (len(letters) - 1) + [True]
+
+
+def own_verb(noun: str, words: Sequence[str]) -> list[str]:
+    """Replaces a verb of rpk: `cluster info` is `cluster describe`."""
+    return [_OTHER_VERBS.get((noun, words[0]), words[0]), *words[1:]] if words else []
 
 
 def verb_first(words: Sequence[str], verbs: Callable[[], Iterable[str]]) -> list[str]:
@@ -195,7 +223,8 @@ def translated(words: Sequence[str], command: CommandShape, path: str) -> list[s
     arguments: dict[str, list[str]] = {}
     refused: list[tuple[str, str]] = []
     rest = iter(words)
-    for word in rest:
+    for typed in rest:
+        word = _spelled_out(typed, _LETTERS.get(path, {}))
         flag, has_value, value = word.partition("=")
         if word == "--":
             options += [*plain, word, *rest]
@@ -228,6 +257,14 @@ def translated(words: Sequence[str], command: CommandShape, path: str) -> list[s
         name = next(iter(positional), "NAME")
         raise KafkaFlagError(f"{flag}: " + _ELSEWHERE[path, flag].format(name=name, value=value or "KEY=VALUE"))
     return [*positional, *options] if arguments else [*plain, *options]
+
+
+def _spelled_out(word: str, letters: Mapping[str, str]) -> str:
+    """Makes `--count` of `-n`, and `--count=5` of `-n5`. Other letters behind a flag may be a name with a dash."""
+    flag, value = word[:2], word[2:]
+    if flag not in letters or (value and not value.isdecimal()):
+        return word
+    return f"{letters[flag]}={value}" if value else letters[flag]
 
 
 def _parts(flag: str, given: Sequence[str]) -> list[str]:

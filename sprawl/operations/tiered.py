@@ -52,25 +52,28 @@ async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None =
 
 
 async def describe_with_places(cluster: HttpQueries, name: str) -> dict[str, Any]:
-    """Describes a topic. Adds its table and the use of the object store if a broker tells them over HTTP."""
+    """Describes a topic with the offsets of its partitions; None where a leader does not answer.
+
+    Adds its table and the use of the object store if a broker tells them over HTTP."""
     description = await describe_topic(cluster, name)
     if has_table(description):
         table = await _answer_of(cluster, f"/v1/topics/{quote(name, safe='')}/table")
         if table is not None:
             rest = {column["field"]: column["values"] for column in table["rest"] or ()}
             description["table"] = {**{part: table[part] for part in ("location", "rows", "files")}, "rest": rest}
+    leaders = {(name, row["id"]): row["leader"] for row in description["partitions"]}
+    start, end = await asyncio.gather(*(known_offsets(cluster, leaders, at) for at in (EARLIEST, LATEST)))
     if not is_diskless(description):
+        for row in description["partitions"]:
+            row |= {"start": start.get((name, row["id"])), "end": end.get((name, row["id"]))}
         return description
-    leaders = {(description["name"], row["id"]): row["leader"] for row in description["partitions"]}
-    start, tiered, end = await asyncio.gather(
-        *(known_offsets(cluster, leaders, at) for at in (EARLIEST, LATEST_TIERED, LATEST))
-    )
+    tiered = await known_offsets(cluster, leaders, LATEST_TIERED)
     partitions = []
     for partition in description["partitions"]:
-        part = description["name"], partition["id"]
+        part = name, partition["id"]
         first, last = start.get(part), end.get(part)
         in_segments = max(tiered.get(part, -1) + 1, first or 0)
-        in_journal = None if last is None else last - in_segments
+        in_journal = None if last is None else max(last - in_segments, 0)
         partitions.append(
             {**partition, "start": first, "in_segments_to": in_segments, "in_journal": in_journal, "end": last}
         )

@@ -102,6 +102,27 @@ def test_kafka_tool_flags_are_translated_to_sprawl_admin_flags(shape: CommandSha
     assert translated(given.split(), shape, "") == means.split()
 
 
+@pytest.mark.parametrize(
+    ("path", "shape", "given", "means"),
+    [
+        ("topic consume", CONSUME, "a -n 5", "a --count 5"),
+        ("topic consume", CONSUME, "-t a -e -n5 --offset -3", "a --count=5 --from -3"),
+        ("topic consume", CONSUME, "a --from -n", "a --from -n"),
+        ("topic create", CREATE, "a -c x=1,2 --topic-config y=2", "a --set x=1,2 --set y=2"),
+        ("topic delete", DELETE, "a -c", "a -c"),
+    ],
+)
+def test_flags_of_rpk_and_kcat_are_translated(path: str, shape: CommandShape, given: str, means: str) -> None:
+    assert translated(given.split(), shape, path) == means.split()
+
+
+@pytest.mark.parametrize(
+    "words", ["cluster doctor", "topic describe", "group describe", "broker drain", "debug bundle"]
+)
+def test_commands_that_ask_over_http_take_its_address(words: str) -> None:
+    assert "--http HOST:PORT" in CliRunner().invoke(cli.app, [*words.split(), "--help"]).stdout
+
+
 def test_settings_may_have_blanks_behind_their_commas() -> None:
     given = ["topic", "a", "--add-config", "p=[x,y], q = 1", "--delete-config", "r, s"]
     changes = ["--set", "p=x,y", "--set", "q=1", "--unset", "r", "--unset", "s"]

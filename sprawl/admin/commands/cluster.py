@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from sprawl.admin.errors import fail
-from sprawl.admin.options import Output, OutputOption, Yes, chosen, for_people, numbers_in, show, show_rows
+from sprawl.admin.options import NodeTarget, Output, OutputOption, Yes, chosen, for_people, numbers_in, show, show_rows
 from sprawl.admin.output import visible
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
@@ -33,7 +33,7 @@ def cluster_describe(where: Target, output: OutputOption = None) -> None:
 
 @app.command("doctor")
 def cluster_doctor(
-    where: Target,
+    where: NodeTarget,
     most_lag: Annotated[
         int | None,
         typer.Option("--max-lag", help="Also warn about healthy groups with a larger lag.", metavar="RECORDS", min=0),

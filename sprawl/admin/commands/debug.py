@@ -9,8 +9,8 @@ import typer
 
 from sprawl.admin.debug_bundle import ERRORS, BundleContents, DebugBundle
 from sprawl.admin.errors import fail
+from sprawl.admin.options import NodeTarget
 from sprawl.admin.session import run
-from sprawl.admin.target import Target
 from sprawl.operations.errors import CONFLICT, REFUSED
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ app = typer.Typer()
 
 @app.command("bundle")
 def debug_bundle(
-    where: Target,
+    where: NodeTarget,
     file: Annotated[
         Path | None,
         typer.Option(

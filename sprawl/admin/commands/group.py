@@ -62,7 +62,7 @@ class Commands:
 
     def describe(
         self,
-        where: Target,
+        where: NodeTarget,
         group: Group,
         members: Annotated[bool, typer.Option("--members", help="Show the members and their partitions.")] = False,
         output: OutputOption = None,

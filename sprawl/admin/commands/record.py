@@ -408,8 +408,10 @@ def _tell(reported: set[str], record: str, part: RecordPart, problem: str) -> No
 def _begin(text: str, tail: int | None) -> StartPosition:
     if tail is not None:
         return StartPosition(tail=tail)
-    if text in ("earliest", "latest"):
-        return StartPosition(latest=text == "latest")
+    if text in ("earliest", "beginning", "start", "latest", "end"):  # also the words of kcat and rpk
+        return StartPosition(latest=text in ("latest", "end"))
+    if text.startswith("-") and text[1:].isdecimal():
+        return StartPosition(tail=int(text[1:]))
     if text.isdecimal():
         return StartPosition(offset=int(text))
     try:

@@ -116,8 +116,8 @@ def topic_create(
 
 
 @app.command("describe")
-def topic_describe(where: Target, name: Topic, output: OutputOption = None) -> None:
-    """Show a topic's settings and partitions.
+def topic_describe(where: NodeTarget, name: Topic, output: OutputOption = None) -> None:
+    """Show a topic's settings and partitions. `start` is the offset of the oldest record, `end` that of the next one.
 
     Example: `sprawl-admin topic describe orders`
     """
