@@ -42,8 +42,8 @@ CLUSTER = obj(
         "partitions": integer(),
         "internal_topics": integer("The part of `topics` that the cluster keeps for itself."),
         "internal_partitions": integer("Partitions of the internal topics."),
-        "leaderless_partitions": integer("Partitions without a leader."),
-        "under_replicated_partitions": integer("Partitions with replicas out of sync."),
+        "leaderless_partitions": integer("Partitions without a leader, internal ones included."),
+        "under_replicated_partitions": integer("Partitions with replicas out of sync, internal ones included."),
     }
 )
 
@@ -59,7 +59,7 @@ class ClusterRoutes(HttpRoutes):
         """Overview of the cluster."""
         controller, brokers = await registered_brokers(self._cluster.of(call.caller))
         topics = await self._cluster.visible.all(call.caller)
-        internal = [health.topic for health in topics if health.topic.internal]
+        internal = [health.topic for health in topics if health.topic.is_own]
         return {
             "id": self._cluster.services.identity.cluster_id,
             "controller": controller,

@@ -12,7 +12,7 @@ from typing import Any, Final
 from sprawl.api.asking import ClusterClient, RecentFacts
 from sprawl.api.declarations import ApiCall, Caller, HttpRoutes, Parameter, route
 from sprawl.api.shapes import array, integer, nullable, obj, text
-from sprawl.api.topics import ONLY, SEARCH, TOPIC, topic_json
+from sprawl.api.topics import ONLY, SEARCH, TOPIC, TRAITS, topic_json, traits_json
 from sprawl.api.visible_topics import TopicHealth
 from sprawl.handlers.local_queries import TOPIC_ACTIVITY, TOPIC_WRITERS
 from sprawl.runtime.turns import in_turns
@@ -34,7 +34,8 @@ ACTIVE_TOPIC = obj(
             "number", "Records from producers per second, in the last minute; null: as for `bytes`."
         ),
         "groups": array(text(), "Groups that have committed offsets of the topic."),
-    }
+    },
+    TRAITS,
 )
 WRITER = obj(
     {
@@ -100,6 +101,7 @@ class TopicActivityRoutes(HttpRoutes):
         query=(
             SEARCH,
             ONLY,
+            Parameter("name", text(maxLength=249), "Lists only the topic with this name.", ""),
             Parameter("sort", text(enum=list(_SORTS)), "Column that decides the order.", "name"),
             Parameter("order", text(enum=["up", "down"]), "`down`: the largest first.", "up"),
             Parameter("first", integer(minimum=0), "Number of topics to leave out, to continue a list.", 0),
@@ -117,7 +119,7 @@ class TopicActivityRoutes(HttpRoutes):
         value, in_order = _SORTS[sort], sort == "name" and not is_down
         matching = []
         async for health in self._cluster.visible.by_name(call.caller):
-            if health.is_wanted(search, only):
+            if health.is_wanted(search, only) and call.query["name"] in ("", health.topic.name):
                 matching.append((value(health, known), health))
                 if in_order and len(matching) == end:
                     break
@@ -130,10 +132,11 @@ class TopicActivityRoutes(HttpRoutes):
         return [
             {
                 **topic_json(shown_health),
+                **traits_json(self._cluster, call.caller, shown_health.topic.name),
                 **_fields(known.of(shown_health)),
                 "groups": list(known.groups.get(shown_health.topic.name, ())),
             }
-            for shown_health in shown
+            async for shown_health in in_turns(shown)
         ]
 
     @route("GET", "/v1/topics/{topic}/clients", TOPIC_CLIENTS, problems=(404,))

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from functools import partial
 from typing import Any, Final
 
-from sprawl.api.declarations import ONLY_PLAN, ApiCall, HttpRoutes, Parameter, route
+from sprawl.api.asking import ClusterClient
+from sprawl.api.declarations import ONLY_PLAN, ApiCall, Caller, HttpRoutes, Parameter, route
 from sprawl.api.problems import Problem
 from sprawl.api.shapes import INT16, INT32, array, boolean, integer, nullable, obj, plain, settings, text
 from sprawl.api.visible_topics import TopicHealth
@@ -27,7 +29,7 @@ TOPIC = obj(
     {
         "name": text(),
         "id": text("Topic id, a UUID.", format="uuid"),
-        "internal": boolean(),
+        "internal": boolean("True for topics that the cluster creates for itself, `_schemas` too."),
         "partitions": integer(),
         "replicas": integer("Number of replicas of the first partition."),
         "replication_factor": integer("The same as `replicas`.", deprecated=True),
@@ -37,7 +39,22 @@ TOPIC = obj(
         "under_replicated_partitions": integer("Partitions with replicas out of sync."),
     },
 )
-ONE_TOPIC = obj(TOPIC["properties"], {"delivers_to": text("Target of a delay topic.")})
+_MARKS: Final[Mapping[str, Callable[[TopicConfig], object]]] = {
+    "compacted": lambda config: config.compacts,
+    "protected": lambda config: config.sprawl_delete_protection,
+    "validated": lambda config: config.schema_rules and config.may_validate_schemas,
+    "delayed": lambda config: config.sprawl_deliver_to,
+    "diskless": lambda config: config.diskless_enable,
+    "tiered": lambda config: config.remote_storage_enable and not config.diskless_enable,
+    "table": lambda config: config.sprawl_table_mode != "off",
+    "mirror": lambda config: config.sprawl_link,
+}
+TRAITS: Final = {
+    "marks": array(text(enum=list(_MARKS)), "Kinds of the topic. Missing if the caller may not see its settings."),
+    "retention_ms": integer("Age at which records are deleted; -1: never. Missing like `marks`."),
+    "retention_bytes": integer("Size of a partition at which records are deleted; -1: never. Missing like `marks`."),
+}
+ONE_TOPIC = obj(TOPIC["properties"], {"delivers_to": text("Target of a delay topic."), **TRAITS})
 PARTITION = obj(
     {
         "id": integer("Partition number."),
@@ -116,6 +133,7 @@ class TopicRoutes(HttpRoutes):
     async def describe_topic(self, call: ApiCall) -> dict[str, Any]:
         """One topic."""
         description = topic_json(self._cluster.visible.one(call.caller, call.path["topic"]))
+        description |= traits_json(self._cluster, call.caller, description["name"])
         target = target_of(self._cluster.services.image().config(ConfigKind.TOPIC, description["name"]))
         return {**description, "delivers_to": target} if target else description
 
@@ -182,12 +200,24 @@ def topic_json(health: TopicHealth) -> dict[str, Any]:
     return {
         "name": topic.name,
         "id": str(topic.id),
-        "internal": topic.internal,
+        "internal": topic.is_own,
         "partitions": len(topic.partitions),
         "replicas": replicas,
         "replication_factor": replicas,
         "leaderless_partitions": health.leaderless,
         "under_replicated_partitions": health.under_replicated,
+    }
+
+
+def traits_json(cluster: ClusterClient, caller: Caller, name: str) -> dict[str, Any]:
+    """Returns the fields of `TRAITS`, from the settings that the topic obeys."""
+    if not cluster.visible.may_see_settings(caller, name):
+        return {}
+    config = cluster.services.settings.log_config(cluster.services.image(), name)
+    return {
+        "marks": [mark for mark, applies in _MARKS.items() if applies(config)],
+        "retention_ms": config.retention_ms if config.deletes else -1,
+        "retention_bytes": max(config.retention_bytes, -1) if config.deletes else -1,
     }
 
 

@@ -27,7 +27,7 @@ class TopicHealth:
 
     def is_wanted(self, search: str, only: str) -> bool:
         """Takes the parameters of a list of topics."""
-        fits = {"all": True, "own": not self.topic.internal, "unhealthy": self.leaderless or self.under_replicated}
+        fits = {"all": True, "own": not self.topic.is_own, "unhealthy": self.leaderless or self.under_replicated}
         return bool(fits[only]) and search.lower() in self.topic.name.lower()
 
 
@@ -106,6 +106,9 @@ class VisibleTopics:
                 replicas.update(partition.replicas)
             self._duties = topics, BrokerDuties(leaders, replicas)
         return self._duties[1]
+
+    def may_see_settings(self, caller: Caller, name: str) -> bool:
+        return self._authorizer.authorize(caller, Operation.DESCRIBE_CONFIGS, topic(name), quiet=True)
 
     def _may_see(self, caller: Caller, name: str, *, quiet: bool = False) -> bool:
         return self._authorizer.authorize(caller, Operation.DESCRIBE, topic(name), quiet=quiet)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from uuid import UUID
 
 from sprawl.operations.errors import ClusterRefusedError, must_succeed
+from sprawl.quorum.image import is_own_topic
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages.metadata import (
     Cursor,
@@ -83,7 +84,7 @@ def _partitions_of(topic: DescribeTopicPartitionsResponseTopic | MetadataRespons
             partition.leader_epoch,
             tuple(partition.replica_nodes),
             tuple(partition.isr_nodes),
-            topic.is_internal,
+            is_own_topic(topic.name, topic.is_internal),
         )
         for partition in topic.partitions
     ]

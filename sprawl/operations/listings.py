@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.operations.layout import Placed, layout, led_by, replicas_on
+from sprawl.quorum.image import is_own_topic
 from sprawl_protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse
 from sprawl_protocol.messages.groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
 from sprawl_protocol.messages.metadata import (
@@ -44,10 +45,10 @@ async def list_topics(cluster: ClusterQueries, *, internal: bool) -> list[dict[s
             "id": str(topic.topic_id),
             "partitions": len(topic.partitions),
             "replicas": max((len(partition.replica_nodes) for partition in topic.partitions), default=0),
-            "internal": topic.is_internal,
+            "internal": is_own_topic(topic.name, topic.is_internal),
         }
         for topic in sorted(answer.topics, key=lambda topic: topic.name or "")
-        if internal or not topic.is_internal
+        if internal or not is_own_topic(topic.name, topic.is_internal)
     ]
 
 

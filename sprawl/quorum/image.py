@@ -39,6 +39,11 @@ TopicIdPartition = tuple[UUID, int]
 NO_SETTINGS: Final[Mapping[str, str]] = MappingProxyType({})
 
 
+def is_own_topic(name: str | None, is_internal: bool) -> bool:
+    """Returns True for the topics that the cluster creates for itself. Lists for people call them internal."""
+    return is_internal or name == SCHEMAS_TOPIC
+
+
 class ConfigKind(IntEnum):
     """Kinds of resources that have settings. The numbers are Kafka's."""
 
@@ -92,6 +97,10 @@ class TopicImage:
     id: UUID
     partitions: tuple[PartitionImage, ...]
     internal: bool
+
+    @property
+    def is_own(self) -> bool:
+        return is_own_topic(self.name, self.internal)
 
 
 @dataclass(frozen=True, slots=True)

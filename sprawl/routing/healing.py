@@ -30,7 +30,7 @@ from sprawl.quorum.elections import Reassignment
 from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.quorum.slow_disks import stepped_aside
 from sprawl.quorum.topic_changes import placeable
-from sprawl.routing.own_topics import MIN_IN_SYNC, OWN_REPLICAS, best_homes, fit_replicas, is_own, min_in_sync
+from sprawl.routing.own_topics import MIN_IN_SYNC, OWN_REPLICAS, best_homes, fit_replicas, min_in_sync
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 WEIGHT: Final = "sprawl.weight"
@@ -168,7 +168,7 @@ class Healing:
         configured = image.config(ConfigKind.BROKER, CLUSTER_WIDE).get(MIN_IN_SYNC)
         default = self._min_in_sync if configured is None else int(configured)
         for topic in image.topics.values():
-            if is_own(topic):
+            if topic.is_own:
                 settings = image.config(ConfigKind.TOPIC, topic.name)
                 wanted = min_in_sync(topic, settings, default)
                 if wanted != settings.get(MIN_IN_SYNC):
@@ -176,7 +176,7 @@ class Healing:
 
     def _own_topics(self, image: MetadataImage, gone: set[int]) -> list[MovePartition]:
         active = {broker.id for broker in image.brokers.values() if broker.active} - stepped_aside(image)
-        own = [topic for topic in image.topics.values() if is_own(topic)]
+        own = [topic for topic in image.topics.values() if topic.is_own]
         return [
             _move(image, move) for move in fit_replicas(own, self._candidates(image, gone), active, self._own_replicas)
         ]

@@ -17,19 +17,14 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from typing import Final
 
 from sprawl.placement.dht import Candidate, ReplicaMove
-from sprawl.quorum.image import SCHEMAS_TOPIC, TopicImage
 from sprawl.quorum.image import Move as Copying
+from sprawl.quorum.image import TopicImage
 
 OWN_REPLICAS: Final = 3
 """Default replication factor of internal topics."""
 MIN_IN_SYNC: Final = "min.insync.replicas"
 _WIDE: Final = 3
 _OF_WIDE: Final = "2"
-
-
-def is_own(topic: TopicImage) -> bool:
-    """Returns True for the topics that Sprawl creates for itself."""
-    return topic.internal or topic.name == SCHEMAS_TOPIC
 
 
 def fit_replicas(

@@ -55,6 +55,26 @@ def test_what_was_produced_is_consumed_with_key_and_headers(cluster: Cluster) ->
     assert (first["offset"], first["key"], first["headers"]) == (0, "17", [{"name": "source", "value": "shell"}])
 
 
+def test_habits_of_rpk_and_kcat_work(cluster: Cluster) -> None:
+    assert ask(cluster, "create", "habits", "-p", "2", "-c", "retention.ms=60000").exit_code == 0
+    assert ask(cluster, "produce", "-t", "habits", "-p", "1", given="a\nb\nc\n").exit_code == 0
+    assert ask(cluster, "consume", "habits", "-n", "2", "--offset", "beginning").stdout == "a\nb\n"
+    assert ask(cluster, "consume", "-t", "habits", "-p", "1", "-e", "--offset", "-1").stdout == "c\n"
+    assert "--from takes the position" in ask(cluster, "consume", "habits", "-o", "end").stderr
+    described = json.loads(ask(cluster, "describe", "habits").stdout)
+    assert described["settings"] == {"retention.ms": "60000"}
+    assert [(row["start"], row["end"]) for row in described["partitions"]] == [(0, 0), (0, 3)]
+    info = CliRunner().invoke(cli.app, ["cluster", "info", "--brokers", cluster.bootstrap_servers])
+    assert len(json.loads(info.stdout)["brokers"]) == 1
+
+
+def test_the_topic_of_the_registry_is_listed_as_internal() -> None:
+    with Cluster(1, in_memory=True) as cluster:
+        cluster.create_topic("_schemas", partitions=1, config={"cleanup.policy": "compact"})
+        assert "_schemas" not in ask(cluster, "list").stdout
+        assert "_schemas" in ask(cluster, "list", "--internal").stdout
+
+
 def test_words_of_the_command_line_may_be_any_bytes(cluster: Cluster) -> None:
     """Python has the byte 0xFF of a command line as a lone surrogate."""
     cluster.create_topic("bytes", partitions=1)

@@ -19,6 +19,7 @@ from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE, ClusterRefusedE
 from sprawl.operations.listings import describe_topic, list_topics
 from sprawl.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
 from sprawl.operations.topics import NewTopic, add_partitions, create_topic, delete_topics
+from sprawl.quorum.image import SCHEMAS_TOPIC
 from sprawl_protocol.identifiers import text_of
 
 _ACTIONS: Final = ("list", "create", "describe", "alter", "delete")
@@ -76,7 +77,10 @@ async def _create(session: Session, given: argparse.Namespace) -> list[str]:
 
 async def meant(session: Session, given: argparse.Namespace, *, may_be_none: bool) -> list[str]:
     """Returns the named topic, or else all topics that match it as a pattern. Raises `ClusterRefusedError`."""
-    there = [row["name"] for row in await list_topics(session, internal=not given.exclude_internal)]
+    rows = await list_topics(session, internal=True)
+    if given.exclude_internal:  # for Kafka's tool, the registry's topic is an ordinary one
+        rows = [row for row in rows if not row["internal"] or row["name"] == SCHEMAS_TOPIC]
+    there = [row["name"] for row in rows]
     if given.topic is None or given.topic in there:
         return there if given.topic is None else [given.topic]
     try:

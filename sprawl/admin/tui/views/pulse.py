@@ -58,6 +58,8 @@ def _health(placed: Sequence[Placed], controller: int, brokers: int) -> Note:
     own = [partition for partition in placed if not partition.internal]
     topics = len({partition.topic for partition in own})
     told = f"brokers {brokers}, topics {topics:,}, partitions {len(own):,}"
+    if (offline or thin) and len(own) < len(placed):  # the faults count internal partitions too
+        told += f" and {len(placed) - len(own):,} internal"
     if controller < 0:
         return Note("health", f"no controller; {told}", Tone.BAD)
     if offline:
@@ -123,7 +125,7 @@ class QuorumView(View):
         spare = (voters - 1) // 2
         notes = (
             Note("epoch", f"{found['epoch']}, committed up to {found['committed']:,}"),
-            Note("voters", f"{voters}: {spare} may fail", Tone.PLAIN if spare else Tone.WARNING),
+            Note("voters", f"{voters}: {spare or 'none'} may fail", Tone.PLAIN if spare else Tone.WARNING),
         )
         return ViewContent(rows, notes)
 
