@@ -198,7 +198,7 @@ def test_a_wrong_clock(
     )
     wall_ms = type(real._runtime.clock).wall_ms
     monkeypatch.setattr(type(real._runtime.clock), "wall_ms", lambda clock: wall_ms(clock) + hours * 3_600_000)
-    refused(real, bucket, ClockSkew, f"clock is (7199|7200|7201) s {words}.*chrony")
+    refused(real, bucket, ClockSkew, f"clock is 2 hours {words}.*chrony")
 
 
 def test_a_prefix_of_another_cluster(real: RealPlace, endpoint: str, bucket: str) -> None:

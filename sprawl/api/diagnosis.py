@@ -111,7 +111,7 @@ class DiagnosisRoutes(HttpRoutes):
                 partition.leader_epoch,
                 partition.replicas,
                 partition.isr,
-                of.internal,
+                of.is_own,
             )
             async for of, partition in in_turns((of, each) for of in topics for each in of.partitions)
         ]
@@ -172,7 +172,7 @@ PAST_ALERT = obj(
         "name": text(),
         "severity": text(enum=[str(severity) for severity in Severity]),
         "subject": text(),
-        "text": text("Cause and remedy."),
+        "text": text("Cause and remedy; of a resolved alert, its duration."),
     }
 )
 

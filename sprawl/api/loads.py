@@ -28,7 +28,9 @@ NODE_LOAD = obj(
         "batches_per_second": nullable("number", "From producers, as are records and bytes."),
         "records_per_second": nullable("number"),
         "bytes_per_second": nullable("number"),
-        "produce_p50_ms": nullable("number", "Median time from reading a Produce request to its response."),
+        "produce_p50_ms": nullable(
+            "number", "Median time from reading a Produce request to its response. An overloaded node reads late."
+        ),
         "produce_p99_ms": nullable("number", "Its 99th percentile. Latencies are null without such requests."),
         "commit_p99_ms": nullable("number", "The same for commits of offsets."),
         "loop_lag_ms": nullable("number", "Longest delay of a timer, and so of a request before the node reads it."),

@@ -216,12 +216,13 @@ class Watch:
 
     def _report(self, changes: Sequence[AlertChange]) -> None:
         """Writes the changes to the log, and sends them to the webhook."""
+        now = self._runtime.clock.monotonic()
         for change in changes:
             level, state = (logging.WARNING, "firing") if change.firing else (logging.INFO, "resolved")
-            log.log(level, "alert %s %s: %s", change.alert.name, state, change.alert.text)
+            log.log(level, "alert %s %s: %s", change.alert.name, state, change.text(now))
         if self._webhook is not None:
             audible = self._audible.changes(self.alerts.firing, self._is_silenced)
-            self._webhook.notify(audible, self._runtime.clock.monotonic(), self._runtime.clock.wall_ms())
+            self._webhook.notify(audible, now, self._runtime.clock.wall_ms())
 
     def _is_silenced(self, alert: Alert) -> bool:
         if not self._installed:
@@ -235,7 +236,9 @@ class Watch:
         alert = change.alert
         subject = f"node {self._services.identity.node_id}" if alert.subject == NODE else alert.subject
         kind, severity = "alert" if change.firing else "alert-over", str(alert.severity)
-        self._services.metadata.events.note(kind, subject, alert.text, alert=alert.name, severity=severity)
+        now, events = self._runtime.clock.monotonic(), self._services.metadata.events
+        duration = {} if change.firing else {"seconds": round(now - alert.since)}
+        events.note(kind, subject, change.text(now), alert=alert.name, severity=severity, **duration)
 
     def _link_findings(self) -> dict[str, list[str]]:
         verifier = self._services.mirrors.verifier

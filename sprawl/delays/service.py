@@ -19,6 +19,7 @@ from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import ConfigKind, MetadataImage, TopicImage
 from sprawl.routing.common_topic import TopicDependencies
 from sprawl.runtime import KeyValueStore, Runtime
+from sprawl.runtime.durations import duration_text
 from sprawl.runtime.turns import in_turns
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -103,7 +104,8 @@ class DelayService:
                 causes.setdefault(led.topic, f"partition {led.partition}: {copier.refused}")
             elif (seconds := copier.late_seconds or 0.0) >= _LATE_SECONDS:
                 cause = "more records are due than it can copy: add partitions to the target, or spread the due times"
-                causes.setdefault(led.topic, f"partition {led.partition} is {seconds:.0f} s late, because {cause}")
+                late = duration_text(seconds)
+                causes.setdefault(led.topic, f"partition {led.partition} is {late} late, because {cause}")
         return causes
 
     @property

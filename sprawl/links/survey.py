@@ -22,6 +22,7 @@ from sprawl.links.watcher import check_source, source_topic, topics_to_follow
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.topic_changes import Ground
 from sprawl.routing.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, fetch_of, offsets_of
+from sprawl.runtime.durations import duration_text
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Operation
 from sprawl.wire.client import ClientError
@@ -40,7 +41,6 @@ log = logging.getLogger(__name__)
 
 _ASSUMED_RATE: Final = 100_000_000
 """Bytes per second of a link without a limit: a gigabit network."""
-_LONG_SECONDS: Final = 120
 _EVERY: Final = 5.0
 _TIERED: Final = ("remote.storage.enable", "redpanda.remote.read")
 _ESTIMATE_SECONDS: Final = 10.0
@@ -182,8 +182,7 @@ def summary(count: int, size: int | None, settings: LinkSettings) -> str:
     if settings.start_ms is not None:
         return f"{topics} with {_bytes(size)}, of which the records from {settings.start} on are copied"
     rate = settings.bytes_per_second if settings.bytes_per_second > 0 else _ASSUMED_RATE
-    seconds = max(size / rate, 1)
-    lasts = f"{seconds:.0f} s" if seconds < _LONG_SECONDS else f"{seconds / 60:,.0f} min"
+    lasts = duration_text(max(size / rate, 1))
     return f"{topics} with {_bytes(size)}: all is here in about {lasts}, at {_bytes(rate)}/s"
 
 

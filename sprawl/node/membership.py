@@ -31,8 +31,8 @@ from sprawl.quorum.addresses import peer_address
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.reporting.conditions import rough_duration
 from sprawl.runtime import Runtime
+from sprawl.runtime.durations import duration_text
 from sprawl.runtime.own_past import AGREEMENT_MS
 from sprawl.runtime.pauses import set_within
 from sprawl.wire.client import ClientError, NotListeningError
@@ -271,8 +271,8 @@ class Membership:
                 log.warning(
                     "the clock is %s later than when this node last checked it. If it is wrong, set it within %s: "
                     "the node then believes it, and deletes records by age",
-                    rough_duration(clock.past.doubted_ms / 1000),
-                    rough_duration(clock.past.doubt_seconds),
+                    duration_text(clock.past.doubted_ms / 1000),
+                    duration_text(clock.past.doubt_seconds),
                 )
         return majority
 

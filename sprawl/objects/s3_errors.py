@@ -48,6 +48,7 @@ from sprawl.objects.errors import (
     Unsupported,
     WrongCredentials,
 )
+from sprawl.runtime.durations import duration_text
 
 CREDENTIALS: Final = (
     "Set them as for any AWS tool: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (AWS_SESSION_TOKEN with temporary "
@@ -303,4 +304,4 @@ def _skew(headers: Mapping[str, str], now_ms: int) -> str:
     except (KeyError, ValueError):
         return "too far from"
     seconds = now_ms / 1000 - date.timestamp()
-    return f"{abs(seconds):.0f} s {'ahead of' if seconds > 0 else 'behind'}"
+    return f"{duration_text(abs(seconds))} {'ahead of' if seconds > 0 else 'behind'}"

@@ -20,6 +20,7 @@ from sprawl.operations.events import read_events, time_text
 from sprawl.operations.listings import registered_brokers
 from sprawl.reporting.alerts import NODE, Severity
 from sprawl.reporting.conditions import built_in
+from sprawl.runtime.durations import duration_text
 
 SETTING: Final = "sprawl.alerts.silenced"
 STARTED: Final = "alert"
@@ -144,8 +145,13 @@ async def alert_history(cluster: ClusterQueries, limit: int) -> list[dict[str, A
             "name": change.get("alert"),
             "severity": change.get("severity", str(Severity.CRITICAL)),
             "subject": change["subject"],
-            "text": change["reason"] if change["kind"] == STARTED else f"no longer so: {change['reason']}",
+            "text": change["reason"] if change["kind"] == STARTED else _ending(change.get("seconds")),
         }
         async for change in changes
     ]
     return rows[-limit:]
+
+
+def _ending(seconds: float | None) -> str:
+    """Describes the end of an alert. Nodes before version 0.3.0 record no duration."""
+    return "ended" if seconds is None else f"ended after {duration_text(seconds)}"

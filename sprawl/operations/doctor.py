@@ -20,6 +20,7 @@ from sprawl.operations.disks import Disk
 from sprawl.operations.layout import Placed
 from sprawl.operations.loads import INACTIVE, load_sentence
 from sprawl.operations.outages import Outage, Outages
+from sprawl.runtime.durations import duration_text
 from sprawl.security.acl import AclEntry
 
 MOST_LAG: Final = 100_000
@@ -372,7 +373,8 @@ def _controller(facts: Facts) -> Iterator[Finding]:
     elif late:
         spare = len(current) - needed
         level = Level.WARNING if spare else Level.CRITICAL
-        told = f"behind in the metadata quorum, in which {spare} more voters may fail"
+        failures = "one more voter fails" if spare == 0 else f"{spare + 1} more voters fail"
+        told = f"behind in the metadata quorum. If {failures}, the cluster cannot elect leaders"
         yield Finding("controller", level, late, told, remedy, PAGES["controller"])
     if len(facts.voters) < 3 <= len(facts.active):
         told = f"{len(facts.voters)} voters among {len(facts.active)} brokers: have 3"
@@ -461,7 +463,7 @@ def _catch_up(facts: Facts) -> str:
 def _clocks(facts: Facts) -> Iterator[Finding]:
     if facts.skew_ms is not None and abs(facts.skew_ms) > _SKEW_MS:
         way = "ahead of" if facts.skew_ms > 0 else "behind"
-        told = f"its clock is {abs(facts.skew_ms) / 1000:.1f} s {way} this machine's"
+        told = f"its clock is {duration_text(abs(facts.skew_ms) / 1000)} {way} this machine's"
         remedy = f"synchronize the clocks of broker {facts.controller} and this machine with NTP"
         yield Finding("clocks", Level.WARNING, str(facts.controller), told, remedy, PAGES["clocks"])
 

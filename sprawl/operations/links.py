@@ -11,6 +11,7 @@ import msgspec
 
 from sprawl.links.verify.findings import FindingKind, LinkAspect, LinkFinding, LinkVerification, MoveStep, outcomes_of
 from sprawl.operations.link_advice import LinkSituation, MirrorProgress, concerned_topics, first_of, next_step, stopping
+from sprawl.runtime.durations import duration_text
 
 
 def with_progress(
@@ -198,7 +199,7 @@ def _loss(parts: Sequence[Mapping[str, Any]]) -> str:
     if not any(part["problem"] for part in parts):
         return f"loses {_lag(parts)} records; the source still answers, and `link promote` would lose none"
     seconds = max(part["seconds"] for part in parts)
-    return f"loses {_lag(parts)} records, and all that the source took in the last {seconds:.0f} s or more"
+    return f"loses {_lag(parts)} records, and all that the source took in the last {duration_text(seconds)} or more"
 
 
 def _written_back(link: Mapping[str, Any], partitions: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:

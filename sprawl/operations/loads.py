@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import USAGE, ClusterRefusedError
-from sprawl.reporting.node_load import NodeLoad
+from sprawl.reporting.node_load import OVERLOADED, NodeLoad
 
 INACTIVE: Final = "is not active"
 
@@ -53,15 +53,25 @@ def client_name(client: Mapping[str, Any]) -> str:
     return str(client["client_id"]) or "(no client id)"
 
 
+def latency_caveat(load: Mapping[str, Any]) -> str:
+    """Returns a warning if the latencies of a node lack a notable wait; empty otherwise."""
+    if (load["busy"] or 0.0) < OVERLOADED:
+        return ""
+    return "clients wait longer than the latencies show, because their requests wait before the broker reads them"
+
+
 def load_sentence(load: Mapping[str, Any]) -> str:
     """Describes a node whose load is known."""
     parts = ["busy time not measured yet" if load["busy"] is None else f"{load['busy']:.0%} busy"]
     batches = load["batches_per_second"]
     parts.append(f"{batches:.1f} batches a second" if 0 < batches < 1 else f"{batches:,.0f} batches a second")
     if load["produce_p50_ms"] is not None:
-        parts.append(f"produce takes {load['produce_p50_ms']:,.1f} ms, 99% within {load['produce_p99_ms']:,.1f} ms")
+        median, most = load["produce_p50_ms"], load["produce_p99_ms"]
+        parts.append(f"once read, a produce request takes {median:,.1f} ms, 99% within {most:,.1f} ms")
     if load["commit_p99_ms"] is not None:
         parts.append(f"99% of commits within {load['commit_p99_ms']:,.1f} ms")
+    if caveat := latency_caveat(load):
+        parts.append(caveat)
     clients = [
         f"{client_name(client)} ({client['cost']:.0%}, batches of {client['batch_bytes']:,.0f} bytes)"
         for client in load["clients"][:3]

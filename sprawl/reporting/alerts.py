@@ -13,6 +13,7 @@ from typing import Final
 
 from sprawl.reporting.node_load import NodeLoad, SmallBatches
 from sprawl.reporting.slow_disk import SlowDisk
+from sprawl.runtime.durations import duration_text
 
 
 class Severity(StrEnum):
@@ -153,6 +154,13 @@ class AlertChange:
     alert: Alert
     firing: bool
     """False if the alert has stopped firing."""
+
+    def text(self, now: float) -> str:
+        """Returns the cause and the remedy, or else the duration: neither of them is true of an ended alert."""
+        if self.firing:
+            return self.alert.text
+        about = "" if self.alert.subject in (NODE, CLUSTER) else f" for {self.alert.subject}"
+        return f"{self.alert.name}{about} ended after {duration_text(now - self.alert.since)}"
 
 
 class Alerts:

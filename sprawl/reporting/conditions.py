@@ -14,6 +14,7 @@ from sprawl.reporting.alerts import CLUSTER, NODE, ActiveCondition, AlertConditi
 from sprawl.reporting.client_harm import HarmKind
 from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, overload_text
 from sprawl.reporting.slow_disk import sync_time_text
+from sprawl.runtime.durations import duration_text
 
 WARNING, CRITICAL = Severity
 DAY: Final = 86_400.0
@@ -72,7 +73,7 @@ def no_controller(readings: Readings) -> Iterator[ActiveCondition]:
     """Holds if this node does not reach an active controller: there is none, or the network is cut."""
     silent = readings.without_controller
     if silent is not None and silent > _NO_CONTROLLER_SECONDS:
-        told = f"this node has reached no controller for {silent:.0f} s and learns of no new leaders or topics"
+        told = f"this node has reached no controller for {duration_text(silent)} and learns of no new leaders or topics"
         remedy = "start voters until a majority runs, or repair the network between them and this node"
         if readings.quorum_voters == 1:
             remedy = "start the only voter. If it is this node, check its disk or, without one, its object store"
@@ -98,7 +99,7 @@ def broker_lost(readings: Readings) -> Iterator[ActiveCondition]:
 
 def client_throttled(readings: Readings) -> Iterator[ActiveCondition]:
     for client, seconds in readings.throttled.items():
-        text = f"{client} is used up for {seconds / 60:.0f} min, and the client waits: raise it, or use less"
+        text = f"{client} is used up for {duration_text(seconds)}, and the client waits: raise it, or use less"
         yield ActiveCondition(client, seconds, text)
 
 
@@ -121,12 +122,12 @@ def clock_wrong(readings: Readings) -> Iterator[ActiveCondition]:
         )
     elif readings.clock_alone:
         text = (
-            f"this node's clock has jumped {rough_duration(ahead / 1000)} ahead. After as long a time, at most a "
+            f"this node's clock has jumped {duration_text(ahead / 1000)} ahead. After as long a time, at most a "
             "week, the node believes the clock and deletes records by age"
         )
     else:
         text = (
-            f"this node's clock is {rough_duration(abs(ahead) / 1000)} {'ahead' if ahead > 0 else 'behind'}: it "
+            f"this node's clock is {duration_text(abs(ahead) / 1000)} {'ahead' if ahead > 0 else 'behind'}: it "
             "deletes no records by age, and other replicas lead its partitions"
         )
     yield ActiveCondition(NODE, (ahead or 0) / 1000, f"{text}; set the clock, and let NTP keep it")
@@ -238,7 +239,7 @@ def transaction_late(readings: Readings) -> Iterator[ActiveCondition]:
         yield ActiveCondition(
             f"{topic}/{partition}",
             seconds,
-            f"{topic}-{partition}: a transaction has been open for {seconds / 60:.0f} minutes, and read_committed "
+            f"{topic}-{partition}: a transaction has been open for {duration_text(seconds)}, and read_committed "
             "consumers wait there: abort it (`sprawl-admin txn hanging`)",
             "sprawl-admin txn hanging",
         )
@@ -267,7 +268,7 @@ class CopyLagging:
 def table_late(readings: Readings) -> Iterator[ActiveCondition]:
     for topic, (waiting, target) in readings.table_lags.items():
         if waiting > _LATE_TABLE_FACTOR * target:
-            text = f"records of {topic} have been waiting for {waiting:.0f} s to be in its table: see the node's log"
+            text = f"records of {topic} have waited for {duration_text(waiting)} to be in its table: see the node's log"
             yield ActiveCondition(topic, waiting, text)
 
 
@@ -276,7 +277,7 @@ def link_lagging(readings: Readings) -> Iterator[ActiveCondition]:
     for link, seconds in readings.link_lags.items():
         if seconds > _LATE_LINK_SECONDS:
             text = (
-                f"records of the link {link} have been missing for {seconds:.0f} s, here or on the way back: "
+                f"records of the link {link} have been missing for {duration_text(seconds)}, here or on the way back: "
                 f"`sprawl-admin link describe {link}` shows the reason"
             )
             yield ActiveCondition(link, seconds, text, f"sprawl-admin link describe {link}")
@@ -331,8 +332,8 @@ def journal_waiting(readings: Readings) -> Iterator[ActiveCondition]:
         yield ActiveCondition(
             NODE,
             waits,
-            f"new records of diskless topics have waited for the object store for {waits:.0f} s, and so have their "
-            "producers: the node's log has the store's error. Check the store, its credentials and the network",
+            f"new records of diskless topics have waited for the object store for {duration_text(waits)}, and so have "
+            "their producers: the node's log has the store's error. Check the store, its credentials and the network",
         )
 
 
@@ -448,12 +449,6 @@ def built_in(filling: DiskFilling | None = None) -> list[AlertRule]:
         AlertRule("SprawlDeliveryLate", WARNING, 60.0, delivery_late),
         AlertRule("SprawlTransactionLate", WARNING, 60.0, transaction_late),
     ]
-
-
-def rough_duration(seconds: float) -> str:
-    if seconds >= 2 * DAY:
-        return f"{seconds / DAY:.0f} days"
-    return f"{seconds / 3600:.1f} hours" if seconds >= 7200 else f"{seconds / 60:.0f} minutes"
 
 
 def _brokers(ids: Sequence[int]) -> str:

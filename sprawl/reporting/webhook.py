@@ -112,7 +112,7 @@ def message(changes: Sequence[AlertChange], node: str, now: float, now_ms: int) 
             {
                 "status": "firing" if each.firing else "resolved",
                 "labels": named,
-                "annotations": {"summary": each.alert.text},
+                "annotations": {"summary": each.text(now)},
                 "startsAt": _time(now_ms - int((now - each.alert.since) * 1000)),
                 "endsAt": "0001-01-01T00:00:00Z" if each.firing else _time(now_ms),
                 "generatorURL": "",

@@ -111,3 +111,10 @@ def test_broker_load_names_a_broker_that_has_stopped(monkeypatch: pytest.MonkeyP
 
 def test_few_batches_are_not_rounded_to_none() -> None:
     assert "0.4 batches a second" in load_sentence(asdict(NodeLoad()) | {"batches_per_second": 0.4})
+
+
+def test_latencies_of_an_overloaded_node_name_the_wait_that_they_lack() -> None:
+    calm = asdict(NodeLoad(busy=0.5, produce_p50_ms=40.0, produce_p99_ms=96.0))
+    assert "once read, a produce request takes 40.0 ms" in load_sentence(calm)
+    assert "clients wait longer" not in load_sentence(calm)
+    assert "clients wait longer" in load_sentence(calm | {"busy": 0.99})

@@ -83,7 +83,7 @@ LATE = VoterLag(2, 60_000)
             replace(WELL, voters=(VoterLag(1, 0), LATE, VoterLag(3, 0))),
             "controller",
             Level.CRITICAL,
-            "0 more voters may fail",
+            "If one more voter fails, the cluster cannot elect leaders",
         ),
         (
             replace(WELL, voters=(VoterLag(1, 0), LATE, replace(LATE, node=3))),
@@ -92,7 +92,8 @@ LATE = VoterLag(2, 60_000)
             "no majority",
         ),
         (replace(WELL, voters=(VoterLag(1, 0),)), "controller", Level.WARNING, "1 voters among 3"),
-        (replace(WELL, skew_ms=-9000), "clocks", Level.WARNING, "9.0 s behind"),
+        (replace(WELL, skew_ms=-9000), "clocks", Level.WARNING, "9 s behind"),
+        (replace(WELL, skew_ms=-20_850_000), "clocks", Level.WARNING, "6 hours behind"),
         (replace(WELL, disks={1: (Disk("/d", 100, 4, False, ()),)}), "disk", Level.CRITICAL, "4.0 % free"),
         (replace(WELL, disks={1: (Disk("/d", 100, 14, False, ()),)}), "disk", Level.WARNING, "14.0 % free"),
         (replace(WELL, disks={1: (Disk("/d", 100, 0, False, ()),)}), "disk", Level.CRITICAL, "writes are refused"),

@@ -45,5 +45,9 @@ async def test_the_history_has_starts_and_ends_of_alerts(tmp_path: Path) -> None
             await asyncio.sleep(0.01)
         found = await api.get("/v1/alerts/history")
         assert [(each["name"], each["state"]) for each in found] == [(DISK.name, "firing"), (DISK.name, "resolved")]
-        assert [each["text"] for each in found] == [DISK.text, f"no longer so: {DISK.text}"]
+        assert [each["text"] for each in found] == [DISK.text, "ended"], "as version 0.2.0 has recorded it"
         assert [each["state"] for each in await api.get("/v1/alerts/history?limit=1")] == ["resolved"]
+        services.metadata.events.note("alert-over", "node 1", "", alert=DISK.name, severity="warning", seconds=720)
+        while services.metadata.events.due:
+            await asyncio.sleep(0.01)
+        assert (await api.get("/v1/alerts/history"))[-1]["text"] == "ended after 12 minutes"

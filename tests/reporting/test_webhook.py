@@ -87,6 +87,7 @@ async def test_webhook_sends_firing_and_resolved_alerts_in_alertmanager_format()
         }
     ]
     assert over["status"] == "resolved"
+    assert over["alerts"][0]["annotations"]["summary"].startswith("SprawlDiskFilling ended after ")
 
 
 async def test_webhook_resends_alert_after_error_response(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,7 +17,7 @@ from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
 from sprawl.operations.brokers import describe_broker, drain, last_copies, resume, unregister
 from sprawl.operations.errors import CONFLICT, USAGE, ClusterRefusedError
-from sprawl.operations.loads import client_name, costliest_clients, list_loads
+from sprawl.operations.loads import client_name, costliest_clients, latency_caveat, list_loads
 from sprawl.operations.machines import brokers_on, list_brokers_with_machines
 
 app = typer.Typer()
@@ -62,6 +62,8 @@ def broker_load(
         for load in loads:
             if load["unknown"]:
                 typer.echo(f"incomplete: broker {load['node']} {load['unknown']}", err=True)
+            elif not clients and (caveat := latency_caveat(load)):
+                typer.echo(f"broker {load['node']} is overloaded: {caveat}", err=True)
         if clients:
             return [_client_row(client) if for_people(output) else client for client in costliest_clients(loads)]
         return [_load_row(load) if for_people(output) else load for load in loads]

@@ -23,7 +23,8 @@ from typing import Final
 from sprawl.groups.health.facts import BEHIND_SECONDS, NEAR_OFFSETS, GroupFacts, MemberFacts, PartitionLag
 from sprawl.groups.health.member_stays import MemberStays, slow_window
 from sprawl.groups.health.progress import STILL_SECONDS, PartitionProgress, ReadingRates, TopicProgress
-from sprawl.groups.health.verdict import Verdict, VerdictKind, VerdictLevel, duration_text
+from sprawl.groups.health.verdict import Verdict, VerdictKind, VerdictLevel
+from sprawl.runtime.durations import duration_text
 
 _WARNING, _ADVICE, _OK = VerdictLevel.WARNING, VerdictLevel.ADVICE, VerdictLevel.OK
 _DAY: Final = 86_400.0

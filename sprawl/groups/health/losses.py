@@ -11,7 +11,8 @@ from sprawl.groups.health.causes import TopicCase
 from sprawl.groups.health.countdown import Countdown, countdown
 from sprawl.groups.health.facts import BEHIND_SECONDS
 from sprawl.groups.health.progress import STILL_SECONDS, PartitionProgress
-from sprawl.groups.health.verdict import UnreadLoss, Verdict, VerdictKind, VerdictLevel, duration_text
+from sprawl.groups.health.verdict import UnreadLoss, Verdict, VerdictKind, VerdictLevel
+from sprawl.runtime.durations import duration_text
 
 _WARNING, _OK = VerdictLevel.WARNING, VerdictLevel.OK
 _DAY: Final = 86_400.0

@@ -108,10 +108,3 @@ class UnreadLoss:
 
     def __str__(self) -> str:
         return f"offsets {self.first:,} to {self.last:,} of {self.topic}-{self.partition}"
-
-
-def duration_text(seconds: float) -> str:
-    for unit, name in ((86_400, "days"), (3600, "hours"), (60, "minutes")):
-        if seconds >= 2 * unit:
-            return f"{seconds / unit:.0f} {name}"
-    return f"{seconds:.0f} s"

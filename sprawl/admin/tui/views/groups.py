@@ -105,7 +105,7 @@ class GroupOffsetsView(View):
         records = sum(position.lag or 0 for position in found.positions.values())
         silent = sum(position.lag is None for position in found.positions.values())
         missing = f", without {silent} partitions that did not answer" if silent else ""
-        lag = f"{records:,} records{missing}" + (f", {max(known):,.1f} s" if known else unknown)
+        lag = f"{records:,} records{missing}" + (f", {lasted(max(known) * 1000)}" if known else unknown)
         notes = [
             Note("state", f"{found.group.state}, {len(found.group.members)} members, coordinator {found.coordinator}"),
             Note("lag", lag),

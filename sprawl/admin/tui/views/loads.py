@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import ClusterAccess, Note, OneRowView, Turn, View, ViewContent
-from sprawl.operations.loads import client_name, costliest_clients, list_loads
+from sprawl.operations.loads import client_name, costliest_clients, latency_caveat, list_loads
 from sprawl.reporting.node_load import OVERLOADED
 
 LOAD: Final = "/v1/load"
@@ -31,7 +31,10 @@ class LoadView(View):
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         loads = await list_loads(access.session)
-        return ViewContent(tuple(map(_node_row, loads)), _unknown(loads))
+        caveats = [
+            Note(f"broker {load['node']}", text, Tone.WARNING) for load in loads if (text := latency_caveat(load))
+        ]
+        return ViewContent(tuple(map(_node_row, loads)), (*_unknown(loads), *caveats))
 
     def open(self, row: Row) -> View:
         return ClientLoadView(int(row.key))
