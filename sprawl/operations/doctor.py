@@ -404,7 +404,7 @@ def _machines(facts: Facts) -> Iterator[Finding]:
             else:
                 yield Finding("machines", Level.OK, f"{kind} {name}", _if_it_goes(outage))
     if needed_for_now:
-        message = "must not go now: other replicas or voters are missing, so partitions or the controller would stop"
+        message = "must keep running, because other replicas or voters are missing"
         yield Finding("machines", Level.WARNING, _listed(needed_for_now), message, _catch_up(facts), PAGES["machines"])
 
 
@@ -528,13 +528,13 @@ def _lags(facts: Facts, limit: int | None) -> Iterator[Finding]:
     behind = {group: lag for group, lag in sorted(facts.lags.items()) if lag > most and group not in judged}
     deserted = [group for group in behind if group in facts.deserted]
     if deserted:
-        told = f"more than {most} records behind, and without members"
+        told = f"more than {most:,} records behind, and without members"
         remedy = "start its consumers, or delete it if it is not used"
         finding = Finding("lag", Level.ADVICE, _listed(deserted), told, remedy, PAGES["lag"])
         yield finding.then_run(f"sprawl-admin group delete {shlex.quote(deserted[0])}")
     for group, lag in behind.items():
         if group not in facts.deserted:
-            told = f"{lag} records behind; more than {most}"
+            told = f"{lag:,} records behind; more than {most:,}"
             finding = Finding("lag", Level.WARNING, group, told, "find the slow member", PAGES["lag"])
             yield finding.then_run(f"sprawl-admin group describe {shlex.quote(group)} --members")
 
@@ -671,7 +671,8 @@ def _partitions_counted(placed: Collection[Placed]) -> str:
 
 
 def _named(placed: list[Placed]) -> str:
-    return _listed([f"{each.topic}-{each.partition}" for each in placed])
+    """Names the partitions of users first, because only a few names are shown."""
+    return _listed([f"{part.topic}-{part.partition}" for part in sorted(placed, key=lambda part: part.internal)])
 
 
 def _listed(names: list[str]) -> str:

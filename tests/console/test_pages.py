@@ -61,6 +61,8 @@ def test_nothing_runs_that_did_not_come_as_a_file() -> None:
             text = re.sub(r"localStorage\.\w+\(ORDERS", "", text)  # the order of tables is no secret
         if module.name == "sql.mjs":
             text = re.sub(r"localStorage\.\w+\(HISTORY", "", text)  # the browser's own history has the queries, too
+        if module.name == "columns.mjs":
+            text = re.sub(r"localStorage\.\w+\(COLUMNS", "", text)  # and the names of the chosen fields
         found = re.search(unwanted, text)
         assert found is None, f"{module.name}: {found}"
 

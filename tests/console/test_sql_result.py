@@ -22,7 +22,8 @@ def computed(expression: str, value: Any, module: str = "views/sql_result.mjs") 
         globalThis.window = {{ matchMedia: () => ({{}}) }};
         const module = await import(process.argv[1]);
         const value = JSON.parse(process.argv[2]);
-        console.log(JSON.stringify(module.{expression}));
+        const result = module.{expression};
+        console.log(JSON.stringify(result instanceof Map ? [...result] : result));
     """
     command = ["node", "--input-type=module", "--eval", script, (STATIC / module).as_uri(), json.dumps(value)]
     return json.loads(subprocess.run(command, capture_output=True, text=True, check=True).stdout)

@@ -30,6 +30,7 @@ NOW: Final = 1_781_950_000_000
 """Times are counted back from here, unless the browser shows how old they are."""
 _NAMES: Final = ("orders", "payments", "shipments", "invoices", "customers", "clicks", "searches", "stock", "prices")
 _PARTS: Final = ("placed", "changed", "cancelled", "archived", "audit")
+_MARKS: Final = (("protected", "validated"), (), ("tiered",), (), ("compacted",), ("diskless",), ())
 Answer = Callable[..., Any]
 ROWS: Final = {
     "columns": [{"name": "customer", "type": "VARCHAR"}, {"name": "total", "type": "DOUBLE"}],
@@ -68,6 +69,9 @@ class PretendedCluster:
                 "replication_factor": 3,
                 "leaderless_partitions": 0,
                 "under_replicated_partitions": 0,
+                "marks": list(_MARKS[at % len(_MARKS)]),
+                "retention_ms": -1 if "compacted" in _MARKS[at % len(_MARKS)] else 259_200_000,
+                "retention_bytes": -1,
             }
             for at in range(topics)
         ]
@@ -235,7 +239,7 @@ class PretendedCluster:
         return [] if only == "unhealthy" else rows[: int(limit)]
 
     def _topic_activity(
-        self, search: str = "", only: str = "all", first: str = "0", limit: str = "100", **_: str
+        self, search: str = "", only: str = "all", first: str = "0", limit: str = "100", name: str = "", **_: str
     ) -> Any:
         return [
             {
@@ -248,6 +252,7 @@ class PretendedCluster:
                 "groups": ["billing", "orders-reader", "search"][: at % 4],
             }
             for at, each in enumerate(self._topics(search, only)[int(first) :][: int(limit)])
+            if name in ("", each["name"])
         ]
 
     def _partitions(self, name: str, first: str = "0", limit: str = "1000000") -> Any:

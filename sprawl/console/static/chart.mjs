@@ -3,7 +3,8 @@
 import { html, useEffect, useRef, useState } from "./html.mjs";
 import { clock, time } from "./text.mjs";
 
-const HEIGHT = 190;
+const HEIGHT = 270;
+const STEPS = 5; // of the axis of values, at most
 const HOUR = 3600;
 const MONTH = 28 * 24 * HOUR;
 const DARK = window.matchMedia("(prefers-color-scheme: dark)");
@@ -18,18 +19,34 @@ function mark(at, step) {
   return isMidnight ? date.toLocaleDateString("en", { month: "short", day: "numeric" }) : clock(at * 1000, { seconds: step < 60 });
 }
 
-function options(width, series, format, last) {
+/** Returns round marks from 0 to beyond the values. Their distance is at least 1, unless the values have `fractions`. */
+export function valueMarks(low, high, fractions) {
+  const [least, most] = [Math.min(low ?? 0, 0), Math.max(high ?? 0, 0)];
+  const rough = Math.max((most - least || 1) / STEPS, fractions ? 0 : 1);
+  const power = 10 ** Math.floor(Math.log10(rough));
+  const step = power * [1, 2, 5, 10].find((factor) => factor * power >= rough);
+  const [first, last] = [Math.floor(least / step), Math.floor(most / step) + 1];
+  return Array.from({ length: last - first + 1 }, (_, index) => Number(((first + index) * step).toPrecision(12)));
+}
+
+function options(width, series, format, last, fractions) {
+  let marksOfValues = [];
+  const range = (_, low, high) => {
+    marksOfValues = valueMarks(low, high, fractions);
+    return [marksOfValues[0], marksOfValues.at(-1)];
+  };
+  const widthOf = (_, labels) => 20 + 7 * Math.max(3, ...(labels ?? []).map((label) => label.length));
   const axis = { stroke: colour("--muted"), grid: { stroke: colour("--line"), width: 1 }, ticks: { show: false } };
   return {
     width,
     height: HEIGHT,
-    padding: [null, 18, null, null],
+    padding: [null, 28, null, null],
     cursor: { y: false, points: { size: 7 } },
     legend: { live: true },
-    scales: { y: { range: (_, low, high) => [Math.min(low ?? 0, 0), Math.max(high ?? 0, 1) * 1.08] } },
+    scales: { y: { range } },
     axes: [
-      { ...axis, grid: { show: false }, space: 70, values: (_, marks) => marks.map((at) => mark(at, marks[1] - marks[0])) },
-      { ...axis, size: 68, space: 36, values: (_, marks) => marks.map((value) => format(value)) },
+      { ...axis, grid: { show: false }, size: 30, space: 70, values: (_, marks) => marks.map((at) => mark(at, marks[1] - marks[0])) },
+      { ...axis, size: widthOf, splits: () => marksOfValues, values: (_, marks) => marks.map((value) => format(value)) },
     ],
     series: [
       { label: "Time", value: (_, at) => (at === null || at === undefined ? last : time(at * 1000)) },
@@ -50,8 +67,9 @@ function options(width, series, format, last) {
 /**
  * `times` in milliseconds; `series`: {label, colour (a CSS variable), values, fill, dash, sparse}. A sparse line
  * goes on across missing values. `last` names the time of the last values, which are shown unless the pointer is at others.
+ * `fractions`: `format` shows parts of 1.
  */
-export function Chart({ label, times, series, format, last = "now" }) {
+export function Chart({ label, times, series, format, last = "now", fractions = false }) {
   const box = useRef(null);
   const chart = useRef(null);
   const [dark, setDark] = useState(DARK.matches);
@@ -64,7 +82,7 @@ export function Chart({ label, times, series, format, last = "now" }) {
   const data = [times.map((at) => at / 1000), ...series.map((each) => each.values)];
   useEffect(() => {
     const element = box.current;
-    const made = new window.uPlot(options(element.clientWidth, series, format, last), data, element);
+    const made = new window.uPlot(options(element.clientWidth, series, format, last, fractions), data, element);
     chart.current = made;
     const observer = new ResizeObserver(() => made.setSize({ width: element.clientWidth, height: HEIGHT }));
     observer.observe(element);
@@ -72,7 +90,7 @@ export function Chart({ label, times, series, format, last = "now" }) {
       observer.disconnect();
       made.destroy();
     };
-  }, [dark, shape]);
+  }, [dark, shape, fractions]);
   useEffect(() => {
     chart.current.setData(data);
   }, [times, ...series.map((each) => each.values)]);

@@ -1,7 +1,7 @@
-// Shows JSON with indentation and colours. Works on the text itself, so that long numbers keep all digits.
+// Shows JSON with indentation, colours and folds. Works on the text itself, so that long numbers keep all digits.
 
-import { html } from "./html.mjs";
-import { visible } from "./text.mjs";
+import { html, useMemo, useState } from "./html.mjs";
+import { count, visible } from "./text.mjs";
 
 const TOKEN = /"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
 const MOST = 100_000; // characters that are coloured; longer texts are shown as they are
@@ -77,12 +77,62 @@ export function pieces(text, root = "value") {
 /** Returns JSON with indentation; any other text as it is. */
 export const indented = (text) => pieces(text)?.map(([, piece]) => piece).join("") ?? text;
 
-/** `pick(path, json)` is called for a value that somebody clicks. */
-export function TextOrJson({ text, root, pick }) {
+const LONG = 40; // lines of a text whose long parts begin folded
+const LONG_PART = 15;
+
+/** Returns {end, size, lines, isLong} for the objects and lists that are not empty, by the index of their first piece. */
+export function foldsOf(all) {
+  const folds = new Map();
+  const open = [];
+  let line = 0;
+  all.forEach(([kind, piece], index) => {
+    if (kind) return;
+    if (piece[0] === "\n") line += 1;
+    else if (piece === "{" || piece === "[") open.push({ index, line, size: 1 });
+    else if (piece === ",") open.at(-1).size += 1;
+    else if (piece === "}" || piece === "]") {
+      const start = open.pop();
+      if (line > start.line) folds.set(start.index, { end: index, size: start.size, lines: line - start.line });
+    }
+  });
+  for (const [index, fold] of folds) fold.isLong = index > 0 && line > LONG && fold.lines > LONG_PART;
+  return folds;
+}
+
+/** `pick(path, json)` is called for a value that somebody clicks. `brief`: long parts of a long text begin folded. */
+export function TextOrJson({ text, root, pick, brief = false }) {
+  const all = useMemo(() => pieces(text, root), [text, root]);
+  const folds = useMemo(() => foldsOf(all ?? []), [all]);
+  const [choices, setChoices] = useState({ text, folded: {} });
+  if (all === null) return html`<pre class="content" tabindex="0">${visible(text)}</pre>`;
+  const folded = choices.text === text ? choices.folded : {};
   const shownOf = ([kind, piece, path]) => {
     if (!kind) return piece;
     if (!pick || !path || piece.length > 200) return html`<span class=${kind}>${visible(piece)}</span>`;
     return html`<button class=${kind} title="Find messages with this value" onClick=${() => pick(path, piece)}>${visible(piece)}</button>`;
   };
-  return html`<pre class="content" tabindex="0">${pieces(text, root)?.map(shownOf) ?? visible(text)}</pre>`;
+  const shown = [];
+  for (let index = 0; index < all.length; index += 1) {
+    const [start, fold] = [index, folds.get(index)];
+    if (!fold) {
+      shown.push(shownOf(all[index]));
+      continue;
+    }
+    const isFolded = folded[start] ?? (brief && fold.isLong);
+    const toggle = () => setChoices({ text, folded: { ...folded, [start]: !isFolded } });
+    const bracket = all[start][1];
+    const size = `${count(fold.size)} ${bracket === "[" ? "item" : "field"}${fold.size === 1 ? "" : "s"}`;
+    shown.push(html`<button key=${start} class="fold" aria-expanded=${!isFolded} title=${isFolded ? "Unfold" : "Fold"} onClick=${toggle}>${bracket}${isFolded && html`<i> ${size} </i>`}</button>`);
+    if (isFolded) index = fold.end - 1;
+  }
+  return html`<pre class="content" tabindex="0">${shown}</pre>`;
+}
+
+/** Colours the names and texts in the beginning of a JSON text, which stays on one line. */
+export function coloured(text) {
+  if (!/^\s*[{[]/.test(text)) return visible(text);
+  const parts = text.split(/("(?:[^"\\]|\\.)*"?)/);
+  return parts.map((part, index) =>
+    index % 2 ? html`<span class=${/^\s*:/.test(parts[index + 1]) ? "name-of-field" : "string"}>${visible(part)}</span>` : visible(part),
+  );
 }

@@ -10,6 +10,10 @@ export function Name({ children }) {
   return html`<bdi class="name" title=${text}>${text}</bdi>`;
 }
 
+/** Shows a sentence of a node. Its commands between backticks appear as code. */
+export const Sentence = ({ text }) =>
+  visible(text).split(/`([^`]+)`/).map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+
 /** A second line in a table's cell. It tells phones what the columns say that they lack. */
 export const Under = ({ children }) => html`<small class="under">${children}</small>`;
 

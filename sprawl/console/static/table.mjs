@@ -5,6 +5,7 @@ import { html, useEffect, useRef, useState } from "./html.mjs";
 const ROW = 40; // pixels, as in app.css
 const ALWAYS = 60; // tables with fewer rows are drawn whole
 const AROUND = 12;
+const MORE = 100; // rows that a table with sentences adds at a time
 
 function inSight(body, total) {
   const top = body === null ? 0 : -body.getBoundingClientRect().top;
@@ -46,6 +47,8 @@ function inOrder(rows, columns, order) {
   return by ? [...rows].sort((one, other) => (order.down ? -1 : 1) * compared(by(one), by(other))) : rows;
 }
 
+const isLong = (column) => column.kind === "long";
+
 function Title({ column, order, choose }) {
   const id = column.sort ?? column.title;
   if (!id) return html`<td class=${column.kind}></td>`;
@@ -62,14 +65,18 @@ function Title({ column, order, choose }) {
  * `sort` instead, and `ordering` is a result of `useOrder`. The first click on a title shows the smallest value first,
  * but the largest one of numbers and of columns with `down`, such as times. `rows` may have holes up to `total`;
  * `need(first, last)` is told which rows are in sight.
+ *
+ * A column of the kind `long` has sentences, which are never cut. Rows then differ in height, so the table grows by a
+ * button instead, and phones show each row as a card. `cards` asks for the same without such a column.
  */
-export function Table({ columns, rows: given, label, total = given.length, need, keyOf, ordering }) {
+export function Table({ columns, rows: given, label, total = given.length, need, keyOf, ordering, cards = columns.some(isLong) }) {
   const own = useOrder(label);
   const [order, choose] = ordering ?? own;
   const complete = given.length === total && !given.includes(undefined);
   const rows = complete && !ordering ? inOrder(given, columns, order) : given;
   const body = useRef(null);
-  const whole = total <= ALWAYS;
+  const whole = cards || total <= ALWAYS;
+  const [shown, setShown] = useState(MORE);
   const [[first, last], setSight] = useState([0, ALWAYS]);
   useEffect(() => {
     if (whole) {
@@ -95,20 +102,20 @@ export function Table({ columns, rows: given, label, total = given.length, need,
       window.removeEventListener("resize", later);
     };
   }, [total, whole, need]);
-  const [begin, end] = whole ? [0, total] : [Math.min(first, total), Math.min(last, total)];
+  const [begin, end] = whole ? [0, Math.min(total, shown)] : [Math.min(first, total), Math.min(last, total)];
   const drawn = [];
   for (let index = begin; index < end; index += 1) {
     const row = rows[index];
     drawn.push(
       html`<tr key=${row && keyOf ? keyOf(row) : index} aria-rowindex=${index + 2}>
         ${columns.map(
-          (each) => html`<td class=${each.kind}>${row === undefined ? html`<span class="hole"></span>` : each.of(row)}</td>`,
+          (each) => html`<td class=${each.kind} data-title=${each.title}>${row === undefined ? html`<span class="hole"></span>` : each.of(row)}</td>`,
         )}
       </tr>`,
     );
   }
   const gap = (count, key) => count > 0 && html`<tr key=${key} class="gap" style=${{ height: `${count * ROW}px` }}></tr>`;
-  return html`<div class="scroll">
+  return html`<div class="scroll ${cards ? "cards" : ""}">
     <table aria-label=${label} aria-rowcount=${total + 1}>
       <thead>
         <tr>
@@ -116,8 +123,9 @@ export function Table({ columns, rows: given, label, total = given.length, need,
         </tr>
       </thead>
       <tbody ref=${body}>
-        ${gap(begin, "before")}${drawn}${gap(total - end, "after")}
+        ${gap(begin, "before")}${drawn}${!cards && gap(total - end, "after")}
       </tbody>
     </table>
+    ${cards && end < total && html`<button class="more" onClick=${() => setShown(shown + MORE)}>Show more</button>`}
   </div>`;
 }

@@ -21,13 +21,20 @@ export const rate = (number) => (number === null || number === undefined ? "–"
 
 export const percent = (part) => (part === null || part === undefined ? "–" : `${Math.round(part * 100)}%`);
 
+/** Has the steps and words of `duration_text` in runtime/durations.py. */
 export function duration(seconds) {
   if (seconds === null || seconds === undefined) return "–";
   if (seconds < 1) return seconds === 0 ? "0 s" : `${Math.round(seconds * 1000)} ms`;
   if (seconds < 120) return `${Math.round(seconds)} s`;
-  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
-  if (seconds < 172800) return `${Math.round(seconds / 3600)} h`;
-  return `${Math.round(seconds / 86400)} days`;
+  if (seconds < 7200) return `${Math.round(seconds / 60)} minutes`;
+  if (seconds < 172800) return `${Math.round(seconds / 3600)} hours`;
+  return `${count(Math.round(seconds / 86400))} days`;
+}
+
+/** Shows a latency, with a decimal below 10 ms. */
+export function milliseconds(ms) {
+  if (ms === null || ms === undefined) return "–";
+  return ms >= 10_000 ? duration(ms / 1000) : `${count(ms < 10 ? Number(ms.toFixed(1)) : Math.round(ms))} ms`;
 }
 
 export const ago = (ms) => (ms === null || ms === undefined ? "–" : `${duration(Math.max((Date.now() - ms) / 1000, 0))} ago`);

@@ -4,7 +4,7 @@ import { ask } from "../api.mjs";
 import { Field, FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Badge, Empty, Heading, Loaded, Name, Panel, Under } from "../parts.mjs";
+import { Badge, Empty, Heading, Loaded, Name, Panel, Sentence } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { duration, time, visible } from "../text.mjs";
@@ -33,8 +33,9 @@ const LENGTHS = [[60, "1 hour"], [240, "4 hours"], [1440, "1 day"], [10080, "1 w
 const COLUMNS = [
   { title: "Time", by: (row) => Date.parse(row.time), down: true, of: (row) => time(Date.parse(row.time)) },
   { title: "State", by: (row) => row.state, of: (row) => html`<${Badge} tone=${row.state === "resolved" ? "good" : toneOf(row)}>${row.state}<//>` },
-  { title: "Alert", by: (row) => row.name, kind: "lead", of: (row) => html`<${Name}>${row.name}<//><${Under}>${visible(row.subject)}<//>` },
-  { title: "Text", by: (row) => row.text, kind: "wide long", of: (row) => html`<span title=${row.text}>${visible(row.text)}</span>` },
+  { title: "Alert", by: (row) => row.name, kind: "lead", of: (row) => html`<${Name}>${row.name}<//>` },
+  { title: "Subject", by: (row) => row.subject, of: (row) => html`<${Name}>${row.subject}<//>` },
+  { title: "Text", by: (row) => row.text, kind: "long", of: (row) => html`<${Sentence} text=${row.text} />` },
 ];
 
 const toneOf = (alert) => (alert.severity === "critical" ? "bad" : "warn");
@@ -65,7 +66,7 @@ function Firing({ alerts, silence, may }) {
   return html`<li class="finding">
     <${Badge} tone=${alert.silenced_until ? "" : toneOf(alert)}>${alert.severity}<//>
     <div>
-      ${[...new Set(alerts.map(toldOf))].map((each) => html`<strong class="told">${each}</strong>`)}
+      ${[...new Set(alerts.map(toldOf))].map((each) => html`<strong class="told"><${Sentence} text=${each} /></strong>`)}
       <p class="muted">
         ${alert.name} on ${brokers.length === 1 ? "broker" : "brokers"} ${brokers.join(", ")}, for ${duration(Math.max(...alerts.map((each) => each.for_seconds)))}
         ${alert.silenced_until ? `, silenced until ${time(alert.silenced_until)}` : ""}
@@ -101,7 +102,7 @@ export function Alerts() {
             ? html`<ul class="findings">
                 ${grouped(alerts).map((each) => html`<${Firing} alerts=${each} silence=${() => setChosen(each)} may=${may("cluster", "alter-configs")} />`)}
               </ul>`
-            : html`<${Empty} title="No alerts">Conditions are checked every ten seconds.<//>`}
+            : html`<${Empty} title="No alerts">Conditions are checked every ten seconds. Most must hold for a minute or more.<//>`}
       <//>
     <//>
     <${Findings} live=${{ ...incidents, data: incidents.data?.filter((each) => each.check !== "alerts") }} />

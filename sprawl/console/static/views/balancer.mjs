@@ -5,7 +5,7 @@ import { Bar, Chart } from "../chart.mjs";
 import { FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel, Under } from "../parts.mjs";
+import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { count, percent, plural, rate, time, visible } from "../text.mjs";
@@ -16,7 +16,7 @@ const MOVES = [
   {
     title: "Partition",
     kind: "lead",
-    of: (row) => html`<a href=${path`#/topics/${row.topic}/partitions`}><${Name}>${row.topic}-${row.partition}<//></a><${Under}>${visible(row.reason)}<//>`,
+    of: (row) => html`<a href=${path`#/topics/${row.topic}/partitions`}><${Name}>${row.topic}-${row.partition}<//></a>`,
   },
   { title: "Move", by: (row) => row.what, of: (row) => `${row.what} ${row.from} → ${row.to}` },
   {
@@ -24,7 +24,7 @@ const MOVES = [
     kind: "wide",
     of: (row) => (row.came ?? row.foreseen) && `${(row.came ?? row.foreseen).map(percent).join(" and ")}${row.came ? "" : " expected"}`,
   },
-  { title: "Reason", kind: "wide long", of: (row) => html`<span title=${row.reason}>${visible(row.reason)}</span>` },
+  { title: "Reason", kind: "long", of: (row) => visible(row.reason) },
 ];
 
 function Nodes({ nodes }) {

@@ -4,7 +4,7 @@ import { ask, at } from "../api.mjs";
 import { Field, FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Empty, Heading, Loaded, Name, Panel, Under } from "../parts.mjs";
+import { Empty, Heading, Loaded, Name, Panel } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { ago, bytes, duration, plural, time, visible } from "../text.mjs";
@@ -41,11 +41,12 @@ export function DeletedTopics() {
   const [chosen, setChosen] = useState(null);
   const may = useRights();
   const columns = [
-    { title: "Topic", kind: "lead", of: (row) => html`<${Name}>${row.name}<//>${row.problem && html`<${Under}>${visible(row.problem)}<//>`}` },
+    { title: "Topic", kind: "lead", of: (row) => html`<${Name}>${row.name}<//>` },
     { title: "Deleted", kind: "wide", of: (row) => html`<span title=${time(row.deleted)}>${ago(row.deleted)}</span>` },
     { title: "On disks", kind: "number", of: (row) => bytes(row.disk_bytes) },
     { title: "In the tier", kind: "number wide", of: (row) => bytes(row.tier_bytes) },
     { title: "Time left", kind: "number", of: (row) => duration(row.left_ms / 1000) },
+    ...(live.data?.some((row) => row.problem) ? [{ title: "Problem", kind: "long", of: (row) => visible(row.problem ?? "") }] : []),
     { title: "Action", of: (row) => html`<button ...${row.problem ? { disabled: true } : may.create} onClick=${() => setChosen(row)}>Undelete</button>` },
   ];
   return html`<${Heading} title="Deleted topics" back=${["#/topics", "Topics"]} />

@@ -4,16 +4,14 @@ import { html } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Loaded, Name, Panel } from "../parts.mjs";
 import { Table } from "../table.mjs";
-import { bytes, count, duration, visible } from "../text.mjs";
+import { bytes, duration, milliseconds, visible } from "../text.mjs";
 
 const SLOW_MS = 250; // both as in reporting/conditions.py
 const FEW_DAYS = 3;
 const YEAR = 365;
 
-const syncTime = (ms) => (ms >= 10000 ? duration(ms / 1000) : `${count(ms < 10 ? Number(ms.toFixed(1)) : Math.round(ms))} ms`);
-
 function Sync({ disk }) {
-  const time = disk.sync_ms === null ? "unknown" : syncTime(disk.sync_ms);
+  const time = disk.sync_ms === null ? "unknown" : milliseconds(disk.sync_ms);
   if (disk.stepped_aside) return html`<${Badge} tone="bad">${time}<//>`;
   return disk.sync_ms === null || disk.sync_ms >= SLOW_MS ? html`<${Badge} tone="warn">${time}<//>` : time;
 }
@@ -48,8 +46,8 @@ export function Disks({ broker }) {
       ${() => html`<${Table} columns=${COLUMNS} rows=${disks} label="Disks" keyOf=${(row) => row.node} />
         ${disks
           .filter((disk) => disk.stepped_aside)
-          .map((disk) => html`<p class="inside">Broker ${disk.node} has stepped aside, because its disk was far slower than the others. It returns once the disk has been well for a while.</p>`)}
-        ${disks.filter((disk) => disk.unknown).map((disk) => html`<p class="inside muted">Broker ${disk.node} ${visible(disk.unknown)}.</p>`)}`}
+          .map((disk) => html`<p class="below">Broker ${disk.node} has stepped aside, because its disk was far slower than the others. It returns once the disk has been well for a while.</p>`)}
+        ${disks.filter((disk) => disk.unknown).map((disk) => html`<p class="below muted">Broker ${disk.node} ${visible(disk.unknown)}.</p>`)}`}
     <//>
   <//>`;
 }

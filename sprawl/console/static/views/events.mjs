@@ -2,7 +2,7 @@
 
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Badge, Empty, Heading, Loaded, Name, Panel, Search, Under } from "../parts.mjs";
+import { Badge, Empty, Heading, Loaded, Name, Panel, Search, Sentence } from "../parts.mjs";
 import { Table } from "../table.mjs";
 import { time, visible } from "../text.mjs";
 
@@ -10,13 +10,9 @@ const MOST = 1000;
 
 const COLUMNS = [
   { title: "Time", by: (row) => row.time, down: true, of: (row) => time(row.time) },
-  { title: "Event", by: (row) => row.kind, kind: "wide", of: (row) => html`<${Badge}>${visible(row.kind)}<//>` },
-  {
-    title: "Subject", by: (row) => row.subject,
-    kind: "lead",
-    of: (row) => html`<${Name}>${row.subject}<//><${Under}>${visible(row.kind)}: ${visible(row.reason ?? "")}<//>`,
-  },
-  { title: "Reason", by: (row) => row.reason ?? "", kind: "wide long", of: (row) => html`<span title=${row.reason}>${visible(row.reason ?? "")}</span>` },
+  { title: "Event", by: (row) => row.kind, of: (row) => html`<${Badge}>${visible(row.kind)}<//>` },
+  { title: "Subject", by: (row) => row.subject, kind: "lead", of: (row) => html`<${Name}>${row.subject}<//>` },
+  { title: "Reason", by: (row) => row.reason ?? "", kind: "long", of: (row) => html`<${Sentence} text=${row.reason ?? ""} />` },
 ];
 
 export function Events() {

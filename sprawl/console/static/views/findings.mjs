@@ -3,7 +3,7 @@
 import { at as path } from "../api.mjs";
 import { html } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Badge, Copy, Empty, Loaded, Panel } from "../parts.mjs";
+import { Badge, Copy, Empty, Loaded, Panel, Sentence } from "../parts.mjs";
 import { ago, time, visible } from "../text.mjs";
 import { manualAt } from "./manual.mjs";
 
@@ -23,7 +23,7 @@ function placeOf({ check, subject }) {
 /** Shows a remedy, and its command with a button to copy it. A remedy that ends with the command shows it once. */
 export function NextStep({ remedy, command }) {
   const advice = command && remedy.endsWith(command) ? remedy.slice(0, -command.length) : `${remedy} `;
-  return html`<p><b>Next:</b> ${visible(advice)}${command && html`<code class="command">${visible(command)}</code><${Copy} text=${command} />`}</p>`;
+  return html`<p><b>Next:</b> <${Sentence} text=${advice} />${command && html`<code class="command">${visible(command)}</code><${Copy} text=${command} />`}</p>`;
 }
 
 function Incident({ incident, links }) {
@@ -35,7 +35,7 @@ function Incident({ incident, links }) {
     <div>
       <strong>${place ? html`<a href=${place}>${title}</a>` : title}</strong>
       ${incident.since && html` <span class="muted" title=${time(incident.since)}>since ${time(incident.since)}, ${ago(incident.since)}</span>`}
-      <p>${visible(incident.message)}</p>
+      <p><${Sentence} text=${incident.message} /></p>
       ${incident.effects.length > 0 && html`<ul class="effects">${incident.effects.map((each) => html`<li>${visible(each)}</li>`)}</ul>`}
       ${incident.remedy && html`<${NextStep} remedy=${incident.remedy} command=${incident.command} />`}
       ${manual && html`<p><a href=${manual}>Explanation and steps</a></p>`}

@@ -51,7 +51,7 @@ const COLUMNS = [
   {
     title: "Group", by: (row) => row.id,
     kind: "lead",
-    of: (row) => html`<a href=${path`#/groups/${row.id}`}><${Name}>${row.id}<//></a><${Under}>${row.type}, ${row.state.toLowerCase()}<//>`,
+    of: (row) => html`<a href=${path`#/groups/${row.id}`}><${Name}>${row.id}<//></a><${Under}>${row.type}, ${row.verdict?.kind.replaceAll("-", " ") ?? row.state.toLowerCase()}<//>`,
   },
   { title: "State", by: (row) => row.state, kind: "wide", of: (row) => html`<${State} state=${row.state} />` },
   { title: "Verdict", by: (row) => row.verdict && LEVELS.indexOf(row.verdict.level), kind: "wide", of: (row) => (row.verdict ? html`<${Kind} verdict=${row.verdict} />` : "–") },
@@ -127,14 +127,10 @@ const partitionsOf = (member) => member.assigned.map((each) => `${each.topic}: $
 
 function Members({ group }) {
   const columns = [
-    { title: "Client", by: (row) => row.client_id, kind: "lead", of: (row) => html`<${Name}>${row.client_id}<//><${Under}>${visible(partitionsOf(row))}<//>` },
+    { title: "Client", by: (row) => row.client_id, kind: "lead", of: (row) => html`<${Name}>${row.client_id}<//>` },
     { title: "Host", by: (row) => row.host, of: (row) => html`<${Name}>${row.host}<//>` },
     { title: "Member", by: (row) => row.instance_id ?? row.id, kind: "wide", of: (row) => html`<${Name}>${row.instance_id ?? row.id}<//>` },
-    {
-      title: "Partitions",
-      kind: "wide long",
-      of: (row) => html`<span title=${partitionsOf(row)}>${visible(partitionsOf(row)) || "–"}</span>`,
-    },
+    { title: "Partitions", kind: "long", of: (row) => visible(partitionsOf(row)) || "–" },
   ];
   if (!group.members.length) return html`<${Empty} title="No members">No consumer of this group runs at the moment.<//>`;
   return html`<${Panel}><${Table} columns=${columns} rows=${group.members} label="Members" keyOf=${(row) => row.id} /><//>`;
@@ -144,12 +140,12 @@ function Rebalances({ id }) {
   const live = useLive(path`/v1/groups/${id}/rebalances`, 10);
   const names = (members) => members.map((each) => each.client_id).join(", ");
   const columns = [
-    { title: "Time", by: (row) => row.began, down: true, kind: "lead", of: (row) => html`${time(row.began)}<${Under}>${visible(row.reason)}<//>` },
+    { title: "Time", by: (row) => row.began, down: true, kind: "lead", of: (row) => time(row.began) },
     { title: "Took", by: (row) => row.took_ms, kind: "number", of: (row) => duration(row.took_ms === null ? null : row.took_ms / 1000) },
     { title: "Outcome", by: (row) => row.outcome, of: (row) => html`<${Badge} tone=${row.outcome === "interrupted" ? "warn" : "quiet"}>${row.outcome}<//>` },
     { title: "Joined", by: (row) => row.joined, kind: "wide", of: (row) => html`<span title=${names(row.who_joined)}>${row.joined}</span>` },
     { title: "Left", by: (row) => row.left, kind: "wide", of: (row) => html`<span title=${names(row.who_left)}>${row.left}</span>` },
-    { title: "Reason", by: (row) => row.reason, kind: "wide long", of: (row) => html`<span title=${row.reason}>${visible(row.reason) || "–"}</span>` },
+    { title: "Reason", by: (row) => row.reason, kind: "long", of: (row) => visible(row.reason) || "–" },
   ];
   return html`<${Loaded} live=${live} what="rebalances">
     ${(rows) =>
@@ -191,10 +187,10 @@ function Waiting({ id, members }) {
   const live = useLive(path`/v1/groups/${id}/waiting`, 5);
   const why = (row) => whyWaiting(row, members);
   const columns = [
-    { title: "Key", by: (row) => row.key, kind: "lead half", of: (row) => html`${keyOf(row)}<${Under}>${why(row)}<//>` },
+    { title: "Key", by: (row) => row.key, kind: "lead", of: keyOf },
     { title: "Partition", by: (row) => `${row.topic}-${row.partition}`, of: (row) => html`<${Name}>${`${row.topic}-${row.partition}`}<//>` },
     { title: "Offset", by: (row) => row.offset, kind: "number", of: (row) => row.offset },
-    { title: "Reason", by: (row) => row.reason, kind: "wide long", of: (row) => html`<span title=${why(row)}>${why(row)}</span>` },
+    { title: "Reason", by: (row) => row.reason, kind: "long", of: why },
   ];
   return html`<${Loaded} live=${live} what="the waiting records">
     ${(rows) =>

@@ -4,18 +4,25 @@ import { ask, at as path } from "../api.mjs";
 import { DeleteDialog, Dialog, Field, FormDialog } from "../dialogs.mjs";
 import { html, useEffect, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
-import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel, Under } from "../parts.mjs";
+import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel, Sentence } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { ago, count, duration, plural, visible } from "../text.mjs";
+
+/** Returns a column with the problems of the rows, in a list; an empty list if no row has one. */
+function problemColumn(rows) {
+  const problemOf = (row) => (typeof row.stopped === "string" && row.stopped) || row.problem || "";
+  return rows.some(problemOf) ? [{ title: "Problem", kind: "long", of: (row) => html`<${Sentence} text=${problemOf(row)} />` }] : [];
+}
 
 const LINKS = [
   {
     title: "Link",
     kind: "lead",
     by: (row) => row.name,
-    of: (row) => html`<a href=${path`#/links/${row.name}`}><${Name}>${row.name}<//></a><${Under}>${visible(row.problem || row.source)}<//>`,
+    of: (row) => html`<a href=${path`#/links/${row.name}`}><${Name}>${row.name}<//></a>`,
   },
+  { title: "Source", by: (row) => row.source, of: (row) => html`<${Name}>${row.source}<//>` },
   { title: "Topics", kind: "number", by: (row) => row.topics, of: (row) => count(row.topics) },
   {
     title: "State",
@@ -32,7 +39,7 @@ const TOPICS = [
     title: "Topic",
     kind: "lead",
     by: (row) => row.topic,
-    of: (row) => html`<a href=${path`#/topics/${row.topic}`}><${Name}>${row.topic}<//></a><${Under}>${visible(row.stopped || row.problem)}<//>`,
+    of: (row) => html`<a href=${path`#/topics/${row.topic}`}><${Name}>${row.topic}<//></a>`,
   },
   { title: "Missing records", kind: "number", by: (row) => row.lag, of: (row) => count(row.lag) },
   { title: "Behind", kind: "number", by: (row) => row.lag_seconds, of: (row) => (row.lag_seconds === null ? "–" : duration(row.lag_seconds)) },
@@ -61,7 +68,7 @@ const CHANGES = {
 };
 const PLAN = [
   { title: "Topic", kind: "lead", by: (row) => row.topic, of: (row) => html`<${Name}>${row.topic}<//>` },
-  { title: "Check", kind: "long", of: (row) => visible(row.problem || row.note || "ready") },
+  { title: "Check", kind: "long", of: (row) => html`<${Sentence} text=${row.problem || row.note || "ready"} />` },
 ];
 
 /** Shows the plan of a change before it is made. */
@@ -90,7 +97,7 @@ function Change({ address, action, topics, close, done }) {
 const FINDINGS = [
   { title: "Subject", kind: "lead", by: (row) => row.subject, of: (row) => html`<${Name}>${row.subject}<//>` },
   { title: "Weight", by: (row) => row.matters, of: (row) => html`<${Badge} tone=${row.matters ? "warn" : "quiet"}>${row.matters ? "matters" : "note"}<//>` },
-  { title: "Finding", kind: "long", of: (row) => html`${visible(row.text)}<${Under}>${visible(row.remedy)}<//>` },
+  { title: "Finding", kind: "long", of: (row) => html`<${Sentence} text=${row.text} /><small class="told muted"><${Sentence} text=${row.remedy} /></small>` },
 ];
 const RANGES_AT_ONCE = 500;
 
@@ -137,7 +144,7 @@ const SIDES = { source: "at the source", here: "here", both: "on both sides", no
 const WRITTEN_BACK = [
   { title: "Topic", kind: "lead", by: (row) => row.topic, of: (row) => html`<${Name}>${row.topic}<//>` },
   { title: "Records to go", kind: "number", by: (row) => row.lag, of: (row) => count(row.lag) },
-  { title: "Problem", kind: "long", of: (row) => [row.problem, ...row.next_steps].map(visible).join("\n") },
+  { title: "Problem", kind: "long", of: (row) => html`<${Sentence} text=${[row.problem, ...row.next_steps].filter(Boolean).join("\n")} />` },
 ];
 const GROUPS = [
   {
@@ -174,7 +181,7 @@ export function Links() {
     <${Loaded} live=${live} what="the links">
       ${(links) =>
         links.length
-          ? html`<${Panel} title="Followed clusters"><${Table} columns=${LINKS} rows=${links} label="Links" /><//>`
+          ? html`<${Panel} title="Followed clusters"><${Table} cards columns=${[...LINKS, ...problemColumn(links)]} rows=${links} label="Links" /><//>`
           : html`<${Empty} title="No links">A link copies the topics of another Kafka cluster, at the same offsets, and keeps them current.<//>`}
     <//>
     ${adding && html`<${NewLink} close=${() => setAdding(false)} done=${live.refresh} />`}`;
@@ -188,7 +195,7 @@ export function Link({ at }) {
   const allowed = useRights()("cluster", "alter");
   const button = (action, topics = [], tone = "") =>
     html`<button class=${tone} ...${allowed} onClick=${() => setDialog({ action, topics })}>${CHANGES[action]?.[0] ?? (action === "verify" ? "Verify" : "Delete")}</button>`;
-  const actions = (action) => ({ title: "Action", of: (row) => button(action(row), [row.topic]) });
+  const actions = (action) => ({ title: "", kind: "number", of: (row) => button(action(row), [row.topic], "small") });
   const remove = async () => {
     await ask("DELETE", address);
     location.hash = "#/links";
@@ -206,16 +213,16 @@ export function Link({ at }) {
           <${Fact} label="Last checked">${ago(link.looked_at)}<//>
         <//>
         <${Panel} title="Next step">
-          ${[link.problem, ...link.warnings].filter(Boolean).map((text) => html`<p class="error">${visible(text)}</p>`)}
+          ${[link.problem, ...link.warnings].filter(Boolean).map((text) => html`<p class="error"><${Sentence} text=${text} /></p>`)}
           ${link.without_login.length > 0 && html`<p>Without a SCRAM password here: ${visible(link.without_login.join(", "))}</p>`}
-          <p>${visible(link.next_step.text)}</p>
+          <p><${Sentence} text=${link.next_step.text} /></p>
           ${link.next_step.action && html`<p>${button(link.next_step.action, link.next_step.topics, "primary")}</p>`}
         <//>
         ${link.findings?.length > 0 &&
         html`<${Panel} title="Findings"><${Table} columns=${FINDINGS} rows=${link.findings} label="Findings of the link" /><//>`}
         ${link.topics.length > 0 &&
         html`<${Panel} title="Topics">
-          <${Table} columns=${[...TOPICS, actions((row) => (row.stopped || row.stale ? "refresh" : "promote"))]} rows=${link.topics} label="Topics of the link" />
+          <${Table} cards columns=${[...TOPICS, ...problemColumn(link.topics), actions((row) => (row.stopped || row.stale ? "refresh" : "promote"))]} rows=${link.topics} label="Topics of the link" />
         <//>`}
         ${link.groups.length > 0 &&
         html`<${Panel} title="Groups"><${Table} columns=${GROUPS} rows=${link.groups} label="Groups of the link" /><//>`}

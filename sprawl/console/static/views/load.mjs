@@ -4,13 +4,12 @@ import { html } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Loaded, Name, Panel, Under } from "../parts.mjs";
 import { Table } from "../table.mjs";
-import { bytes, count, percent, rate, visible } from "../text.mjs";
+import { bytes, count, milliseconds, percent, rate, visible } from "../text.mjs";
 
 const OVERLOADED = 0.9; // as in reporting/node_load.py
 const NEARLY_OVERLOADED = 0.75;
 
 const whole = (number) => count(number === null ? null : Math.round(number));
-const milliseconds = (ms) => (ms === null ? "–" : `${count(ms < 10 ? Number(ms.toFixed(1)) : Math.round(ms))} ms`);
 const nameOf = (client) => (client.client_id === null ? "(all further clients)" : client.client_id || "(no client id)");
 const brokerLink = (row) => html`<a href=${`#/brokers/${row.node}`}>${row.node}</a>`;
 
@@ -23,19 +22,25 @@ function Busy({ load }) {
 function NotCompiled({ nodes }) {
   if (!nodes.length) return null;
   const subject = nodes.length === 1 ? `Broker ${nodes[0]} is` : `Brokers ${nodes.join(", ")} are`;
-  return html`<p class="inside muted">${subject} not compiled, so each batch takes more CPU time. Install Sprawl where a C compiler is present.</p>`;
+  return html`<p class="below muted">${subject} not compiled, so each batch takes more CPU time. Install Sprawl where a C compiler is present.</p>`;
 }
 
 const figure = (title, name, format, kind = "number") => ({ title, kind, by: (row) => row[name], of: (row) => format(row[name]) });
+
+/** An overloaded broker reads requests late, and cannot see that wait. Its latencies are only a lower bound. */
+const latency = (title, name, kind = "number") => ({
+  ...figure(title, name, milliseconds, kind),
+  of: (row) => `${row.busy >= OVERLOADED && row[name] !== null ? "≥ " : ""}${milliseconds(row[name])}`,
+});
 
 const NODES = [
   { title: "Broker", by: (row) => row.node, of: brokerLink },
   { title: "Busy", by: (row) => row.busy, of: (row) => html`<${Busy} load=${row} />` },
   figure("Batches/s", "batches_per_second", whole),
   figure("Produced", "bytes_per_second", rate, "number wide"),
-  figure("Produce, median", "produce_p50_ms", milliseconds, "number wide"),
-  figure("Produce, 99%", "produce_p99_ms", milliseconds),
-  figure("Commit, 99%", "commit_p99_ms", milliseconds, "number wide"),
+  latency("Produce, median", "produce_p50_ms", "number wide"),
+  latency("Produce, 99%", "produce_p99_ms"),
+  latency("Commit, 99%", "commit_p99_ms", "number wide"),
 ];
 
 const CLIENTS = [
@@ -60,10 +65,13 @@ export function Load({ broker, clients = false }) {
   const live = useLive("/v1/load");
   const loads = (live.data ?? []).filter((load) => broker === undefined || load.node === broker);
   const producers = costliest(loads);
-  return html`<${Panel} title="Load" note="the last ten seconds">
+  return html`<${Panel} title="Load" note="the last ten seconds; times count from when the broker has read a request">
       <${Loaded} live=${live} what="the load">
         ${() => html`<${Table} columns=${NODES} rows=${loads} label="Load" keyOf=${(row) => row.node} />
-          ${loads.filter((load) => load.unknown).map((load) => html`<p class="inside muted">Broker ${load.node} ${visible(load.unknown)}.</p>`)}
+          ${loads.filter((load) => load.busy >= OVERLOADED).map((load) => html`<p class="below">
+            Broker ${load.node} is overloaded. Its clients wait longer than these times, because their requests wait before the broker reads them.
+          </p>`)}
+          ${loads.filter((load) => load.unknown).map((load) => html`<p class="below muted">Broker ${load.node} ${visible(load.unknown)}.</p>`)}
           <${NotCompiled} nodes=${loads.filter((load) => load.compiled === false).map((load) => load.node)} />`}
       <//>
     <//>

@@ -2,12 +2,13 @@
 
 import { useQuery } from "../address.mjs";
 import { ask, at as path } from "../api.mjs";
-import { html, useEffect, useRef, useState } from "../html.mjs";
-import { below, fieldsOf, TextOrJson } from "../json.mjs";
+import { html, useEffect, useMemo, useRef, useState } from "../html.mjs";
+import { below, coloured, fieldsOf, TextOrJson } from "../json.mjs";
 import { letterOf } from "../letters.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Copy, Empty, Panel, Problem, Search } from "../parts.mjs";
 import { count, plural, time, visible } from "../text.mjs";
+import { Cells, ChooseColumns, titleOf, useColumns, valuesOf } from "./columns.mjs";
 import { Download, Progress } from "./download.mjs";
 import { Redrive, useOriginal } from "./redrive.mjs";
 import { Send } from "./send.mjs";
@@ -50,7 +51,7 @@ function dump(base64) {
 /** Begins shortly before the wanted text, and marks it. */
 function around(text, wanted) {
   const at = wanted ? text.toLowerCase().indexOf(wanted.toLowerCase()) : -1;
-  if (at < 0) return visible(text.slice(0, 300));
+  if (at < 0) return coloured(text.slice(0, 300));
   const [begin, end] = [at > 24 ? at - 12 : 0, at + wanted.length];
   return html`${begin > 0 && "…"}${visible(text.slice(begin, at))}<mark>${visible(text.slice(at, end))}</mark>${visible(text.slice(end, end + 300))}`;
 }
@@ -71,7 +72,7 @@ const previewOf = (record, part, wanted) => {
 const Whole = ({ data, root, pick }) =>
   data === null || data === ""
     ? html`<pre class="content">${preview(data)}</pre>`
-    : html`<${TextOrJson} text=${typeof data === "object" ? dump(data.base64) : data} root=${root} pick=${pick} />`;
+    : html`<${TextOrJson} text=${typeof data === "object" ? dump(data.base64) : data} root=${root} pick=${pick} brief />`;
 
 const linkTo = (topic, place) => `${path`#/topics/${topic.name}`}?partition=${place.partition}&offset=${place.offset}`;
 
@@ -126,18 +127,22 @@ function Details({ topic, record, again, sendBack, pick }) {
   </div>`;
 }
 
-function Row({ topic, record, text, opened, again, sendBack, pick }) {
+function Row({ topic, record, text, columns, opened, again, sendBack, pick }) {
   const [open, setOpen] = useState(opened);
   const letter = letterOf(record.headers);
+  const value = useMemo(() => previewOf(record, "value", text), [record, text]);
+  const hasCells = columns.some((column) => valuesOf(record).has(column)); // other messages show their whole value
   return html`<li class=${opened && "chosen"}>
     <button class="record" aria-expanded=${open} onClick=${() => setOpen(!open)}>
       <span class="when">${time(record.timestamp, { exact: true })}</span>
       <span class="place">${record.partition} · ${count(record.offset)}</span>
       <span class="key code"><bdi>${previewOf(record, "key", text)}</bdi></span>
-      <span class="what code">
-        ${letter && html`<${Badge} tone="warn">${visible(`${letter.topic}-${letter.partition}@${letter.offset}: ${letter.why.slice(0, 60)}`)}<//>`}
-        ${!(letter && record.value === null) && html`<bdi>${previewOf(record, "value", text)}</bdi>`}
-      </span>
+      ${hasCells
+        ? html`<span class="cells"><${Cells} record=${record} columns=${columns} /></span>`
+        : html`<span class="what code">
+            ${letter && html`<${Badge} tone="warn">${visible(`${letter.topic}-${letter.partition}@${letter.offset}: ${letter.why.slice(0, 60)}`)}<//>`}
+            ${!(letter && record.value === null) && html`<bdi>${value}</bdi>`}
+          </span>`}
     </button>
     ${open && html`<${Details} topic=${topic} record=${record} again=${again} sendBack=${sendBack} pick=${pick} />`}
   </li>`;
@@ -353,6 +358,8 @@ export function Messages({ topic, may }) {
   const [query, change] = useQuery();
   const [chosenBegin, setBegin] = useState(query.order ?? "newest");
   const begin = query.offset ? "offset" : query.time ? "time" : chosenBegin; // links change the address alone
+  const [columns, chooseColumns] = useColumns(topic.name, query, change);
+  const [choosing, setChoosing] = useState(false);
   const [live, setLive] = useState(false);
   const [dialog, setDialog] = useState(null);
   const [placed, setPlaced] = useState(null); // of the message that was sent last
@@ -382,7 +389,7 @@ export function Messages({ topic, may }) {
   };
   const key = newest && !live && !query.partition ? keyOf(wanted.filter) : undefined;
   const row = (record, opened) => html`<${Row} key=${`${record.partition}-${record.offset}`} topic=${topic} record=${record}
-    text=${wanted.contains ?? ""} opened=${opened} again=${() => setDialog({ from: record })}
+    text=${wanted.contains ?? ""} columns=${columns} opened=${opened} again=${() => setDialog({ from: record })}
     sendBack=${() => setDialog({ letters: [record] })} pick=${pick} />`;
   return html`<div class="bar-of-tools">
       <${Search} label="Find text, or filter by fields" value=${find} onInput=${(text) => change({ find: text })} />
@@ -392,6 +399,7 @@ export function Messages({ topic, may }) {
       </button>
       <div class="actions">
         ${letters.length > 0 && html`<button onClick=${() => setDialog({ letters })}>Send ${plural(letters.length, "dead letter")} back</button>`}
+        <button aria-pressed=${columns.length > 0} onClick=${() => setChoosing(true)}>Columns</button>
         <button onClick=${() => setDialog({ download: true })}>Download</button>
         <button class="primary" ...${may("topic", "write")} onClick=${() => setDialog({})}>Send a message</button>
       </div>
@@ -429,7 +437,8 @@ export function Messages({ topic, may }) {
     ${found.rows.length > 0 &&
     html`<${Panel}>
       <div class="titles" aria-hidden="true">
-        <span>Time</span><span>Partition · offset</span><span class="key">Key</span><span class="what">Value</span>
+        <span>Time</span><span>Partition · offset</span><span class="key">Key</span>
+        <span class="cells">${columns.length ? columns.map((column) => html`<span title=${visible(column)}><bdi>${titleOf(column)}</bdi></span>`) : "Value"}</span>
       </div>
       <ul class="records" aria-label="Messages">
         ${found.rows.map((record) => row(record, chosen(record)))}
@@ -445,6 +454,7 @@ export function Messages({ topic, may }) {
           ? "Choose “Newest first” to see older ones."
           : "Send one here, or start a producer. New messages appear at once while “Live” is on."}
     <//>`}
+    ${choosing && html`<${ChooseColumns} records=${found.rows} columns=${columns} choose=${chooseColumns} close=${() => setChoosing(false)} />`}
     ${dialog?.download && html`<${Download} topic=${topic} wanted=${wanted} close=${() => setDialog(null)} />`}
     ${dialog?.letters && html`<${Redrive} topic=${topic} records=${dialog.letters} close=${() => setDialog(null)} />`}
     ${dialog && !dialog.download && !dialog.letters &&

@@ -69,19 +69,21 @@ export function Overview() {
       ${(of) => {
         const [tone, headline, advice] = verdict(of, brokers.data, audible(alerts.data));
         const up = (brokers.data ?? []).filter((each) => each.state === "active").length;
+        const internal = (number) => number > 0 && html`<small> + ${count(number)} internal</small>`;
+        const ofAll = (number) => html`${count(number)}${number > 0 && html`<small> of ${count(of.partitions)}</small>`}`;
         return html`${told.length === 0 && html`<div class="banner ${tone}" role="status">${headline}<span>${advice}</span></div>`}
             <${Findings} live=${incidents} quiet />
           <${Facts}>
             <${Fact} label="Brokers" href="#/brokers" tone=${brokers.data && up < of.brokers ? "bad" : ""}>
               ${brokers.data ? up : "–"}<small> of ${of.brokers}</small>
             <//>
-            <${Fact} label="Topics" href="#/topics">${count(of.topics - of.internal_topics)}<//>
-            <${Fact} label="Partitions">${count(of.partitions - of.internal_partitions)}<//>
+            <${Fact} label="Topics" href="#/topics">${count(of.topics - of.internal_topics)}${internal(of.internal_topics)}<//>
+            <${Fact} label="Partitions">${count(of.partitions - of.internal_partitions)}${internal(of.internal_partitions)}<//>
             <${Fact} label="Without leader" tone=${of.leaderless_partitions ? "bad" : ""} href="#/unhealthy">
-              ${count(of.leaderless_partitions)}
+              ${ofAll(of.leaderless_partitions)}
             <//>
             <${Fact} label="Under-replicated" tone=${of.under_replicated_partitions ? "warn" : ""} href="#/unhealthy">
-              ${count(of.under_replicated_partitions)}
+              ${ofAll(of.under_replicated_partitions)}
             <//>
           <//>`;
       }}

@@ -94,8 +94,8 @@ export function Quotas() {
   const [changing, setChanging] = useState(null);
   const allowed = useRights()("cluster", "alter-configs");
   const columns = [
-    { title: "For", kind: "lead", by: (row) => row.name, of: (row) => html`<${Name}>${row.name}<//><${Under}>${limitsOf(row)}<//>` },
-    { title: "Limits", kind: "wide long", of: limitsOf },
+    { title: "For", kind: "lead", by: (row) => row.name, of: (row) => html`<${Name}>${row.name}<//>` },
+    { title: "Limits", kind: "long", of: limitsOf },
     { title: "", kind: "number", of: (row) => html`<button class="small" ...${allowed} aria-label=${`Change ${row.name}`} onClick=${() => setChanging({ quota: row })}>Change</button>` },
   ];
   const throttled = (uses.data ?? []).filter((each) => each.throttled_for).length;

@@ -19,6 +19,7 @@ const EXPLAINED = {
   NONE: "Every change is allowed.",
 };
 const MOST_LINES = 2000; // of both versions; longer ones are shown one after the other
+const CONTEXT = 4; // unchanged lines before and after a change
 
 const MOST_SCHEMAS = 1000; // in one answer of the registry
 const MOST_USERS = 20; // that are named below a schema
@@ -57,8 +58,22 @@ export function differences(before, after) {
   return found;
 }
 
-const Differences = ({ before, after }) => html`<pre class="content" tabindex="0">${differences(indented(before), indented(after)).map(
-  ([mark, line]) => html`<span class=${mark === "+" ? "added" : mark === "−" ? "removed" : ""}>${`${mark} ${visible(line)}\n`}</span>`,
+/** Keeps the lines around changes. Other lines become ["…", their number]. */
+export function aroundChanges(lines) {
+  const kept = [];
+  lines.forEach((line, index) => {
+    const isNear = lines.slice(Math.max(index - CONTEXT, 0), index + CONTEXT + 1).some(([mark]) => mark !== " ");
+    if (isNear) kept.push(line);
+    else if (kept.at(-1)?.[0] === "…") kept.at(-1)[1] += 1;
+    else kept.push(["…", 1]);
+  });
+  return kept;
+}
+
+const MARKS = { "+": "added", "−": "removed", "…": "none" };
+
+const Differences = ({ before, after }) => html`<pre class="content" tabindex="0">${aroundChanges(differences(indented(before), indented(after))).map(
+  ([mark, line]) => html`<span class=${MARKS[mark]}>${`${mark} ${mark === "…" ? plural(line, "unchanged line") : visible(line)}\n`}</span>`,
 )}</pre>`;
 
 /** Compares two versions, the older one first. */
@@ -265,10 +280,10 @@ export function Subject({ at: [, name] }) {
           <${Level} subject=${name} />
         </div>
         <${Loaded} live=${shown} what="the schema">
-          ${(schema) => html`<${Panel} title=${`Version ${schema.version}`} note=${`id ${schema.id}, ${(schema.schemaType ?? "AVRO").toLowerCase()}`}>
+          ${(schema) => html`${older.data && html`<${Changes} versions=${[older.data, schema]} />`}
+            <${Panel} title=${`Version ${schema.version}`} note=${`id ${schema.id}, ${(schema.schemaType ?? "AVRO").toLowerCase()}`}>
               <div class="inside"><${TextOrJson} text=${schema.schema} /><p><${Copy} text=${schema.schema} /></p><${References} schema=${schema} /></div>
-            <//>
-            ${older.data && html`<${Changes} versions=${[older.data, schema]} />`}`}
+            <//>`}
         <//>`}
     <//>
     ${dialog === "add" && html`<${Add} newest=${shown.data} close=${() => setDialog("")} changed=${versions.refresh} />`}

@@ -6,9 +6,11 @@ import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Loaded, Panel, Search, Under } from "../parts.mjs";
 import { Table } from "../table.mjs";
-import { bytes, duration, visible } from "../text.mjs";
+import { bytes, duration, plural, visible } from "../text.mjs";
 
-const OWN = ["topic", "broker", "cluster", "group"];
+const OWN = ["topic", "group", "broker", "cluster"]; // sources that the console can change, the nearest first
+
+const rankOf = (row) => (OWN.includes(row.source) ? OWN.indexOf(row.source) : OWN.length);
 
 /** Returns a time or size in larger units; an empty string for other values. */
 export function inWords(name, value) {
@@ -23,7 +25,7 @@ function Value({ row }) {
   if (row.sensitive) return html`<span class="none">hidden</span>`;
   if (row.value === null || row.value === "") return html`<span class="none">none</span>`;
   const words = inWords(row.name, row.value);
-  return html`<span class="code" title=${row.value}>${visible(row.value)}</span>${words && html` <span class="muted">${words}</span>`}`;
+  return html`<span class="code" title=${row.value}>${visible(row.value)}</span>${words && html` <span class="muted">(${words})</span>`}`;
 }
 
 function Edit({ setting, path, what, close, changed }) {
@@ -73,12 +75,15 @@ export function Settings({ path, what, may }) {
     </div>
     <${Loaded} live=${live} what="settings">
       ${(all) => {
-        const changedFirst = (row) => (OWN.includes(row.source) ? 0 : 1);
-        const rows = all
-          .filter((row) => row.name.includes(search.trim().toLowerCase()))
-          .sort((one, other) => changedFirst(one) - changedFirst(other));
+        const rows = all.filter((row) => row.name.includes(search.trim().toLowerCase()));
         if (!rows.length) return html`<${Empty} title="No such setting">Search for another part of its name.<//>`;
-        return html`<${Panel}><${Table} columns=${columns} rows=${rows} label="Settings" keyOf=${(row) => row.name} /><//>`;
+        const panel = (title, part) =>
+          part.length > 0 &&
+          html`<${Panel} key=${title} title=${title} note=${plural(part.length, "setting")}>
+            <${Table} columns=${columns} rows=${part} label=${`${title} settings`} keyOf=${(row) => row.name} />
+          <//>`;
+        const changed = rows.filter((row) => row.source !== "default").sort((one, other) => rankOf(one) - rankOf(other));
+        return [panel("Changed", changed), panel("Default", rows.filter((row) => row.source === "default"))];
       }}
     <//>
     ${edited &&

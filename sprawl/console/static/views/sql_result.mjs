@@ -68,8 +68,10 @@ export function linesOverTime({ columns, rows }, chart) {
 
 function Lines({ answer, chart }) {
   const { times, series, total } = linesOverTime(answer, chart);
+  const fractions = series.some((line) => line.values.some((value) => value % 1));
+  const format = (value) => value?.toLocaleString("en", { maximumSignificantDigits: 15 }) ?? "–";
   return html`${total > series.length && html`<p class="muted">${series.length} of ${count(total)} lines</p>`}
-    <${Chart} label="Result" times=${times} series=${series} format=${count} last="last" />`;
+    <${Chart} label="Result" times=${times} series=${series} format=${format} fractions=${fractions} last="last" />`;
 }
 
 function Bars({ answer, chart }) {

@@ -7,12 +7,12 @@ import { useLive } from "../live.mjs";
 import { Badge, Empty, Heading, Loaded, Name, Panel, Tabs, Under } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
-import { ago, count, duration, plural, time, visible } from "../text.mjs";
+import { ago, bytes, count, duration, plural, time, visible } from "../text.mjs";
 import { Messages } from "./messages.mjs";
 import { TrafficChart } from "./overview.mjs";
 import { Settings } from "./settings.mjs";
 import { Sql } from "./sql.mjs";
-import { Health } from "./topics.mjs";
+import { Health, Marks } from "./topics.mjs";
 
 const PAGE = 100;
 
@@ -44,8 +44,8 @@ const IN_JOURNAL = {
 function StoreUse() {
   const use = useLive("/v1/node/store", 10).data;
   return use && html`<p class="muted">
-    Records are in the object store only. On this node, ${count(use.unstored_bytes)} bytes wait for it
-    ${use.waiting_ms > 1000 && html`, for ${count(Math.round(use.waiting_ms / 1000))} s now`}. At the present rate, it sends
+    Records are in the object store only. On this node, ${bytes(use.unstored_bytes)} wait for it
+    ${use.waiting_ms > 1000 && html`, for ${duration(use.waiting_ms / 1000)} now`}. At the present rate, it sends
     ${" "}${count(use.writes_per_month)} writes and ${count(use.reads_per_month)} reads a month.
   </p>`;
 }
@@ -103,7 +103,7 @@ const READERS = [
 const REFUSALS = [
   { title: "Client", kind: "lead", by: (row) => row.client_id, of: (row) => html`<${Name}>${row.client_id || "(no id)"}<//>` },
   { title: "User", kind: "wide", by: (row) => row.principal, of: (row) => visible(`${row.principal} at ${row.host}`) },
-  { title: "Reason", by: (row) => row.reason, of: (row) => visible(`${row.subject}, ${row.reason}`) },
+  { title: "Reason", kind: "long", by: (row) => row.reason, of: (row) => visible(`${row.subject}, ${row.reason}`) },
   { title: "Records", kind: "number", by: (row) => row.records, of: (row) => count(row.records) },
   { title: "Last", by: (row) => row.latest, down: true, of: (row) => ago(row.latest) },
 ];
@@ -210,6 +210,31 @@ function Replicas({ topic, close, changed }) {
   <//>`;
 }
 
+const FORMATS = { AVRO: "Avro", JSON: "JSON Schema", PROTOBUF: "Protobuf" };
+
+export function retentionOf({ retention_ms: ms, retention_bytes: size, marks }) {
+  const limits = [ms >= 0 && ms < 2 ** 63 && duration(ms / 1000), size >= 0 && size < 2 ** 63 && `${bytes(size)} per partition`].filter(Boolean);
+  return limits.join(" or ") || (marks.includes("compacted") ? "newest record of each key" : "for ever");
+}
+
+/** Shows the kinds, the size, the retention and the schemas of a topic. */
+function Summary({ topic }) {
+  const activity = useLive(path`/v1/topic-activity?name=${topic.name}`, 15).data?.[0];
+  const schemas = useLive(path`/v1/topics/${topic.name}/schemas`, 0).data ?? [];
+  const item = (label, content) => html`<div><dt>${label}</dt><dd>${content}</dd></div>`;
+  const link = (href, text) => html`<a href=${href}><${Name}>${text}<//></a>`;
+  return html`<div class="summary">
+    <p><${Health} topic=${{ ...activity, ...topic }} /><${Marks} topic=${topic} /></p>
+    <dl>
+      ${item("Partitions", count(topic.partitions))}${item("Replicas", count(topic.replicas))}
+      ${item("Records", count(activity?.records))}${item("Size", bytes(activity?.bytes))}
+      ${topic.marks && item("Retention", link(path`#/topics/${topic.name}/settings`, retentionOf(topic)))}
+      ${schemas.map(({ part, format }) => item(part === "key" ? "Key schema" : "Schema", link(path`#/schemas/${`${topic.name}-${part}`}`, FORMATS[format])))}
+      ${topic.delivers_to && item("Delivers to", link(path`#/topics/${topic.delivers_to}`, topic.delivers_to))}
+    </dl>
+  </div>`;
+}
+
 export function Topic({ at: [, name, tab = "messages"] }) {
   const live = useLive(path`/v1/topics/${name}`, 10);
   const [dialog, setDialog] = useState("");
@@ -236,11 +261,7 @@ export function Topic({ at: [, name, tab = "messages"] }) {
         <button class="danger" ...${may("topic", "delete")} onClick=${() => setDialog("delete")}>Delete</button>`}
     <//>
     <${Loaded} live=${live} what="the topic">
-      ${() => html`<p class="muted">
-          ${plural(topic.partitions, "partition")}, ${plural(topic.replicas, "replica")} each${topic.delivers_to &&
-          html`, delivers to <a href=${path`#/topics/${topic.delivers_to}`}><${Name}>${topic.delivers_to}<//></a>`}
-          ${" "}<${Health} topic=${topic} />${topic.internal && html`<${Badge}>internal<//>`}
-        </p>
+      ${() => html`<${Summary} topic=${topic} />
         <${Tabs} tabs=${tabs} active=${tab} label="Parts of the topic" />
         ${tab === "messages" && html`<${Messages} topic=${topic} may=${may} />`}
         ${tab === "due" && html`<${Due} topic=${topic} may=${may} />`}

@@ -3,7 +3,7 @@
 import { ask, at, RETRY_MS, silentOf } from "../api.mjs";
 import { Field, FormDialog } from "../dialogs.mjs";
 import { html, useEffect, useRef, useState } from "../html.mjs";
-import { Badge, Empty, Heading, Name, Panel, Problem, Search, Silent } from "../parts.mjs";
+import { Badge, Empty, Heading, Name, Panel, Problem, Search, Silent, Under } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table, useOrder } from "../table.mjs";
 import { ago, bytes, count, plural, rate, time } from "../text.mjs";
@@ -19,8 +19,29 @@ export function Health({ topic }) {
   return html`<${Badge} tone="good">healthy<//>`;
 }
 
+const MARKS = {
+  internal: "The cluster keeps its own state here.",
+  compacted: "Keeps only the newest record of each key.",
+  protected: "Cannot be deleted while sprawl.delete.protection is set.",
+  validated: "Refuses records without a schema of its subject.",
+  delayed: "Delivers its records to another topic when they are due.",
+  diskless: "Its records are in the object store only.",
+  tiered: "Old records are in the cloud tier.",
+  table: "Is an Iceberg table, too.",
+  mirror: "Follows a topic of another cluster.",
+};
+
+const marksOf = (topic) => [...(topic.internal ? ["internal"] : []), ...(topic.marks ?? [])];
+
+export const Marks = ({ topic }) => marksOf(topic).map((mark) => html`<span class="badge mark" title=${MARKS[mark]}>${mark}</span>`);
+
 const COLUMNS = [
-  { title: "Topic", sort: "name", kind: "lead", of: (row) => html`<a href=${at`#/topics/${row.name}`}><${Name}>${row.name}<//></a>` },
+  {
+    title: "Topic",
+    sort: "name",
+    kind: "lead",
+    of: (row) => html`<a href=${at`#/topics/${row.name}`}><${Name}>${row.name}<//></a><span class="marks"><${Marks} topic=${row} /></span><${Under}>${marksOf(row).join(", ")}<//>`,
+  },
   { title: "Health", sort: "health", down: true, of: (row) => html`<${Health} topic=${row} />` },
   { title: "Partitions", sort: "partitions", kind: "number wide", of: (row) => count(row.partitions) },
   { title: "Records", sort: "records", kind: "number", of: (row) => count(row.records) },
@@ -72,16 +93,53 @@ function usePages(search, only, order) {
   return { ...state, need, reload: () => load([]) };
 }
 
+const UNITS_MS = { minutes: 60_000, hours: 3_600_000, days: 86_400_000 };
+
+/** Returns the settings for the choices of the form. Empty choices leave the cluster's defaults. */
+export function cleanupSettings({ policy, age, unit, gigabytes }) {
+  const settings = policy ? { "cleanup.policy": policy } : {};
+  if (policy === "compact") return settings;
+  if (unit === "for ever") settings["retention.ms"] = "-1";
+  else if (age) settings["retention.ms"] = String(Math.round(age * UNITS_MS[unit]));
+  if (gigabytes) settings["retention.bytes"] = String(Math.round(gigabytes * 1e9));
+  return settings;
+}
+
+function Cleanup({ cleanup, setCleanup }) {
+  const set = (name) => (event) => setCleanup({ ...cleanup, [name]: event.target.value });
+  const number = (name, disabled = false) =>
+    html`<input type="number" name=${name} min="0.001" step="any" placeholder=${disabled ? "" : "default"} disabled=${disabled} value=${disabled ? "" : cleanup[name]} onInput=${set(name)} />`;
+  return html`<${Field} label="Cleanup">
+      <select name="policy" value=${cleanup.policy} onInput=${set("policy")}>
+        <option value="">The cluster's default</option>
+        <option value="delete">Delete old records</option>
+        <option value="compact">Compact: keep the newest record of each key</option>
+        <option value="compact,delete">Compact, and delete old records</option>
+      </select>
+    <//>
+    ${cleanup.policy !== "compact" &&
+    html`<div class="fields">
+      <${Field} label="Keep records for">
+        <div class="amount">
+          ${number("age", cleanup.unit === "for ever")}
+          <select aria-label="Unit" value=${cleanup.unit} onInput=${set("unit")}>
+            ${[...Object.keys(UNITS_MS), "for ever"].map((unit) => html`<option value=${unit}>${unit}</option>`)}
+          </select>
+        </div>
+      <//>
+      <${Field} label="At most GB per partition">${number("gigabytes")}<//>
+    </div>`}`;
+}
+
 function Create({ close }) {
   const [name, setName] = useState("");
   const [partitions, setPartitions] = useState("");
   const [replicas, setReplicas] = useState("");
-  const [compacted, setCompacted] = useState(false);
+  const [cleanup, setCleanup] = useState({ policy: "", age: "", unit: "days", gigabytes: "" });
   const create = async () => {
-    const wanted = { name: name.trim() };
+    const wanted = { name: name.trim(), configs: cleanupSettings(cleanup) };
     if (partitions) wanted.partitions = Number(partitions);
     if (replicas) wanted.replicas = Number(replicas);
-    if (compacted) wanted.configs = { "cleanup.policy": "compact" };
     await ask("POST", "/v1/topics", wanted);
     location.hash = at`#/topics/${wanted.name}`;
   };
@@ -97,10 +155,7 @@ function Create({ close }) {
         <input type="number" min="1" placeholder="default" value=${replicas} onInput=${(event) => setReplicas(event.target.value)} />
       <//>
     </div>
-    <label>
-      <input type="checkbox" checked=${compacted} onInput=${(event) => setCompacted(event.target.checked)} /> Keep only
-      the newest record of each key (compaction)
-    </label>
+    <${Cleanup} cleanup=${cleanup} setCleanup=${setCleanup} />
   <//>`;
 }
 
