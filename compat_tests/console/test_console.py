@@ -254,7 +254,7 @@ def test_every_view_works_at_a_real_broker(page: Browser, node: str, ask: Ask) -
     page.shows("User:admin on node 1")
     page.problems()
     for view, words in (
-        ("brokers/1", "background.threads"),
+        ("brokers/1", "authorizer.class.name"),
         ("topics/clicks/partitions", "Leader"),
         ("topics/clicks/settings", "retention.ms"),
         ("groups", "No groups yet"),

@@ -82,7 +82,9 @@ class Traffic:
         self._counted: dict[tuple[UUID, int], tuple[Partition, int, int, int]] = {}
         """Counts of each partition at the last look. They are kept because a partition may be closed."""
         self._seconds = registry.histograms(
-            "sprawl_request_seconds", f"Time to an answer; at least one request in {SAMPLED} is timed.", "request"
+            "sprawl_request_seconds",
+            f"Time from reading a request to its answer; at least one in {SAMPLED} is timed.",
+            "request",
         )
         _register(registry, self)
 

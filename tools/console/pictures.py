@@ -6,14 +6,16 @@ import argparse
 import time
 from pathlib import Path
 from typing import Final
+from urllib.parse import quote
 
 from tools.console.browser import browser
 from tools.console.pretended_cluster import PretendedCluster, served
 
-SIZE: Final = 1120, 700
+SIZE: Final = 1280, 800
+_COLUMNS: Final = quote('["value.order","value.items.article","value.total","value.currency"]')
 PICTURES: Final = (
     ("console-overview", "#/", "kafka-1.example.com", False),
-    ("console-messages", "#/topics/orders.placed", "customer-1000", False),
+    ("console-messages", f"#/topics/orders.placed?columns={_COLUMNS}", "customer-1000", False),
     ("console-balancer", "#/balancer", "Busiest partitions", True),
 )
 """Name, view, words that it shows once it is complete, and whether it is dark."""
@@ -28,8 +30,8 @@ def main() -> None:
             page.resize(*SIZE, dark=dark)
             page.open(f"{url}/console/{view}")
             page.shows(words)
-            if view == "#/topics/orders.placed":
-                page.click(".record")
+            if name == "console-messages":
+                page.click(".records li:nth-child(4) .record")
                 page.shows("Headers")
             page.picture(directory / f"{name}.png")
 

@@ -16,6 +16,8 @@ from dataclasses import asdict
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
+from sprawl import __version__
+from sprawl.api.topics import TOPIC
 from sprawl.console.pages import console_pages
 from sprawl.groups.health.verdict import Verdict, VerdictKind, VerdictLevel
 from sprawl.links.verify.findings import FindingKind, LinkFinding
@@ -93,7 +95,9 @@ class PretendedCluster:
             "/v1/alerts": lambda of="node": [],
             "/v1/alerts/history": list,
             "/v1/events": self._events,
-            "/v1/topics": self._topics,
+            "/v1/topics": lambda **query: [
+                {name: topic[name] for name in TOPIC["properties"]} for topic in self._topics(**query)
+            ],
             "/v1/topic-activity": lambda search="", only="all", **page: self._topic_activity(search, only, **page),
             "/v1/topics/{name}": lambda name: next(each for each in self.topics if each["name"] == name),
             "/v1/topics/{name}/partitions": self._partitions,
@@ -214,7 +218,7 @@ class PretendedCluster:
                 "machine": f"kafka-{id_}",
                 "state": "active",
                 "fenced": False,
-                "version": "0.2.0",
+                "version": __version__,
                 "controller": id_ == 2,
                 "leaders": partitions // 5 + id_ - 3,
                 "leads": partitions // 5 + id_ - 3,
