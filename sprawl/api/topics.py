@@ -171,7 +171,7 @@ class TopicRoutes(HttpRoutes):
     @route(
         "POST",
         "/v1/topics/{topic}/partitions",
-        TOPIC,
+        ONE_TOPIC,
         body=obj({"count": integer("New total number of partitions.", minimum=1, maximum=INT32)}),
         problems=(404, 422),
     )
