@@ -168,10 +168,12 @@ class TroubledApplications:
         threading.Event().wait()
 
     def _camera(self) -> None:
-        producer = self._producer(client_id=f"camera-{self._client}")
+        """Starts again now and then, because the only refusal of kafka-python may be on the node that is killed."""
         while True:
-            self._send(producer, f"photos-{self._client}", b"x" * 5000)
-            time.sleep(2)
+            producer = self._producer(client_id=f"camera-{self._client}")
+            for _ in range(50):
+                self._send(producer, f"photos-{self._client}", b"x" * 5000)
+                time.sleep(2)
 
 
 if __name__ == "__main__":
