@@ -392,7 +392,7 @@ export function Messages({ topic, may }) {
     text=${wanted.contains ?? ""} columns=${columns} opened=${opened} again=${() => setDialog({ from: record })}
     sendBack=${() => setDialog({ letters: [record] })} pick=${pick} />`;
   return html`<div class="bar-of-tools">
-      <${Search} label="Find text, or filter by fields" value=${find} onInput=${(text) => change({ find: text })} />
+      <${Search} label="Find text, or filter" value=${find} onInput=${(text) => change({ find: text })} />
       <${Begin} query=${query} change=${change} total=${topic.partitions} begin=${begin} setBegin=${setBegin} />
       <button aria-pressed=${live && newest} disabled=${!newest} onClick=${() => setLive(!live)}>
         ${live && newest ? "Live: on" : "Live: off"}
