@@ -264,7 +264,10 @@ def test_operator_cannot_elect_a_slow_node_but_can_move_replicas_and_turn_the_ru
         await busy.until(lambda: busy.partitions[led.index].replicas == target, 10)
         assert set(busy.partitions[led.index].isr) == set(target[1:])
 
-        await create(busy.links, partitions=4, replicas=3, min_isr=2, topic="new")
+        await create(busy.links, partitions=4, replicas=3, min_isr=2, topic="narrow")
+        narrow = services_of(busy.controller).image().topics["narrow"].partitions
+        assert not [partition for partition in narrow if victim.node_id in partition.replicas]
+        await create(busy.links, partitions=4, replicas=4, min_isr=2, topic="new")
         new = services_of(busy.controller).image().topics["new"].partitions
         assert [partition for partition in new if victim.node_id in partition.replicas]
         assert not [partition for partition in new if victim.node_id in partition.isr or partition.partition_epoch]
