@@ -187,7 +187,7 @@ def test_deletes_of_many_without_the_right(
     real.run(scenario)
 
 
-@pytest.mark.parametrize(("hours", "words"), [(-2, "behind"), (2, "ahead of")])
+@pytest.mark.parametrize(("hours", "words"), [(-3, "behind"), (3, "ahead of")])
 def test_a_wrong_clock(
     real: RealPlace, only_minio: Minio, bucket: str, monkeypatch: pytest.MonkeyPatch, hours: int, words: str
 ) -> None:
@@ -198,7 +198,7 @@ def test_a_wrong_clock(
     )
     wall_ms = type(real._runtime.clock).wall_ms
     monkeypatch.setattr(type(real._runtime.clock), "wall_ms", lambda clock: wall_ms(clock) + hours * 3_600_000)
-    refused(real, bucket, ClockSkew, f"clock is 2 hours {words}.*chrony")
+    refused(real, bucket, ClockSkew, f"clock is 3 hours {words}.*chrony")
 
 
 def test_a_prefix_of_another_cluster(real: RealPlace, endpoint: str, bucket: str) -> None:

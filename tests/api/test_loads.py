@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -49,6 +50,21 @@ async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypat
         [row] = (await LoadView().look(access)).rows
         assert (row.cells[1], *row.cells[-2:]) == (97, "shop", 200)
         assert (await ClientLoadView().look(access)).rows[0].cells[1:4] == ("shop", "User:app", "10.0.0.5")
+
+
+async def test_an_ended_alert_tells_its_duration_instead_of_its_complaint(tmp_path, monkeypatch):
+    monkeypatch.setattr(conditions, "BUSY_SECONDS", 0.0)
+    async with asked(tmp_path) as api:
+        for busy in (0.97, 0.1):
+            api.world.loop_use = LoopUse(busy=busy, cores=busy, longest_lag=0.0)
+            await api.world.watch.measure()
+        while api.world.built[0].metadata.events.due:
+            await asyncio.sleep(0.01)
+        history = await api.get("/v1/alerts/history")
+        started, ended = (change["text"] for change in history if change["name"] == "SprawlNodeOverloaded")
+        assert "97% busy" in started
+        assert ended.startswith("ended after ")
+        assert sum("97% busy" in event["reason"] for event in await api.get("/v1/events")) == 1
 
 
 class MixedCluster:
