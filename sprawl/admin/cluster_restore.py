@@ -7,7 +7,6 @@ one. Before that step the bucket shows no change; after it only local files are 
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -29,6 +28,7 @@ from sprawl.quorum.cluster_state import CLUSTER_STATE, AfterRestore, StateItem, 
 from sprawl.quorum.features import INITIAL
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.registry.state import RegistryState
+from sprawl.registry.stored_records import parse_stored, read_batch
 from sprawl.runtime import Runtime
 from sprawl.storage.directories import partition_directories
 from sprawl.tiers.backup import ClusterBody, FutureBackup, GroupsBody
@@ -42,7 +42,7 @@ from sprawl.tiers.segments import MANIFEST, object_name
 from sprawl.tiers.verify_bucket import list_segments
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.identifiers import new_uuid, text_of
-from sprawl_protocol.records import headers, records_of
+from sprawl_protocol.records import headers
 
 _DRAFT: Final = "restoring"
 _HARMLESS: Final = ("lost+found", LOCK_FILE, _DRAFT)
@@ -110,9 +110,9 @@ def _with_unused_schema_ids(backup: Backup) -> Backup:
     """Raises the floor of schema ids, because records may name schemas that are newer than the backup."""
     state, batches = RegistryState(), backup.schemas or b""
     for position, header in headers(batches):
-        for record in () if header.is_control else records_of(batches, position):
+        for record in () if header.is_control else read_batch(batches, position):
             with suppress(ValueError, KeyError, TypeError, AttributeError, RecursionError):  # no registry wrote it
-                state.apply(bytes(record.key or b""), json.loads(bytes(record.value or b"null")))
+                state.apply(bytes(record.key or b""), parse_stored(bytes(record.value or b"null")))
     floor = above_lost_schemas(max([backup.cluster.schema_id_floor, *state.max_ids.values()]))
     return replace(backup, cluster=replace(backup.cluster, schema_id_floor=floor))
 

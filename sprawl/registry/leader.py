@@ -7,7 +7,6 @@ wait for them.
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -22,6 +21,7 @@ from sprawl.quorum.mirrors import LINK
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.registry.rest import RegistryApi, RestAnswer, RestRequest, is_quick
 from sprawl.registry.state import RegistryState
+from sprawl.registry.stored_records import parse_stored, read_batch
 from sprawl.registry.subject_access import SubjectAccess
 from sprawl.routing.common_topic import CommonTopic
 from sprawl.routing.keyed_log import KeyedLog, KeyedRecord, KeyValue, TransactionalProducer
@@ -75,7 +75,7 @@ class SchemaLog:
             self.forget()
             self._led, self._next = self._leadership(), first
         while self._next < self._topic.stable_offset(_ONLY):
-            records, following = await self._topic.read(_ONLY, self._next, _READ_BYTES)
+            records, following = await self._topic.read(_ONLY, self._next, _READ_BYTES, read_batch)
             await self._in_thread(partial(self._apply, records))
             self._next = following
 
@@ -104,10 +104,11 @@ class SchemaLog:
 
     def _apply_one(self, record: KeyedRecord) -> None:
         try:
-            value = None if record.value is None else json.loads(record.value)
+            value = None if record.value is None else parse_stored(record.value)
             self.state.apply(record.key, value, record.timestamp)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as problem:
-            log.warning("_schemas has a record that no registry wrote, ignored (%r): key %.200r", problem, record.key)
+            reason = f"{type(problem).__name__}: {problem!s:.200}"  # the exception may hold the whole value
+            log.warning("_schemas has a record that no registry wrote, ignored (%s): key %r", reason, record.key[:200])
 
 
 class RegistryLeader:

@@ -6,14 +6,25 @@ Both are JSON. A key says what its record is about: a version of a subject, a co
 from __future__ import annotations
 
 import json
+import logging
+from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from enum import StrEnum
 from hashlib import md5
 from typing import Any, Final
 from uuid import UUID
 
+from sprawl.reading.batches import pieces_of
+from sprawl.reading.budget import LARGEST_RECORD
+from sprawl.reading.left_out import LeftOut, LeftOutCause
+from sprawl.schemas.decoded_size import TooManyValues, check_json_size
 from sprawl.schemas.exact_json import COMPACT
 from sprawl.schemas.registry import Reference, references_of
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.records import Record, read_header
+
+log = logging.getLogger(__name__)
 
 AVRO: Final = "AVRO"
 JsonObject = dict[str, Any]
@@ -115,9 +126,30 @@ class RegisteredSchema:
         return fields | ({"ruleSet": self.rules} if self.rules is not None else {})
 
 
+def read_batch(batches: Buffer, position: int) -> Iterator[Record]:
+    """Yields the records of a batch in pieces, because clients may write to `_schemas`. Raises `ProtocolError`."""
+    header = read_header(batches, position)
+    for piece in pieces_of(memoryview(batches)[position : position + header.size], header, LARGEST_RECORD):
+        if not isinstance(piece, LeftOut):
+            yield from piece.records()
+        elif piece.cause is LeftOutCause.TOO_LARGE:
+            log.warning("_schemas: the record at offset %d is ignored, because %s", piece.offset, piece.problem)
+        else:
+            raise ProtocolError(f"_schemas, offset {piece.offset}: {piece.problem}")
+
+
+def parse_stored(data: bytes) -> Any:
+    """Returns the JSON of a key or a value. Raises `ValueError`, `RecursionError`."""
+    try:
+        check_json_size(data)
+    except TooManyValues as problem:
+        raise ValueError(str(problem)) from None
+    return json.loads(data)
+
+
 def read_key(data: bytes) -> StoredKey | None:
     """Returns None for a kind that is not known. Raises `ValueError`, `KeyError`, `TypeError`."""
-    fields = json.loads(data)
+    fields = parse_stored(data)
     if fields["keytype"] not in StoredKind.__members__:
         return None
     kind = StoredKind(fields["keytype"])

@@ -5,7 +5,7 @@ Only the leader of a partition may use it, and only in the leader epoch that the
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
 from typing import NamedTuple
@@ -22,6 +22,8 @@ from sprawl_protocol.transaction_markers import TransactionMarker, read_marker
 
 KeyValue = tuple[bytes, bytes | None]
 """A value of None deletes the key."""
+BatchReader = Callable[[Buffer, int], Iterable[Record]]
+"""Yields the records of the batch at a position. Raises `ProtocolError`."""
 
 _BATCH_BYTES = 512 * 1024
 _READ_BYTES = 4 * 1024 * 1024
@@ -153,15 +155,17 @@ class KeyedLog:
                 yield each
 
     async def read(
-        self, partition: int, offset: int, max_bytes: int = _READ_BYTES
+        self, partition: int, offset: int, max_bytes: int = _READ_BYTES, read_batch: BatchReader = records_of
     ) -> tuple[Iterator[KeyedRecord], int]:
         """Returns the next committed records as `read_all` does, and the offset behind them.
 
-        Call it only while `offset` is below the high watermark."""
+        Call it only while `offset` is below the high watermark. A topic that clients may write needs a `read_batch`
+        that limits its memory."""
         source = self._partition(partition)
         read = await source.read(offset, max_bytes, source.high_watermark, minimum_one=True)
         assert read.next_offset > offset, "a read below the high watermark makes progress"
-        return chain.from_iterable(_records_from(buffer, offset) for buffer in read.buffers), read.next_offset
+        records = chain.from_iterable(_records_from(buffer, offset, read_batch) for buffer in read.buffers)
+        return records, read.next_offset
 
     async def trim(self, partition: int, before_offset: int) -> None:
         self._partition(partition).delete_records(before_offset)
@@ -179,7 +183,7 @@ class KeyedLog:
         return self._router.leader(self._topic, index)
 
 
-def _records_from(buffer: Buffer, offset: int) -> Iterator[KeyedRecord]:
+def _records_from(buffer: Buffer, offset: int, read_batch: BatchReader) -> Iterator[KeyedRecord]:
     for position, header in headers(buffer):
         producer = TransactionalProducer(header.producer_id, header.producer_epoch) if header.is_transactional else None
         if header.is_control:
@@ -187,7 +191,7 @@ def _records_from(buffer: Buffer, offset: int) -> Iterator[KeyedRecord]:
             if marker is not None and header.base_offset >= offset:
                 yield KeyedRecord(b"", None, producer, marker)
             continue
-        for record in records_of(buffer, position):
+        for record in read_batch(buffer, position):
             if record.offset >= offset and record.key is not None:
                 value = None if record.value is None else bytes(record.value)
                 yield KeyedRecord(bytes(record.key), value, producer, None, record.timestamp)
