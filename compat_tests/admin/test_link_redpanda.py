@@ -42,6 +42,9 @@ def test_a_move_from_redpanda_is_verified_before_each_step(start_broker: StartBr
         until(lambda: admin(here, "link verify old", None).exit_code == 0)
         verified = json.loads(admin(here, "link verify old").stdout)
         assert (verified["topics"], verified["groups"], verified["equal_records"]) == (1, 1, 3)
+        quick = admin(here, "link verify old --quick -o table").output
+        assert "records: unknown" in quick
+        assert "Before you move consumers, run this command without --quick" in quick
         admin(here, "topic produce orders --value forwarded")
 
         admin(here, "link pause old")

@@ -173,7 +173,8 @@ def link_verify(
 ) -> None:
     """Read both clusters, and list each difference and all that is not copied: topics, records, groups, settings.
 
-    The exit code is 7 if something differs, or could not be compared. An interrupted run goes on where it stopped.
+    The exit code is 7 if something differs, or could not be compared. With `--quick`, exit code 0 says nothing about
+    older records. An interrupted run goes on where it stopped.
 
     Example: `sprawl-admin link verify old`
     """
@@ -190,6 +191,8 @@ def link_verify(
         if outcomes := result.get("outcomes"):  # older nodes do not tell them
             say(", ".join(f"{aspect}: {outcome}" for aspect, outcome in outcomes.items()))
         say(f"compared {result['topics']:,} topics, {result['groups']:,} groups and {records}: {_counts(findings)}")
+        if quick and result["unread"]:
+            say("The other records are not compared. Before you move consumers, run this command without --quick.")
     else:
         show({**result, "findings": findings}, output, "findings")
     if any(finding["matters"] for finding in findings):
