@@ -7,7 +7,10 @@ a key may go to another partition than the earlier ones. There it cannot cancel 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from functools import partial
+from itertools import islice
+from shlex import quote
 from typing import Final
 from uuid import UUID
 
@@ -16,8 +19,11 @@ from sprawl.config.share_groups import KEY_ORDER
 from sprawl.handlers.forwarder import envelope_of, result_of
 from sprawl.quorum.delay_topics import delay_topics_of
 from sprawl.quorum.image import ConfigKind, TopicImage
+from sprawl.reading.batches import StoredBatches
+from sprawl.reading.left_out import LeftOut
 from sprawl.routing.common_topic import NodeLane, TopicDependencies
-from sprawl.routing.topic_client import EARLIEST, LATEST, TopicClient
+from sprawl.routing.topic_client import EARLIEST, LATEST, TopicClient, check
+from sprawl.runtime.turns import InThread
 from sprawl.security.access import ANONYMOUS
 from sprawl.share.partition_state import PartitionState
 from sprawl.share.record_states import KeyOrderMode
@@ -28,12 +34,16 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import EnvelopeResponse
 
 _SECONDS: Final = 5.0
+_SAMPLE_RECORDS: Final = 100
+_SAMPLE_BYTES: Final = 64 * 1024
+_GroupStates = Mapping[tuple[UUID, int], PartitionState]
 
 
 class KeyPromises:
-    def __init__(self, dependencies: TopicDependencies, share_states: ShareStateClient) -> None:
+    def __init__(self, dependencies: TopicDependencies, share_states: ShareStateClient, in_thread: InThread) -> None:
         self._cluster = NodeLane(dependencies, "key promises", _SECONDS)
         self._share_states = share_states
+        self._in_thread = in_thread
         self._clock = dependencies.clock
 
     async def check_may_grow(self, name: str, count: int) -> None:
@@ -58,16 +68,25 @@ class KeyPromises:
         for group_id, own in image.configs.get(ConfigKind.GROUP, {}).items():
             if own.get(KEY_ORDER, KeyOrderMode.OFF) == KeyOrderMode.OFF:
                 continue
-            unfinished = await self._unfinished(
-                group_id, OffsetReset.parse(own.get("share.auto.offset.reset", "latest")), topic
-            )
-            if unfinished:
+            reset = OffsetReset.parse(own.get("share.auto.offset.reset", "latest"))
+            states = await self._states(group_id, [topic])
+            if not states and (reset.point is ResetPoint.LATEST or await self._states(group_id, image.topics.values())):
+                continue
+            is_read_in_order = True
+            unfinished = await self._unfinished(states, reset, topic)
+            if unfinished and states:
                 return (
                     f"Share group {group_id} keeps the order of keys, and has not finished {unfinished} records. "
                     "Start its consumers, and stop the producers until the group has no lag. Or give up the order with "
                     f"{KEY_ORDER}=off."
                 )
-            is_read_in_order |= unfinished is not None
+            if unfinished and await self._may_have_keys(topic):
+                return (
+                    f"Share group {group_id} keeps the order of keys, and has no topic yet. If it is meant for this "
+                    f"one, it has not finished {unfinished} records: start its consumers, and wait for them. "
+                    f"If it is meant for another, name that: `sprawl-admin share seek {quote(group_id)} --topic TOPIC "
+                    f"--to-earliest --yes`. If it is not used, set {KEY_ORDER}=off."
+                )
         for delay_topic in delay_topics_of(image, topic.name):
             cancels = "compact" in image.config(ConfigKind.TOPIC, delay_topic.name).get("cleanup.policy", "")
             if (cancels or is_read_in_order) and (waiting := await self._waiting(delay_topic)):
@@ -78,16 +97,8 @@ class KeyPromises:
                 )
         return ""
 
-    async def _unfinished(self, group_id: str, reset: OffsetReset, topic: TopicImage) -> int | None:
-        """Returns the group's lag; None if the group does not read the topic. Raises `ApiError`, `ClientError`.
-
-        A group that has no topic yet may begin with the stored records of any topic.
-        """
-        states = {index: state for (_, index), state in (await self._states(group_id, [topic])).items()}
-        if not states and (
-            reset.point is ResetPoint.LATEST or await self._states(group_id, self._cluster.image.topics.values())
-        ):
-            return None
+    async def _unfinished(self, states: _GroupStates, reset: OffsetReset, topic: TopicImage) -> int:
+        """Returns the lag of a group that has these states in the topic. Raises `ApiError`, `ClientError`."""
         client = TopicClient(self._cluster, topic.name)
         await client.find()
         firsts = await client.offsets(EARLIEST)
@@ -97,14 +108,27 @@ class KeyPromises:
             begins = await client.offsets(max(self._clock.wall_ms() - reset.duration_ms, 0))
         lag = 0
         for index, end in ends.items():
-            state = states.get(index)
+            state = states.get((topic.id, index))
             if state is not None and state.start_offset >= 0:
                 lag += min(end - firsts[index], max(end - state.start_offset - max(state.finished_records, 0), 0))
             elif begins[index] >= 0:
                 lag += max(end - begins[index], 0)
         return lag
 
-    async def _states(self, group_id: str, topics: Iterable[TopicImage]) -> dict[tuple[UUID, int], PartitionState]:
+    async def _may_have_keys(self, topic: TopicImage) -> bool:
+        """Looks at the oldest and the newest records of each partition. Raises `ApiError`, `ClientError`."""
+        client = TopicClient(self._cluster, topic.name)
+        await client.find()
+        firsts = await client.offsets(EARLIEST)
+        for index, end in (await client.offsets(LATEST)).items():
+            for offset in (firsts[index], max(end - _SAMPLE_RECORDS, firsts[index])) if end > firsts[index] else ():
+                (data,) = await client.fetch({index: offset}, committed=False, partition_bytes=_SAMPLE_BYTES)
+                check(data.error_code, f"{topic.name}-{index}")
+                if await self._in_thread(partial(_has_key, StoredBatches.fetched(data, offset))):
+                    return True
+        return False
+
+    async def _states(self, group_id: str, topics: Iterable[TopicImage]) -> _GroupStates:
         """Returns the states of the partitions that the group has subscribed to. Raises `ApiError`."""
         partitions = [(topic.id, partition.index) for topic in topics for partition in topic.partitions]
         states = {}
@@ -124,3 +148,9 @@ class KeyPromises:
         if len(counts) < len(delay_topic.partitions):
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"not all partitions of {delay_topic.name} are counted yet")
         return sum(counts.values())
+
+
+def _has_key(batches: StoredBatches) -> bool:
+    """Returns True if one of the first records has a key, or cannot be read."""
+    sample = islice(batches.records(), _SAMPLE_RECORDS)
+    return any(isinstance(record, LeftOut) or record.key is not None for record in sample)

@@ -43,7 +43,7 @@ class SharesFeature(NodeFeature):
             KeyedLog(TOPIC, records.router, clock),
         )
         self.states = ShareStateClient(self.state.topic, node.ask_coordinator)
-        self.key_promises = KeyPromises(metadata.topic_dependencies, self.states)
+        self.key_promises = KeyPromises(metadata.topic_dependencies, self.states, node.runtime.in_thread)
         self.dead_letters = DeadLetterQueue(
             metadata.topic_dependencies, node.present, node.settings.log_config, node.runtime.in_thread
         )

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
+from typer.testing import CliRunner
 
+from sprawl.admin import cli
 from sprawl.wire.client import ClientError
 from tests.api.asked import Asked, asked
 from tests.delays.test_due_records import FAR, delaying, send, waiting
+from tests.reading.producing import send as send_batch
 
 
 async def refusal_of_growth(api: Asked, count: int = 3) -> str:
@@ -25,6 +29,11 @@ async def read_in_order(api: Asked, start_offset: int, state_epoch: int = 1) -> 
     partition = (services.image().topics["orders"].id, 0)
     while (await services.shares.states.initialize("invoices", state_epoch, {partition: start_offset}))[partition]:
         await api.get("/v1/topics/orders")
+
+
+async def order_without_a_topic(api: Asked) -> None:
+    settings = {"share.key.order.mode": "strict", "share.auto.offset.reset": "earliest"}
+    assert (await api.ask("PATCH", "/v1/groups/invoices/configs", settings))[0] < 300
 
 
 async def test_records_that_could_not_be_cancelled_keep_the_partitions(tmp_path: Path) -> None:
@@ -76,7 +85,7 @@ async def test_a_group_that_has_not_fetched_yet_keeps_the_partitions(
 ) -> None:
     async with asked(tmp_path) as api:
         await api.world.create("orders")
-        records = [{"value": "order", "timestamp": 1000}] * 5
+        records = [{"key": "ada", "value": "order", "timestamp": 1000}] * 5
         assert (await api.ask("POST", "/v1/topics/orders/records", {"records": records}))[0] == 200
         settings = {"share.key.order.mode": "strict", "share.auto.offset.reset": reset}
         assert (await api.ask("PATCH", "/v1/groups/invoices/configs", settings))[0] < 300
@@ -90,9 +99,31 @@ async def test_a_group_that_reads_another_topic_lets_the_topic_grow(tmp_path: Pa
     async with asked(tmp_path) as api:
         for name in ("orders", "jobs"):
             await api.world.create(name)
-            await api.world.produce(name, 5)
-        settings = {"share.key.order.mode": "strict", "share.auto.offset.reset": "earliest"}
-        assert (await api.ask("PATCH", "/v1/groups/invoices/configs", settings))[0] < 300
+            await send_batch(api, name, (b"ada", b"order"))
+        await order_without_a_topic(api)
         _, received = await api.ask("POST", "/v1/groups/invoices/receive", {"topics": ["jobs"], "wait_ms": 20_000})
         assert received["records"]
+        assert await refusal_of_growth(api) == ""
+
+
+async def test_a_group_without_a_topic_keeps_only_the_partitions_of_topics_with_keys(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        await api.world.create("orders")
+        await send_batch(api, "orders", *[(None, b"order")] * 500)
+        await order_without_a_topic(api)
+        assert await refusal_of_growth(api, 2) == ""
+        await send_batch(api, "orders", (b"ada", b"order"))
+        assert "has no topic yet" in await refusal_of_growth(api)
+
+
+async def test_the_command_in_the_refusal_gives_a_group_its_topic(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        for name in ("orders", "jobs"):
+            await api.world.create(name)
+        await send_batch(api, "orders", (b"ada", b"order"))
+        await order_without_a_topic(api)
+        _, *words = (await refusal_of_growth(api)).split("`")[1].replace("TOPIC", "jobs").split()
+        where = ["-b", f"127.0.0.1:{api.world.node.addresses[0][2]}", "--timeout", "60"]
+        result = await asyncio.to_thread(CliRunner().invoke, cli.app, [*words, *where])
+        assert result.exit_code == 0, result.output
         assert await refusal_of_growth(api) == ""
