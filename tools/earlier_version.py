@@ -21,13 +21,13 @@ class NoHistoryError(Exception):
     """The repository does not have the commit."""
 
 
-def earlier_version(commit: str, directory: Path) -> Path:
-    """Writes the code to `directory`, and returns the path of the program. Raises `NoHistoryError`."""
+def earlier_version(commit: str, directory: Path, *more: str) -> Path:
+    """Writes the code and `more` folders to `directory`, and returns the path of the program. Raises `NoHistoryError`."""
     directory.mkdir(parents=True, exist_ok=True)
     archive = directory / "source.tar"
     command = ["git", "-C", str(_REPOSITORY), "archive", "-o", str(archive), commit, "sprawl", "protocol", "docs"]
     try:
-        done = subprocess.run([*command, "pyproject.toml"], capture_output=True, text=True, check=False)
+        done = subprocess.run([*command, "pyproject.toml", *more], capture_output=True, text=True, check=False)
     except FileNotFoundError:
         raise NoHistoryError("git is not installed") from None
     if done.returncode:

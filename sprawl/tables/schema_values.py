@@ -160,7 +160,11 @@ class SchemaValues:
         def types_at(path: Sequence[str]) -> list[pa.DataType]:
             return [kind for shape in shapes if (kind := type_at(shape, path)) is not None]
 
+        decimals = {path for shape in shapes for path, field in leaves(shape) if pa.types.is_decimal(field.type)}
         for path, column in leaves(columns):
+            if not types_at(path):  # after a way back, text is beside the decimals
+                alike = (field for field in decimals if len(field) == len(path) and all(map(is_column_of, path, field)))
+                path = next(alike, path)
             is_text = pa.types.is_string(column.type) and chosen_type(self._types, ".".join(path)) is None
             if is_text and (wanted := types_at(path)) and all(map(pa.types.is_decimal, wanted)):
                 yield path[0]
