@@ -296,11 +296,12 @@ class Runtime(Protocol):
         """A program, without a shell; `given` is its standard input. Its exit code. Raises
         `OSError` if it cannot be started, `TimeoutError` if it had to be killed."""
 
-    async def start_worker(self, function: str, memory_bytes: int) -> Worker:
+    async def start_worker(self, function: str, memory_bytes: int, resident_bytes: int | None = None) -> Worker:
         """`function`: `module:name` of what, called without arguments, gives the function.
 
         For work that takes long, or libraries that a node should not have to load. The process has a low priority,
-        may use so much memory, and ends with this one. Raises `OSError`.
+        may reserve `memory_bytes`, and ends with this one. On Linux, it is killed if it uses more than `resident_bytes`
+        for an answer. Raises `OSError`.
         """
 
 

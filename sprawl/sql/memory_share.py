@@ -1,12 +1,9 @@
-"""Tells how much memory a query may take, and ends its process beyond that, so that a small container survives."""
+"""Tells how much memory a query may take, so that a small container survives."""
 
 from __future__ import annotations
 
-import os
-import time
 from collections.abc import Iterator
 from pathlib import Path
-from threading import Event, Thread
 from typing import Final
 
 _MIB: Final = 1024 * 1024
@@ -16,7 +13,6 @@ _MOST: Final = 1024 * _MIB
 _SHARE: Final = 4
 RESERVED_BYTES: Final = 1024 * _MIB
 """Address space that threads and allocators may reserve without using it."""
-_LOOK_SECONDS: Final = 0.005
 
 
 def memory_share(root: str = "") -> int:
@@ -33,30 +29,6 @@ def record_bytes(share: int) -> int:
 def queries_at_once(root: str = "") -> int:
     """Returns 1 where the least memory of two queries would be more than half of all."""
     return 2 if min(_limits(root), default=_MOST) >= _LEAST * _SHARE else 1
-
-
-class MemoryGuard:
-    """Ends this process if it uses too much memory within the `with` block.
-
-    DuckDB's own limit leaves out texts that it computes, and the system's limit counts memory that is only reserved."""
-
-    def __init__(self, most_bytes: int) -> None:
-        self._most_bytes = most_bytes
-        self._is_working = Event()
-        Thread(target=self._watch, daemon=True).start()
-
-    def __enter__(self) -> None:
-        self._is_working.set()
-
-    def __exit__(self, *_: object) -> None:
-        self._is_working.clear()
-
-    def _watch(self) -> None:
-        while self._is_working.wait():
-            pages = _read("/proc/self/statm").split()
-            if pages and (int(pages[1]) - int(pages[2])) * os.sysconf("SC_PAGE_SIZE") > self._most_bytes:
-                os._exit(1)  # resident pages, without those of files
-            time.sleep(_LOOK_SECONDS)
 
 
 def _limits(root: str) -> Iterator[int]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from typing import Final
 
 import duckdb
@@ -11,7 +10,7 @@ import duckdb
 from sprawl.reading.loaded_codecs import SchemaNeeded
 from sprawl.reading.topic_mask import OriginNeeded
 from sprawl.sql.locked_database import LockedDatabase, locked_connection, refusal_of
-from sprawl.sql.memory_share import MemoryGuard, memory_share, record_bytes
+from sprawl.sql.memory_share import memory_share, record_bytes
 from sprawl.sql.messages import (
     AddFile,
     Done,
@@ -41,18 +40,6 @@ log = logging.getLogger(__name__)
 
 _DATABASE: Final = 0.375
 """Part of the memory that DuckDB may take for sorting, groups and joins."""
-
-
-def guarded_process() -> Callable[[bytes], bytes]:
-    """Returns the function that a process of its own runs."""
-    process = QueryProcess()
-    guard = MemoryGuard(memory_share())
-
-    def answer(message: bytes) -> bytes:
-        with guard:
-            return process(message)
-
-    return answer
 
 
 class QueryProcess:

@@ -12,7 +12,7 @@ from sprawl.runtime import Runtime, Worker
 from sprawl.sql.conversation import Conversation, QueryError
 from sprawl.sql.memory_share import RESERVED_BYTES, memory_share, queries_at_once
 
-_FUNCTION: Final = "sprawl.sql.query_process:guarded_process"
+_FUNCTION: Final = "sprawl.sql.query_process:QueryProcess"
 _IDLE_SECONDS: Final = 60.0
 _WAIT_SECONDS: Final = 30.0
 
@@ -65,7 +65,7 @@ class QueryProcesses:
                 return worker
             except OSError:
                 await worker.stop()
-        return await self._runtime.start_worker(_FUNCTION, self.memory_bytes + RESERVED_BYTES)
+        return await self._runtime.start_worker(_FUNCTION, self.memory_bytes + RESERVED_BYTES, self.memory_bytes)
 
     async def stop(self) -> None:
         if self._ending is not None:

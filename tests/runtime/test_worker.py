@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import json
 import os
 import resource
 import signal
@@ -11,6 +12,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable
+from pathlib import Path
 from subprocess import PIPE
 
 import pytest
@@ -38,11 +40,25 @@ def echo() -> Callable[[bytes], bytes]:
                 print("this is not an answer")
             case b"too much":
                 bytearray(2**40)
+            case b"many objects":
+                json.loads(b"[" + b"{}," * 10_000_000 + b"{}]")  # one call, during which no other thread runs
             case b"never":
                 signal.pause()
         return message[::-1]
 
     return answer
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+async def test_it_is_killed_beyond_its_resident_memory_and_before_its_node() -> None:
+    worker = await WorkerProcess.start(ECHO, 2048 * MIB, resident_bytes=200 * MIB)
+    try:
+        assert await worker.ask(b"ab") == b"ba"
+        assert await asyncio.to_thread(Path(f"/proc/{worker.pid}/oom_score_adj").read_text) == "1000\n"
+        with pytest.raises(OSError, match="ended by signal 9"):
+            await worker.ask(b"many objects")
+    finally:
+        await worker.stop()
 
 
 def test_it_answers_at_its_priority_and_within_its_memory() -> None:

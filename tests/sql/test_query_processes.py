@@ -44,7 +44,7 @@ class FakeRuntime:
     def __init__(self) -> None:
         self.workers: list[FakeWorker] = []
 
-    async def start_worker(self, function: str, memory_bytes: int) -> FakeWorker:
+    async def start_worker(self, function: str, memory_bytes: int, resident_bytes: int) -> FakeWorker:
         self.workers.append(FakeWorker())
         return self.workers[-1]
 
@@ -127,13 +127,13 @@ async def test_a_third_query_waits_for_the_others(monkeypatch: pytest.MonkeyPatc
 def in_small_container():
     """Runs in the process of a query."""
     query_process.memory_share = lambda: SMALL
-    return query_process.guarded_process()
+    return query_process.QueryProcess()
 
 
 @pytest.mark.real_processes
 async def test_a_query_cannot_take_more_than_its_share_of_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]), prepend=os.pathsep)
-    worker = await WorkerProcess.start(f"{__name__}:in_small_container", SMALL + RESERVED_BYTES)
+    worker = await WorkerProcess.start(f"{__name__}:in_small_container", SMALL + RESERVED_BYTES, resident_bytes=SMALL)
     process = Conversation(worker, SMALL)
     try:
         await process.ask(ParseQuery("SELECT repeat('x', 5000 + n) FROM range(10000) t(n)"), ParsedQuery)

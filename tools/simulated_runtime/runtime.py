@@ -75,7 +75,7 @@ class SimulatedRuntime:
         self._process.check()
         return await self._process.later(self.rng.random(), lambda: self._process.node.commands(arguments, given))
 
-    async def start_worker(self, function: str, memory_bytes: int) -> Worker:
+    async def start_worker(self, function: str, memory_bytes: int, resident_bytes: int | None = None) -> Worker:
         self._process.check()
         return SimulatedWorker(self._process, self.rng, function)
 

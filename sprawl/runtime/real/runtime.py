@@ -99,8 +99,8 @@ class RealRuntime:
                 child.kill()
                 await child.wait()
 
-    async def start_worker(self, function: str, memory_bytes: int) -> Worker:
-        return await WorkerProcess.start(function, memory_bytes)
+    async def start_worker(self, function: str, memory_bytes: int, resident_bytes: int | None = None) -> Worker:
+        return await WorkerProcess.start(function, memory_bytes, resident_bytes=resident_bytes)
 
     def close(self) -> None:
         """Waits for the present work of the threads, then ends them."""

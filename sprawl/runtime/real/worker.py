@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import os
 import re
+import select
 import sys
 from contextlib import suppress
+from pathlib import Path
 from subprocess import PIPE, Popen
 from typing import Final
 
@@ -26,6 +28,9 @@ Linux wakes this process within 0.1 ms while the other one computes. It takes 1 
 own, because sessions first share the CPU as equals (autogroups).
 """
 _LOWEST: Final = 19
+_FIRST_TO_KILL: Final = "1000"
+"""Makes Linux kill a worker, and not its node, when their container has no memory left."""
+_LOOK_MS: Final = 5
 _LIBRARIES: Final = {
     "OMP_NUM_THREADS": "1",
     "OPENBLAS_NUM_THREADS": "1",
@@ -37,13 +42,16 @@ _INHERITED: Final = re.compile(r"PATH|HOME|TMPDIR|TZ|TZDIR|LANG|LC_\w+|PYTHON\w+
 
 
 class WorkerProcess:
-    def __init__(self, process: Popen[bytes], thread: WorkThreads, function: str) -> None:
+    def __init__(self, process: Popen[bytes], thread: WorkThreads, function: str, resident_bytes: int | None) -> None:
         self._process = process
         self._thread = thread
         self._function = function
+        self._resident_bytes = resident_bytes
 
     @classmethod
-    async def start(cls, function: str, memory_bytes: int, nice: int = LOW) -> WorkerProcess:
+    async def start(
+        cls, function: str, memory_bytes: int, nice: int = LOW, resident_bytes: int | None = None
+    ) -> WorkerProcess:
         """Raises `OSError`."""
         command = [sys.executable, "-P", "-m", "sprawl.runtime.real.worker_process", function, str(memory_bytes)]
         thread = WorkThreads(1, "worker")
@@ -56,10 +64,12 @@ class WorkerProcess:
             priority = min(os.getpriority(os.PRIO_PROCESS, 0) + nice, _LOWEST)
             with suppress(ProcessLookupError):  # the first question reports that the process has ended
                 os.setpriority(os.PRIO_PROCESS, process.pid, priority)
+            with suppress(OSError):  # other systems have no such file
+                Path(f"/proc/{process.pid}/oom_score_adj").write_text(_FIRST_TO_KILL, "ascii")
             return process
 
         try:
-            return cls(await thread.run(begin), thread, function)
+            return cls(await thread.run(begin), thread, function, resident_bytes)
         except BaseException:
             thread.close()
             raise
@@ -78,6 +88,8 @@ class WorkerProcess:
         with suppress(BrokenPipeError):  # then there is no answer
             questions.writelines([sum(map(len, message)).to_bytes(LENGTH_BYTES, "big"), *message])
             questions.flush()
+        if self._resident_bytes is not None:
+            self._watch_memory(answers.fileno(), self._resident_bytes)
         head = answers.read(LENGTH_BYTES)
         length = int.from_bytes(head, "big")
         answer = answers.read(length)
@@ -85,6 +97,20 @@ class WorkerProcess:
             self._process.wait()
             self.check()
         return answer
+
+    def _watch_memory(self, answers: int, most_bytes: int) -> None:
+        """Waits for an answer, and kills the process beyond `most_bytes`. A thread of the process itself could not do
+        that, because one call, such as `json.loads`, may take 400 MB while it holds the interpreter lock."""
+        poll = select.poll()
+        poll.register(answers, select.POLLIN)
+        while not poll.poll(_LOOK_MS):
+            try:
+                _, resident, of_files, *_ = map(int, Path(f"/proc/{self.pid}/statm").read_bytes().split())
+            except OSError:
+                return  # other systems have no such file
+            if (resident - of_files) * os.sysconf("SC_PAGE_SIZE") > most_bytes:
+                self._process.kill()
+                return
 
     def check(self) -> None:
         code = self._process.poll()
