@@ -22,7 +22,7 @@ class NoHistoryError(Exception):
 
 
 def earlier_version(commit: str, directory: Path, *more: str) -> Path:
-    """Writes the code and `more` folders to `directory`, and returns the path of the program. Raises `NoHistoryError`."""
+    """Writes the code and `more` folders to `directory`. Returns the program's path. Raises `NoHistoryError`."""
     directory.mkdir(parents=True, exist_ok=True)
     archive = directory / "source.tar"
     command = ["git", "-C", str(_REPOSITORY), "archive", "-o", str(archive), commit, "sprawl", "protocol", "docs"]
