@@ -19,7 +19,7 @@ from typing import Any, Final
 from sprawl.handlers.forwarder import NOBODY, Forwarder
 from sprawl.handlers.share_fetch import ShareFetchHandlers, acknowledged_as, acknowledged_in, by_topic
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.share.share_sessions import CLOSING, ShareSession
+from sprawl.share.share_sessions import CLOSING, OPENING, ShareSession
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext
 from sprawl_protocol.api import ApiKey
@@ -99,6 +99,8 @@ class AnyNodeShares:
         for partition, answer in responses.items():
             if answer.acquired_records:
                 session.served(partition)
+        for partition in session.partitions if request.share_session_epoch == OPENING else ():
+            responses.setdefault(partition, ShareFetchResponsePartitionData(partition_index=partition[1], records=b""))
         return ShareFetchResponse(
             acquisition_lock_timeout_ms=self._own.lock_timeout_ms(member),
             responses=by_topic(ShareFetchableTopicResponse, responses.items()),

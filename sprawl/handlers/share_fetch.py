@@ -115,8 +115,9 @@ class ShareFetchHandlers(ApiHandlers):
             return ShareFetchResponse(error_code=int(refusal.code), error_message=refusal.message)
         finally:
             records.clear()
+        always = session.partitions if request.share_session_epoch == OPENING else ()  # also empty ones, as in Kafka
         response = ShareFetchResponse(
-            acquisition_lock_timeout_ms=self.lock_timeout_ms(member), responses=_fetched(fetched, outcomes)
+            acquisition_lock_timeout_ms=self.lock_timeout_ms(member), responses=_fetched(fetched, outcomes, always)
         )
         self._hints.add_to_share(context, response)
         return response
@@ -407,10 +408,10 @@ def _check_renewal(request: ShareFetchRequest) -> None:
 
 
 def _fetched(
-    fetched: Mapping[TopicIdPartition, Delivered | ApiError], outcomes: Outcomes
+    fetched: Mapping[TopicIdPartition, Delivered | ApiError], outcomes: Outcomes, always: Iterable[TopicIdPartition]
 ) -> list[ShareFetchableTopicResponse]:
     answers: dict[TopicIdPartition, ShareFetchResponsePartitionData] = {}
-    for topic_id, index in dict.fromkeys([*fetched, *outcomes]):
+    for topic_id, index in dict.fromkeys([*fetched, *outcomes, *always]):
         answer = ShareFetchResponsePartitionData(partition_index=index, records=b"")
         delivered, refusal = fetched.get((topic_id, index)), outcomes.get((topic_id, index))
         if isinstance(delivered, ApiError):

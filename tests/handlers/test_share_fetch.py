@@ -479,3 +479,11 @@ async def test_the_count_of_a_released_record_outlives_a_coordinator_that_is_awa
         assert not node.states.refuses
         node.partitions.stop()
         assert await Member(node, "m2").fetch() == [(0, 0, 2)]
+
+
+async def test_only_the_first_answer_of_a_session_lists_partitions_without_records(tmp_path: Path) -> None:
+    async with shared(tmp_path) as node:
+        member = Member(node)
+        (topic,) = (await member.raw_fetch()).responses
+        assert [(answer.partition_index, answer.error_code) for answer in topic.partitions] == [(0, 0)]
+        assert not (await member.raw_fetch()).responses
