@@ -30,10 +30,7 @@ UNDELETION = obj(
     {},
     {
         "name": text("Default: the former name.", minLength=1, maxLength=249),
-        "replace": boolean(
-            "Deletes a topic that has the name, and keeps it among the deleted ones. Default: only if brokers create "
-            "topics automatically, and the topic has their defaults."
-        ),
+        "replace": boolean("Deletes a topic that has the name, and keeps it among the deleted ones."),
         **ONLY_PLAN,
     },
 )

@@ -130,7 +130,7 @@ class DeletedTopicOrders:
         deleted = await self._find(requester, str(fields["topic"]))
         name = str(fields.get("new_name") or deleted.name)
         self._check_may_undelete(requester, deleted, name)
-        wanted = Undeletion(name, fields.get("replace"))
+        wanted = Undeletion(name, bool(fields.get("replace")))
         image = self._quorum.image
         check_may_return(image, deleted, name)
         replaced = self._to_replace(requester, self._controller.ground(), deleted, wanted)
@@ -312,7 +312,7 @@ def _warnings(deleted: DeletedTopic, replaced: TopicImage | None) -> list[str]:
     warnings = []
     if replaced is not None:
         warnings.append(
-            f"the newer topic {replaced.name} is deleted in exchange, with the records that it got meanwhile: "
+            f"the topic that had the name {replaced.name} is deleted in exchange, with its records: "
             f"`topic undelete {replaced.id} --as NAME` brings them back"
         )
     if (mode := deleted.settings().get(TABLE_MODE, "off")) != "off":

@@ -12,7 +12,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.config.broker import BrokerConfig
 from sprawl.quorum.cluster_state import PROTECTION, STATE_TOPICS
 from sprawl.quorum.delay_topics import partitions_of_partner
 from sprawl.quorum.deleted_topics import DeletedPartition, DeletedTopic, end_note, note_deletion, why_not_kept
@@ -37,8 +36,8 @@ Holdings = Mapping[int, Mapping[int, KeptLog]]
 class Undeletion:
     name: str
     """The name under which the topic comes back."""
-    replace: bool | None = None
-    """True: a topic that has the name is deleted. None: only if it is as a producer creates it."""
+    replace: bool = False
+    """True if a topic that has the name is deleted in exchange."""
 
 
 def topic_to_replace(ground: Ground, deleted: DeletedTopic, wanted: Undeletion) -> TopicImage | None:
@@ -48,11 +47,11 @@ def topic_to_replace(ground: Ground, deleted: DeletedTopic, wanted: Undeletion) 
     if newcomer is None:
         return None
     own = image.config(ConfigKind.TOPIC, wanted.name)
-    is_automatic = wanted.name == deleted.name and _is_as_auto_created(broker, newcomer, own)
-    if not (is_automatic if wanted.replace is None else wanted.replace):
+    if not wanted.replace:
         raise ApiError(
             ErrorCode.TOPIC_ALREADY_EXISTS,
-            f"Topic '{wanted.name}' exists: swap both topics (--replace), or choose another name (--as).",
+            f"Topic '{wanted.name}' exists; a producer may have created it again: swap both topics (--replace), or "
+            "choose another name (--as).",
         )
     if not broker.delete_topic_enable:
         raise ApiError(ErrorCode.POLICY_VIOLATION, "Topic deletion is disabled: choose another name (--as).")
@@ -64,14 +63,6 @@ def topic_to_replace(ground: Ground, deleted: DeletedTopic, wanted: Undeletion) 
             "another name (--as).",
         )
     return newcomer
-
-
-def _is_as_auto_created(broker: BrokerConfig, topic: TopicImage, own: Mapping[str, str]) -> bool:
-    """The metadata does not tell who has created a topic."""
-    inherited = {"diskless.enable", "remote.storage.enable"} if broker.log_diskless_enable else set()
-    return (
-        broker.auto_create_topics_enable and len(topic.partitions) == broker.num_partitions and own.keys() <= inherited
-    )
 
 
 def check_may_return(image: MetadataImage, deleted: DeletedTopic, name: str) -> None:

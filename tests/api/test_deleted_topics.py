@@ -221,11 +221,12 @@ async def test_swap_keeps_the_records_and_offsets_of_both_topics(tmp_path: Path)
         newer = await create_topic(session, NewTopic("orders"))
         await api.world.produce("orders", 2)
         await api.world.commit("billing", "orders", 1)
-        assert (await undelete(api, "orders", replace=False))[0] == 409
-        assert (await undelete(api, "orders", plan=True))[1]["replaced"] == newer["id"]
+        assert (await undelete(api, "orders"))[0] == 409
+        assert (await undelete(api, "orders", plan=True, replace=True))[1]["replaced"] == newer["id"]
         assert await next_offsets(api, "orders") == [2]
-        status, topic = await undelete(api, "orders")
+        status, topic = await undelete(api, "orders", replace=True)
         assert (status, newer["id"] in topic["warnings"][0]) == (200, True)
+        assert (await undelete(api, "orders"))[0] == 409, "a repeated command does not swap back"
         assert await next_offsets(api, "orders") == [7, 0]
         assert await session.offsets("billing") == {("orders", 0): 5}
         assert (await undelete(api, newer["id"], name="meanwhile"))[0] == 200

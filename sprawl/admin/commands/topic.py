@@ -161,14 +161,8 @@ def topic_undelete(
     name: Annotated[str, typer.Argument(help="The topic's name, or its id from `topic list --deleted`.")],
     new_name: Annotated[str, typer.Option("--as", help="Bring it back under this name.", metavar="NAME")] = "",
     replace: Annotated[
-        bool | None,
-        typer.Option(
-            "--replace/--no-replace",
-            help="Delete a topic that has the name, and keep it for `topic undelete`. Default: only one that a "
-            "producer may have created.",
-            show_default=False,
-        ),
-    ] = None,
+        bool, typer.Option("--replace", help="Delete a topic that has the name, and keep it for `topic undelete`.")
+    ] = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -177,8 +171,8 @@ def topic_undelete(
     Example: `sprawl-admin topic undelete orders --as orders-old --yes`
     """
     body = {"plan": not yes, **({"name": new_name} if new_name else {})}
-    if replace is not None:
-        body["replace"] = replace
+    if replace:
+        body["replace"] = True
     topic = ask(where, "POST", f"{DELETED_TOPICS}/{quote(name, safe='')}/undelete", body)
     warnings = topic["warnings"]
     if for_people(output):
