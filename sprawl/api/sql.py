@@ -39,6 +39,7 @@ QUERIED_TOPIC = obj(
         "held_back": integer("Number of offsets behind the start of open transactions, which were not read."),
         "may_lack_fields": boolean("True: fields are hidden from the caller."),
         "invalid": integer("Number of records that cannot be read, and are not in the answer."),
+        "may_be_outdated": boolean("True: `latest()` may have an older record in place of an unreadable one."),
         "without_fields": integer(
             "Number of records that are null in all columns, because their values have no fields."
         ),
@@ -117,6 +118,7 @@ def topic_json(report: QueriedTopic) -> dict[str, Any]:
         "held_back": report.held_back,
         "may_lack_fields": report.rows.has_hidden_fields,
         "invalid": report.rows.invalid,
+        "may_be_outdated": report.may_be_outdated,
         "without_fields": report.rows.without_fields,
         "warnings": report.warnings(),
         "rest": [{"field": name, "values": count} for name, count in report.rows.rest.items()],

@@ -90,7 +90,7 @@ class KeyVersions:
         if identities.has_unmatched_fields:
             problem = "the versions of their schema have different fields without defaults"
         self._connection.register("identities", self._identities(identities, namings))
-        places = self._connection.execute(_NEWEST).to_arrow_table()
+        places = self._connection.sql(_NEWEST).to_arrow_table()
         [(without_key,)] = self._connection.execute("SELECT count(*) FROM keys WHERE k IS NULL").fetchall()
         return NewestRecords(places, without_key, problem)
 

@@ -141,6 +141,7 @@ class TopicReading:
         report = self._report
         report.rows = replace(rows, invalid=rows.invalid + self._invalid_in_table)
         report.table_rows = None if report.table_rows is None else report.table_rows - rows.left_out
+        report.is_latest = has_latest(wanted.names)
         report.is_by_key = bool(wanted.keys)
         report.has_key_schema = await self._misses_encoded_keys(wanted.keys)
         report.left_out += records.left + rows.left_out

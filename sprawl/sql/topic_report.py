@@ -38,11 +38,17 @@ class QueriedTopic:
     """Reason why the newest versions of the schemas are not known."""
     has_old_versions: bool = False
     """A join reads a compacted topic with all versions of its keys."""
+    is_latest: bool = False
+    """The query asks for the newest record of each key."""
     rows: RowFacts = field(default_factory=RowFacts)
 
     @property
     def is_empty(self) -> bool:
         return not self.records and not self.table_rows
+
+    @property
+    def may_be_outdated(self) -> bool:
+        return self.is_latest and self.rows.invalid > 0
 
     def note(self) -> str:
         return f"{self.name}: {'; '.join([self._extent(), *self.warnings()])}."
@@ -80,6 +86,8 @@ class QueriedTopic:
             yield f"rows that only its table has are left out, because {self.unread_table}"
         if self.rows.invalid:
             yield f"left out as unreadable: {_counted(self.rows.invalid, 'record')}"
+        if self.may_be_outdated:
+            yield "latest() shows an older value for a key whose newest record is unreadable: `topic get` finds it"
         if self.drops_invalid:
             yield "its table drops unreadable records without counting them"
         if self.has_old_versions:

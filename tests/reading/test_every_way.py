@@ -75,6 +75,8 @@ async def assert_read_over_http(api, order, *, is_masked):
     answer = await posted(api, "/v1/sql", {"query": "SELECT n, secret FROM t WHERE n IS NOT NULL ORDER BY n"})
     assert answer["rows"] == [[n, "•••" if is_masked else "hush"] for n in NUMBERED]
     assert (answer["topics"][0]["invalid"], answer["topics"][0]["without_fields"]) == (1, 1)
+    newest = await posted(api, "/v1/sql", {"query": "SELECT n FROM latest(t)"})
+    assert (answer["topics"][0]["may_be_outdated"], newest["topics"][0]["may_be_outdated"]) == (False, True)
 
 
 async def test_every_way_reads_the_same_records(tmp_path):

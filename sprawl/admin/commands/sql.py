@@ -39,7 +39,8 @@ def sql(
     """Query topics with SQL. Topics are its tables, and the fields of their values are the columns.
 
     `kafka.timestamp`, `kafka.offset`, `kafka.partition`, `kafka.key` and `kafka.headers` have the rest of a record.
-    `latest(TOPIC)` has the newest record of each key. Exit code 8: partitions are missing in the answer.
+    `latest(TOPIC)` has the newest record of each key. Exit code 8: partitions are missing in the answer, or a
+    key may have a newer record that cannot be read.
 
     Example: `sprawl-admin sql "SELECT customer.name, sum(amount) FROM orders GROUP BY 1"`
     """
@@ -61,7 +62,7 @@ def sql(
     )
     for note in (note for note, has_warnings in notes if not has_warnings and for_people(output)):
         typer.echo(visible(note), err=True)
-    if any(topic["missing_partitions"] for topic in answer["topics"]):
+    if any(topic["missing_partitions"] or topic.get("may_be_outdated") for topic in answer["topics"]):
         raise typer.Exit(PARTIAL)
 
 
