@@ -29,7 +29,7 @@ from sprawl.testing.control import ClusterError, ClusterView, Control, NotReadyE
 from sprawl.testing.faults import Faults
 from sprawl.testing.killable import SystemClock
 from sprawl.testing.member import ClusterNode, GroupView
-from sprawl.testing.records import RecordView, new_records, read_records, write_records
+from sprawl.testing.records import RecordHeaders, RecordView, new_records, read_records, write_records
 from sprawl.testing.settings import HOST, ReservedPort, given, members
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -319,7 +319,7 @@ class Cluster:
         topic: str,
         *values: object,
         key: object = None,
-        headers: Mapping[str, object] | None = None,
+        headers: RecordHeaders | None = None,
         partition: int | None = None,
     ) -> None:
         """Writes a record for each value, and returns once all in-sync replicas have them. Creates a missing topic.

@@ -39,8 +39,12 @@ def encoded(content: object) -> bytes | None:
     return (content if isinstance(content, str) else json.dumps(content, ensure_ascii=False)).encode()
 
 
-def new_records(values: Sequence[object], key: object, headers: Mapping[str, object], now_ms: int) -> list[Record]:
-    pairs: list[tuple[str, Buffer | None]] = [(name, encoded(value)) for name, value in headers.items()]
+RecordHeaders = Mapping[str, object] | Sequence[tuple[str, object]]
+
+
+def new_records(values: Sequence[object], key: object, headers: RecordHeaders, now_ms: int) -> list[Record]:
+    named = headers.items() if isinstance(headers, Mapping) else headers
+    pairs: list[tuple[str, Buffer | None]] = [(name, encoded(value)) for name, value in named]
     return [Record(0, now_ms, encoded(key), encoded(value), pairs) for value in values]
 
 

@@ -42,6 +42,8 @@ def test_produced_values_come_back(cluster):
     records = cluster.records("orders")
     assert values(records) == [b"\xff", "zwölf".encode(), b'{"books": 2}', None]
     assert (records[3].offset, records[3].key, records[3].headers) == (3, b"k", (("from", b"shop"),))
+    cluster.produce("orders", b"", headers=[("via", b"a"), ("via", None)])
+    assert cluster.records("orders")[4].headers == (("via", b"a"), ("via", None))
 
 
 def test_a_key_chooses_the_partition_as_in_other_producers(cluster):
