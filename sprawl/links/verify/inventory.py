@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
+from sprawl.config.delays import PROGRESS_GROUP
 from sprawl.links.acl_follower import ALL_ACLS, read_acls
 from sprawl.links.changes import is_followed, linked_topic
 from sprawl.links.group_settings import read_group_settings
@@ -388,7 +389,8 @@ class SourceInventory:
         return [_not_copied("quotas", f"the source's quotas ({count})", "`quota alter`")] if count else []
 
     async def _transactional_producers(self) -> list[LinkFinding]:
-        ids = [name for names in (await self._transactional_ids()).values() for name in names]
+        listed = [name for names in (await self._transactional_ids()).values() for name in names]
+        ids = [name for name in listed if not name.startswith(PROGRESS_GROUP)]  # a Sprawl source's own
         text = f"{some_names(sorted(ids))} cannot write to mirrors, and what they write here has no way back"
         remedy = "stop them, promote their topics, and start them here"
         return [LinkFinding(FindingKind.NOTE, "transactional producers", text, remedy)] if ids else []

@@ -125,7 +125,7 @@ class SettingComparison:
 
     def findings(self) -> Iterator[LinkFinding]:
         for (name, there, here, weight), topics in sorted(self._topics.items(), key=lambda pair: pair[0][:3]):
-            text = f"is {there} at the source and {here} here, for {some_names(topics)}"
+            text = f"is {there or 'empty'} at the source and {here or 'empty'} here, for {some_names(topics)}"
             if weight is _SettingWeight.FOLLOWS:
                 remedy = "the link copies it within ten seconds while it runs"
             elif name == _REPLICAS:
