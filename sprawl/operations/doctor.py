@@ -448,11 +448,12 @@ def _if_it_goes(outage: Outage) -> str:
 
 def _spreading(facts: Facts, outage: Outage, kind: str, places: int) -> str:
     """Returns the step after which the cluster outlives a machine or rack. `places` is the number of these."""
-    if places < 3:
-        return f"add {kind}s until there are three: voters and replicas then spread by themselves"
+    steps = [f"add {kind}s until there are three: voters and replicas then spread by themselves"] if places < 3 else []
     stopped = (*outage.offline, *outage.read_only)
     if narrow := sorted({place.topic for place in stopped if len(place.replicas) <= _least(facts, place)}):
-        return f"give {_listed(narrow)} three replicas and min.insync.replicas=2"
+        steps.append(f"give {_listed(narrow)} three replicas and min.insync.replicas=2")
+    if steps:
+        return "; ".join(steps)
     return "wait while the cluster spreads voters and replicas; if none move, the page names the causes"
 
 
