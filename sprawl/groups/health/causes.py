@@ -104,6 +104,15 @@ class TopicCase:
             unread = part.lag.unread
             if unread and unread.transaction and unread.transaction.age_seconds >= STILL_SECONDS:
                 return self._behind_transaction(part, _WARNING if unread.stable <= part.lag.start else _ADVICE)
+        starts = self._stays.restarts(self.now - _REPEATED * _RESTART_SECONDS)
+        if len(starts) >= _REPEATED:
+            # Tools that read without commits come and go, too, but they leave their group.
+            level = _ADVICE if all(stay.has_left for stay in starts) else _WARNING
+            message = f"has started {len(starts)} times without a first commit in {self.topic}: "
+            message += "its consumer may fail at one of the first records"
+            remedy = "read the consumer's log, or pass over the record with `group skip`. This shows the first records"
+            command = shlex.join(["sprawl-admin", "topic", "consume", self.topic, "--count", "10"])
+            return self.says(VerdictKind.CRASH_LOOP, level, message, remedy, command)
         return self.says(VerdictKind.UNKNOWN, _OK, f"has committed no offset in {self.topic}: its progress is unknown")
 
     def _cause(self) -> Verdict:

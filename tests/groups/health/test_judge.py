@@ -8,7 +8,18 @@ from random import Random
 
 import pytest
 
-from sprawl.groups.health.facts import KeySample, NextRecord, OffsetsFetched, OpenTransaction
+from sprawl.groups.health.facts import (
+    GroupFacts,
+    KeySample,
+    MemberFacts,
+    MemberJoined,
+    MemberLeft,
+    NextRecord,
+    OffsetsFetched,
+    OpenTransaction,
+    PartitionLag,
+)
+from sprawl.groups.health.judge import GroupJudge
 from sprawl.groups.health.verdict import ALERTS, Verdict, VerdictKind, VerdictLevel
 from sprawl.partitions.reader_notes import ReaderReset
 from tests.groups.health.application import DAY, HOUR, MINUTE, Application
@@ -305,3 +316,17 @@ def test_a_group_that_was_abandoned_long_ago_raises_nothing(days: int, retention
     app.losses.clear()
     assert "seems abandoned" in app.run(HOUR).message
     assert (app.warnings, app.losses) == ([], [])
+
+
+@pytest.mark.parametrize(("killed", "level"), [(True, VerdictLevel.WARNING), (False, VerdictLevel.ADVICE)])
+def test_a_group_that_restarts_before_its_first_commit_is_named(killed, level):
+    judge, verdicts = GroupJudge("billing"), []
+    lags = {"orders": [PartitionLag("billing", "orders", 0, None, 10, None, 0, 10)]}
+    for start in range(4):
+        now, member = 40.0 * start, MemberFacts(f"m{start}", "app", "/10.0.0.1", 300.0)
+        joined = [MemberJoined(now, start, member)]
+        verdicts += judge.judge(GroupFacts(now, 0, lags, [member], frozenset({"orders"}), events=joined)).verdicts
+        left = [] if killed else [MemberLeft(now + 20, start, member.id)]
+        judge.judge(GroupFacts(now + 20, 0, {}, events=left))
+    assert [verdict.kind for verdict in verdicts] == [VerdictKind.UNKNOWN] * 3 + [VerdictKind.CRASH_LOOP]
+    assert verdicts[-1].level is level
