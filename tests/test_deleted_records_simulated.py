@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from sprawl_protocol.messages import (
     DeleteRecordsPartition,
     DeleteRecordsRequest,
@@ -23,10 +25,10 @@ _TO_THE_END = -1
 _EARLIEST = -2
 
 
-async def delete_all(operator: Operator) -> int:
+async def delete_all(operator: Operator, timeout_ms: int = 5000) -> int:
     """Returns where the log begins now."""
     part = DeleteRecordsPartition(partition_index=0, offset=_TO_THE_END)
-    request = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name=TOPIC, partitions=[part])], timeout_ms=5000)
+    request = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name=TOPIC, partitions=[part])], timeout_ms=timeout_ms)
     leader = (await operator.links.leaders(TOPIC))[0]
     result = (await operator.ask_of(leader, request, DeleteRecordsResponse)).topics[0].partitions[0]
     assert result.error_code == 0
@@ -40,7 +42,8 @@ async def beginning(operator: Operator) -> int:
     return (await operator.ask_of(leader, request, ListOffsetsResponse)).topics[0].partitions[0].offset
 
 
-def test_deleted_records_do_not_come_back_with_the_next_leader() -> None:
+@pytest.mark.parametrize("timeout_ms", [5000, 0])
+def test_deleted_records_do_not_come_back_with_the_next_leader(timeout_ms: int) -> None:
     async def story() -> None:
         cluster.start()
         operator, seen = Operator(world, cluster), Seen()
@@ -51,7 +54,7 @@ def test_deleted_records_do_not_come_back_with_the_next_leader() -> None:
         producer = SimulatedProducer(world.driver.runtime, operator.names, 0, seen)
         while len(seen.acknowledged) < 10:
             await producer._step()
-        deleted = await delete_all(operator)
+        deleted = await delete_all(operator, timeout_ms)
         assert deleted == 10
         cluster.members[1].kill()
         await operator.until(lambda now: now.leader_id in (2, 3))

@@ -36,6 +36,8 @@ from sprawl_protocol.messages import (
 from sprawl_protocol.messages import OffsetForLeaderEpochResponseEpochEndOffset as EpochEnd
 from sprawl_protocol.primitives import NO_ID
 
+_DELETION_SECONDS: Final = 5.0
+"""Time for a DeleteRecords with a timeout of 0. Kafka needs none for a single replica, but this broker syncs."""
 _REPARTITION: Final = "-repartition"
 _OPENING_SECONDS: Final = 5.0
 """Time for which a search for offsets waits for partitions that are being opened."""
@@ -123,7 +125,7 @@ class LogOffsetHandlers(ApiHandlers):
             if partition.config.sprawl_delete_protection:
                 raise ApiError(ErrorCode.POLICY_VIOLATION, f"{partition}: sprawl.delete.protection is true")
             start = partition.delete_records(before)
-            async with asyncio.timeout(timeout_ms / 1000):
+            async with asyncio.timeout(timeout_ms / 1000 if timeout_ms > 0 else _DELETION_SECONDS):
                 await partition.until_deleted(start)
             result.low_watermark = start
         except TimeoutError:
