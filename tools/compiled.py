@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import io
 import os
 import shlex
 import shutil
@@ -17,21 +18,58 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from tools.built_once import built_once
 
+if TYPE_CHECKING:
+    from setuptools import Extension
+
 MODULES: Final = """
+    sprawl.collectors.traffic
+    sprawl.handlers.fetch
+    sprawl.handlers.pending_fetch
+    sprawl.handlers.produce
+    sprawl.handlers.produce_answer
+    sprawl.partitions.append
+    sprawl.partitions.fetch_requests
+    sprawl.partitions.fetch_sessions
+    sprawl.partitions.fetcher
+    sprawl.partitions.followed
+    sprawl.partitions.insync
+    sprawl.partitions.partition
+    sprawl.partitions.replica
+    sprawl.partitions.throttle
+    sprawl.partitions.topic_traffic
+    sprawl.partitions.waiting
+    sprawl.partitions.watchers
+    sprawl.routing.router
+    sprawl.runtime.build
+    sprawl.storage.epochs
+    sprawl.storage.flusher
+    sprawl.storage.log
+    sprawl.storage.producers
+    sprawl.storage.round
+    sprawl.storage.segment
+    sprawl.storage.segments
+    sprawl.storage.tail
+    sprawl.storage.write_ahead
+    sprawl.storage.write_ahead_frames
+    sprawl.storage.writing
+    sprawl.wire.connection
+    sprawl.wire.dispatch
+    sprawl.wire.memory
+    sprawl.wire.pipeline
+    sprawl.wire.produce_turns
     sprawl_protocol.batches
     sprawl_protocol.contents
     sprawl_protocol.framing
-    sprawl.runtime.build
-    sprawl.storage.epochs
-    sprawl.storage.producers
-    sprawl.storage.segment
-    sprawl.storage.segments
+    sprawl_protocol.produced
+    sprawl_protocol.repeated
 """.split()  # noqa: SIM905
 """The modules that every batch passes. `python -m tools.bench.lockstep --compiled --by module` shows the others."""
 
@@ -48,15 +86,20 @@ _MYPY_OPTIONS: Final = (
 
 
 class CompilerError(Exception):
-    """mypyc or the C compiler has refused the source, and has printed the reason."""
+    """mypyc or the C compiler has refused the source."""
+
+
+def _c_compiler() -> list[str]:
+    command = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
+    return [*command, f"-I{sysconfig.get_path('include')}"]
 
 
 def obstacle() -> str | None:
     """Returns the reason why nothing is compiled here, or None."""
     if os.environ.get(SWITCH) == "0":
         return f"{SWITCH} is 0"
-    compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
-    trial = [*compiler, "-I", sysconfig.get_path("include"), "-fsyntax-only", "-x", "c", "-"]
+    compiler = _c_compiler()
+    trial = [*compiler, "-fsyntax-only", "-x", "c", "-"]
     try:
         tried = subprocess.run(trial, input=b"#include <Python.h>\n", capture_output=True, check=False)
     except OSError:
@@ -93,29 +136,44 @@ def compiled_build(top: Path = _TOP, optimization: str = "2") -> Path:
 def _extensions(tree: Path, cache: Path, optimization: str, toolchain: str) -> Path:
     """Returns a directory with the extension modules. The C compiler only runs if an edit has changed the C code."""
     from mypyc.build import mypycify
-    from setuptools import setup
 
     paths = [module.replace(".", "/") + ".py" for module in MODULES]
-    with tempfile.TemporaryDirectory() as scratch, contextlib.chdir(tree), contextlib.redirect_stdout(sys.stderr):
+    with tempfile.TemporaryDirectory() as scratch, contextlib.chdir(tree):
         try:
-            extensions = mypycify(
-                [*_MYPY_OPTIONS, f"--cache-dir={os.devnull}", *paths],
-                opt_level=optimization,
-                debug_level="0",
-                target_dir=scratch,
-                group_name="sprawl_protocol.data_path",
-            )
-            for extension in extensions:
-                # Calls between the modules become direct, and a newer compiler's warning is no error.
-                extension.extra_compile_args += ["-fvisibility=hidden", "-w"]
+            with contextlib.redirect_stdout(io.StringIO()) as messages:
+                extensions = mypycify(
+                    [*_MYPY_OPTIONS, f"--cache-dir={os.devnull}", *paths],
+                    opt_level=optimization,
+                    debug_level="0",
+                    multi_file=True,
+                    target_dir=scratch,
+                    group_name="sprawl_protocol.data_path",
+                )
+        except SystemExit:
+            raise CompilerError(f"mypyc has refused the source\n{messages.getvalue()}") from None
+        sources = [Path(__file__), *sorted(Path(scratch).rglob("*.[ch]"))]
+        return built_once(cache, sources, partial(_compile_c, extensions), toolchain)
 
-            def build(out: Path) -> None:
-                places = ["--build-lib", str(out), "--build-temp", f"{scratch}/objects"]
-                setup(ext_modules=extensions, packages=[], script_args=["--quiet", "build_ext", "-j2", *places])
 
-            return built_once(cache, [Path(__file__), *sorted(Path(scratch).rglob("*.[ch]"))], build, toolchain)
-        except SystemExit as end:  # both tools are programs
-            raise CompilerError(end.code if isinstance(end.code, str) else "mypyc has refused the source") from None
+def _compile_c(extensions: list[Extension], out: Path) -> None:
+    """Uses all cores. setuptools would compile the files of one extension in turn."""
+    compiler = [*_c_compiler(), *shlex.split(sysconfig.get_config_var("CCSHARED"))]
+    # Calls between the modules become direct, and a newer compiler's warning is no error.
+    compiler += ["-c", "-DNDEBUG", "-fwrapv", "-fvisibility=hidden", "-w"]
+    linker = [*_c_compiler(), *shlex.split(sysconfig.get_config_var("LDSHARED"))[1:]]
+    compilations, links = [], []
+    for extension in extensions:
+        flags = [*extension.extra_compile_args, *(f"-I{folder}" for folder in extension.include_dirs)]
+        compilations += [[*compiler, *flags, source, "-o", f"{source}.o"] for source in extension.sources]
+        library = out / (extension.name.replace(".", "/") + sysconfig.get_config_var("EXT_SUFFIX"))
+        library.parent.mkdir(parents=True, exist_ok=True)
+        links.append([*linker, *(f"{source}.o" for source in extension.sources), "-o", str(library)])
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        for commands in (compilations, links):
+            for done in pool.map(partial(subprocess.run, capture_output=True, text=True), commands):
+                if done.returncode:
+                    pool.shutdown(cancel_futures=True)
+                    raise CompilerError(f"{shlex.join(done.args)}\n{done.stderr}")
 
 
 def main() -> int:

@@ -33,7 +33,7 @@ from crc32c import crc32c
 
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.primitives import STEPS_AT_ONCE, Buffer, let_other_threads_run
 
 HEADER_SIZE: Final = 61
 LOG_OVERHEAD: Final = 12
@@ -174,6 +174,8 @@ def headers(buf: Buffer) -> list[tuple[int, BatchHeader]]:
         header = read_header(buf, pos)
         batch_headers.append((pos, header))
         pos += header.size
+        if not len(batch_headers) % STEPS_AT_ONCE:
+            let_other_threads_run()
     return batch_headers
 
 

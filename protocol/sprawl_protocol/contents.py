@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.primitives import STEPS_AT_ONCE, Buffer, let_other_threads_run
 
 if TYPE_CHECKING:
     from sprawl_protocol.contents_in_columns import Column
@@ -83,6 +83,8 @@ def read_in_a_loop(data: Buffer, count: int, *, gaps: bool = False) -> Contents:
     index = 0
     try:
         for index in range(count):
+            if index and not index % STEPS_AT_ONCE:
+                let_other_threads_run()
             byte = content[at]
             at += 1
             if byte > 0x7F:
@@ -197,7 +199,9 @@ def _past_record_headers(content: bytes | memoryview, at: int, end: int) -> int:
     count, at = read_varint(content, at) if byte & 0x81 else (byte >> 1, at + 1)
     if not 0 <= count <= end - at:
         raise ProtocolError(f"{count} record headers where {end - at} bytes are left")
-    for _ in range(count):
+    for index in range(count):
+        if index and not index % STEPS_AT_ONCE:
+            let_other_threads_run()
         byte = content[at]
         if byte & 0x81:
             size, at = read_varint(content, at)

@@ -27,6 +27,17 @@ MAX_TEXT_BYTES: Final = 2**15 - 1
 NULL: Final = -1
 MAX_VARINT_BYTES: Final = 5
 
+STEPS_AT_ONCE: Final = 4096
+"""Steps of a compiled loop between two calls of `let_other_threads_run`."""
+
+
+def let_other_threads_run() -> None:
+    """Does nothing but enter the interpreter, which then lets a waiting thread run.
+
+    Compiled code never does that by itself, so a long loop in a worker thread would stop the event loop. This module
+    must not be compiled.
+    """
+
 
 def bytes_left(stream: io.BytesIO) -> int:
     return stream.getbuffer().nbytes - stream.tell()

@@ -39,7 +39,7 @@ from sprawl_protocol.batches import (
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, TooLargeError, compress
 from sprawl_protocol.contents import LEAST_RECORD, Contents, read_contents, read_varint
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
-from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, Buffer
+from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, STEPS_AT_ONCE, Buffer, let_other_threads_run
 from sprawl_protocol.records import content_of
 
 IMPORT: Final = "sprawl.import"
@@ -248,6 +248,8 @@ def _check_record_sizes(content: memoryview, count: int, rules: TopicRules) -> N
         if size > rules.max_decompressed_message_bytes:
             raise _too_large_record(f"record {index}", rules)
         at += size
+        if not index % STEPS_AT_ONCE:
+            let_other_threads_run()
 
 
 def _too_large_record(record: str, rules: TopicRules) -> ApiError:
@@ -282,8 +284,13 @@ def _check_contents(found: Contents, header: BatchHeader, rules: TopicRules, now
 def _refuse_times(found: Contents, base: int, rules: TopicRules, now_ms: int, keyless: set[int]) -> None:
     """KIP-937. Records without a time are not held to the topic's limits; then nothing may be wrong."""
     ahead, behind = rules.message_timestamp_after_max_ms, rules.message_timestamp_before_max_ms
-    times = ((at, base + time) for time, at in found.times_and_offsets())
-    wrong = {at: time for at, time in times if not -ahead <= now_ms - time <= behind and time != NO_TIMESTAMP}
+    wrong: dict[int, int] = {}
+    for delta, index in found.times_and_offsets():
+        time = base + delta
+        if not -ahead <= now_ms - time <= behind and time != NO_TIMESTAMP:
+            wrong[index] = time
+        if not index % STEPS_AT_ONCE:
+            let_other_threads_run()
     at = next((each for each in wrong if each not in keyless), None)
     if at is None:
         return

@@ -30,7 +30,6 @@ if TYPE_CHECKING:
 
 
 M = TypeVar("M", bound=Callable[..., Any])
-_DECLARED: Final = "declared_api"
 
 
 class Callers(Enum):
@@ -93,6 +92,8 @@ class Api:
 THIS_NODE: Final = ThisNode()
 APIS: Final[dict[ApiKey, Api]] = {}
 """All APIs that a node serves: `api` adds each one when its module is imported."""
+_BY_METHOD: Final[dict[object, Api]] = {}
+"""A table, because a compiled method takes no attributes."""
 
 
 def api(
@@ -113,7 +114,7 @@ def api(
     declared = APIS[key] = Api(key, callers, served_by, announced_from, announced_to, access, act)
 
     def declare(method: M) -> M:
-        setattr(method, _DECLARED, declared)
+        _BY_METHOD[method] = declared
         return method
 
     return declare
@@ -129,8 +130,10 @@ class ApiHandlers:
     @cache
     def apis(cls) -> tuple[tuple[str, Api], ...]:
         """The names of the declared methods, and their declarations."""
-        methods = ((name, getattr(getattr(cls, name), _DECLARED, None)) for name in dir(cls))
-        return tuple((name, declared) for name, declared in methods if declared is not None)
+        members = ((name, getattr(cls, name)) for name in dir(cls))
+        return tuple(
+            (name, _BY_METHOD[member]) for name, member in members if callable(member) and member in _BY_METHOD
+        )
 
     def routes(self) -> dict[ApiKey, Handler]:
         """The handlers for this node alone."""

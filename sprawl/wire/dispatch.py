@@ -65,9 +65,9 @@ class RequestContext:
     """Connections only: True if requests were passed on to other nodes, over their own connections."""
     at_close: list[Callable[[], None]] | None = None
     """Connections only: callbacks for the end of the connection."""
-    producer: object = None
+    producer: Any = None
     """Connections only: state of the records that the client produces."""
-    consumer: object = None
+    consumer: Any = None
     """Connections only: state of the fetches that the client sends without a session."""
     start_tls: Callable[[ServerContext], None] | None = None
     """Connections without TLS only: encrypts the connection once the client has the response to its present request."""
