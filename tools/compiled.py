@@ -31,7 +31,9 @@ if TYPE_CHECKING:
 
 MODULES: Final = """
     sprawl.collectors.traffic
+    sprawl.diskless.replica
     sprawl.handlers.fetch
+    sprawl.handlers.offsets
     sprawl.handlers.pending_fetch
     sprawl.handlers.produce
     sprawl.handlers.produce_answer
@@ -47,6 +49,7 @@ MODULES: Final = """
     sprawl.partitions.topic_traffic
     sprawl.partitions.waiting
     sprawl.partitions.watchers
+    sprawl.quorum.serving
     sprawl.routing.router
     sprawl.runtime.build
     sprawl.storage.epochs
@@ -71,7 +74,9 @@ MODULES: Final = """
     sprawl_protocol.produced
     sprawl_protocol.repeated
 """.split()  # noqa: SIM905
-"""The modules that every batch passes. `python -m tools.bench.lockstep --compiled --by module` shows the others."""
+"""The modules that every batch passes, and those that inherit from their classes.
+
+`python -m tools.bench.lockstep --compiled --by module` shows what is left to the interpreter."""
 
 SWITCH: Final = "SPRAWL_COMPILE"
 _TOP: Final = Path(__file__).resolve().parents[1]
@@ -109,7 +114,7 @@ def obstacle() -> str | None:
     return None
 
 
-def compiled_build(top: Path = _TOP, optimization: str = "2") -> Path:
+def compiled_build(top: Path = _TOP, optimization: str = "1") -> Path:
     """Returns the build of the sources below `top` as they are now; a new one is made. Raises `CompilerError`."""
     cache = top / "build/compiled"
     try:
@@ -124,7 +129,7 @@ def compiled_build(top: Path = _TOP, optimization: str = "2") -> Path:
     }
 
     def build(tree: Path) -> None:
-        print("Compiling the data path: about two minutes, once. SPRAWL_COMPILE=0 runs without it.", file=sys.stderr)
+        print("Compiling the data path: a few minutes, once. SPRAWL_COMPILE=0 runs without it.", file=sys.stderr)
         for name, path in files.items():
             (tree / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(path, tree / name)
@@ -158,12 +163,12 @@ def _extensions(tree: Path, cache: Path, optimization: str, toolchain: str) -> P
 def _compile_c(extensions: list[Extension], out: Path) -> None:
     """Uses all cores. setuptools would compile the files of one extension in turn."""
     compiler = [*_c_compiler(), *shlex.split(sysconfig.get_config_var("CCSHARED"))]
-    # Calls between the modules become direct, and a newer compiler's warning is no error.
-    compiler += ["-c", "-DNDEBUG", "-fwrapv", "-fvisibility=hidden", "-w"]
+    compiler += ["-c", "-DNDEBUG", "-fwrapv", "-w"]  # a newer compiler's warning is no error
     linker = [*_c_compiler(), *shlex.split(sysconfig.get_config_var("LDSHARED"))[1:]]
     compilations, links = [], []
     for extension in extensions:
-        flags = [*extension.extra_compile_args, *(f"-I{folder}" for folder in extension.include_dirs)]
+        folders = [*extension.include_dirs, *sorted({Path(source).parent for source in extension.sources})]
+        flags = [*extension.extra_compile_args, *(f"-I{folder}" for folder in folders)]
         compilations += [[*compiler, *flags, source, "-o", f"{source}.o"] for source in extension.sources]
         library = out / (extension.name.replace(".", "/") + sysconfig.get_config_var("EXT_SUFFIX"))
         library.parent.mkdir(parents=True, exist_ok=True)
@@ -178,7 +183,7 @@ def _compile_c(extensions: list[Extension], out: Path) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tools.compiled", description=__doc__)
-    parser.add_argument("-O", choices="012", default="2", help="optimization of the C code; 0 compiles much sooner")
+    parser.add_argument("-O", choices="012", default="1", help="optimization of the C code")
     optimization = parser.parse_args().O
     if reason := obstacle():
         print(f"The data path is not compiled, because {reason}. Sprawl works, with more CPU time.", file=sys.stderr)
