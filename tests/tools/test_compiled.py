@@ -1,12 +1,14 @@
 """Tests the bookkeeping of builds on two small modules. `compat_tests/compiled` tries the real build."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from sprawl_protocol.primitives import let_other_threads_run
 from tools import compiled
 
 TOP = Path(__file__).parents[2]
@@ -16,6 +18,25 @@ def test_every_listed_module_exists():
     for module in compiled.MODULES:
         path = module.replace(".", "/") + ".py"
         assert (TOP / path).exists() or (TOP / "protocol" / path).exists(), module
+
+
+def test_no_plain_class_inherits_from_a_compiled_one():
+    """Such a class fails only when its first object is made. Class names are unique, so the source text tells."""
+    classes = {}
+    for root, package in ((TOP, "sprawl"), (TOP / "protocol", "sprawl_protocol"), (TOP, "tools")):
+        for path in (root / package).rglob("*.py"):
+            module = ".".join(path.relative_to(root).with_suffix("").parts)
+            for name, bases in re.findall(r"^ *class (\w+)(?:\((.*?)\))?:", path.read_text(), re.MULTILINE):
+                classes[name] = module, set(re.findall(r"\w+", bases))
+    final = {
+        name for name, (module, bases) in classes.items() if module in compiled.MODULES and "Protocol" not in bases
+    }
+    assert "Later" in final
+    assert not [name for name, (module, bases) in classes.items() if bases & final and module not in compiled.MODULES]
+
+
+def test_compiled_loops_reach_the_interpreter():
+    assert let_other_threads_run.__module__ not in compiled.MODULES
 
 
 @pytest.mark.parametrize(
