@@ -49,8 +49,7 @@ MODULES: Final = """
     sprawl.partitions.topic_traffic
     sprawl.partitions.waiting
     sprawl.partitions.watchers
-    sprawl.quorum.serving
-    sprawl.routing.router
+    sprawl.quorum.idle_fetch
     sprawl.runtime.build
     sprawl.storage.epochs
     sprawl.storage.flusher

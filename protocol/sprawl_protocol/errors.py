@@ -7,6 +7,7 @@ thing it raises, for bytes that are not what they claim to be. Numbers and names
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from enum import IntEnum
 from typing import Final
 
@@ -29,6 +30,24 @@ class ApiError(Exception):
 
     def __str__(self) -> str:
         return f"{self.code.name}: {self.message}" if self.message else self.code.name
+
+
+MOST_NAMED_RECORDS: Final = 10_000
+"""Number of wrong records that an error names. If there are more, the whole batch counts as wrong."""
+
+
+class RecordsRefused(ApiError):
+    """`wrong`: which records of the batch, counted from 0, are to blame for its refusal (KIP-467). Clients tell their
+    callers which to mend, and which could be sent again as they are. Empty if it is all of them.
+
+    `reasons` has messages for single records, by their indexes. librdkafka shows no other message."""
+
+    def __init__(
+        self, code: ErrorCode, message: str, wrong: tuple[int, ...], reasons: Mapping[int, str] | None = None
+    ) -> None:
+        super().__init__(code, message)
+        self.reasons = reasons or {}
+        self.wrong = wrong if len(wrong) <= MOST_NAMED_RECORDS else ()
 
 
 class UnansweredError(Exception):

@@ -38,7 +38,7 @@ from sprawl_protocol.batches import (
 )
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, TooLargeError, compress
 from sprawl_protocol.contents import LEAST_RECORD, Contents, read_contents, read_varint
-from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.errors import MOST_NAMED_RECORDS, ApiError, ErrorCode, ProtocolError, RecordsRefused
 from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, STEPS_AT_ONCE, Buffer, let_other_threads_run
 from sprawl_protocol.records import content_of
 
@@ -71,8 +71,6 @@ _SIZE_BYTES: Final = 5
 _UNASKED: Final = 4 * 1024 * 1024
 """Decompressed size up to which a batch is compared with its header although no setting needs that."""
 _NO_KEY: Final = "the record has no key, and compaction (cleanup.policy) would drop it: give every record a key"
-_MOST_TOLD: Final = 10_000
-"""Number of wrong records that an error names. If there are more, the whole batch counts as wrong."""
 
 
 class TopicRules(Protocol):
@@ -92,20 +90,6 @@ class TopicRules(Protocol):
     def message_timestamp_after_max_ms(self) -> int: ...
     @property
     def max_decompressed_message_bytes(self) -> int: ...
-
-
-class RecordsRefused(ApiError):
-    """`wrong`: which records of the batch, counted from 0, are to blame for its refusal (KIP-467). Clients tell their
-    callers which to mend, and which could be sent again as they are. Empty if it is all of them.
-
-    `reasons` has messages for single records, by their indexes. librdkafka shows no other message."""
-
-    def __init__(
-        self, code: ErrorCode, message: str, wrong: tuple[int, ...], reasons: Mapping[int, str] | None = None
-    ) -> None:
-        super().__init__(code, message)
-        self.reasons = reasons or {}
-        self.wrong = wrong if len(wrong) <= _MOST_TOLD else ()
 
 
 def read_produced(buf: Buffer) -> BatchHeader:
@@ -266,7 +250,7 @@ def _check_contents(found: Contents, header: BatchHeader, rules: TopicRules, now
     oldest, newest = base + found.oldest, base + found.newest
     if oldest < INT64_MIN or newest > INT64_MAX:
         raise ApiError(ErrorCode.INVALID_TIMESTAMP, f"timestamps from {oldest} to {newest}")
-    keyless = found.keyless[: _MOST_TOLD + 1] if rules.compacts else ()
+    keyless = found.keyless[: MOST_NAMED_RECORDS + 1] if rules.compacts else ()
     ahead, behind = rules.message_timestamp_after_max_ms, rules.message_timestamp_before_max_ms
     if (newest - now_ms > ahead or now_ms - oldest > behind) and not rules.log_append_time:
         _refuse_times(found, base, rules, now_ms, set(map(int, keyless)))

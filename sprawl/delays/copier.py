@@ -36,8 +36,7 @@ from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.turns import TURN
 from sprawl.storage.reading import LogRead
 from sprawl.wire.client import ClientError
-from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.produced import RecordsRefused
+from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
 
 log: Final = logging.getLogger(__name__)
 

@@ -21,7 +21,7 @@ from sprawl.routing.common_topic import NodeLane, TopicDependencies
 from sprawl.routing.topic_client import Leader, TopicClient, check
 from sprawl.runtime.turns import InThread
 from sprawl.wire.client import ClientError
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
     EndTxnRequest,
@@ -37,7 +37,6 @@ from sprawl_protocol.messages import (
     TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
 )
-from sprawl_protocol.produced import RecordsRefused
 
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")

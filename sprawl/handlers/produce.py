@@ -198,10 +198,13 @@ class ProduceHandlers(ApiHandlers):
                     yield Wait(partial(sleep, 0))
                 try:
                     is_allowed = is_allowed or self._check_topic(context, request, topic_data)
+                    opening: Wait | None = None
                     try:
                         partition = self._router.find(topic_data.name, topic_data.topic_id, data.index)
                     except NotYetServed as refusal:
-                        partition = yield self._until_open(request, topic_data, data.index, began, refusal)
+                        opening = self._until_open(request, topic_data, data.index, began, refusal)
+                    if opening is not None:
+                        partition = yield opening
                         is_allowed = is_allowed or self._check_topic(context, request, topic_data)
                     if is_import:
                         imported = check_import(data.records, partition)

@@ -9,7 +9,7 @@ from sprawl.handlers.read_scheduler import ReadScheduler
 from sprawl.handlers.request_timeouts import RequestTimeouts
 from sprawl.partitions.waiting import Appended, Waiter
 from sprawl.wire.dispatch import Hangup, Later, RequestContext
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
 from sprawl_protocol.messages import (
     BatchIndexAndErrorMessage,
     PartitionProduceResponse,
@@ -17,7 +17,6 @@ from sprawl_protocol.messages import (
     ProduceResponse,
     TopicProduceResponse,
 )
-from sprawl_protocol.produced import RecordsRefused
 
 _TIMED_OUT: Final = ApiError(
     ErrorCode.REQUEST_TIMED_OUT, "the records were appended, but not replicated within the request's timeout"

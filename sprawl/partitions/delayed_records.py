@@ -18,9 +18,9 @@ from sprawl.config.topics import TopicConfig
 from sprawl_protocol.batches import pack_batch
 from sprawl_protocol.compression import Codec, compress
 from sprawl_protocol.contents import read_varint
-from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError, RecordsRefused
 from sprawl_protocol.primitives import Buffer
-from sprawl_protocol.produced import RecordsRefused, check_records
+from sprawl_protocol.produced import check_records
 from sprawl_protocol.records import BatchHeader, read_header, read_record_headers, varint
 
 AT: Final = "deliverAt"

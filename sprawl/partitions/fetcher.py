@@ -108,6 +108,7 @@ class ReplicaFetcher:
                 await self._followed.back_off()
                 continue
             request = requests.request(NO_ROOM if self._full else self._broker_epoch())
+            answer: FetchResponse | None
             try:
                 if undurable:
                     self._peers.prepare(self._leader, request, lane=LANE)  # while the disk syncs
@@ -123,6 +124,8 @@ class ReplicaFetcher:
                 )
             except ClientError as problem:
                 log.debug("leader %d of %d partitions does not answer, retrying: %s", self._leader, len(self), problem)
+                answer = None
+            if answer is None:
                 requests.forget()
                 await self._followed.back_off()
                 continue

@@ -250,7 +250,8 @@ class WriteAheadLog:
             except (ApiError, OSError) as error:
                 if not problem:
                     log_.error("the write-ahead log cannot begin a lap, so writes take longer; retrying: %s", error)
-                problem = str(error)
+                problem = str(error) or repr(error)
+            if problem:
                 await sleep(_WRITE_SECONDS)
 
     async def _make_files(self) -> None:

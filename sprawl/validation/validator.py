@@ -27,8 +27,7 @@ from sprawl.validation.produced_batch import ProducedBatch
 from sprawl.validation.refusals import SchemaRefusal, SchemaRefusals, without_content
 from sprawl.validation.subjects import SubjectLookup
 from sprawl.wire.dispatch import RequestContext
-from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
-from sprawl_protocol.produced import RecordsRefused
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError, RecordsRefused
 from sprawl_protocol.records import Record, content_of
 
 log = logging.getLogger(__name__)

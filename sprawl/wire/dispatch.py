@@ -362,9 +362,9 @@ def logged_failure(client: str, request: Request) -> ApiError:
 
 
 def close_unstarted(work: object) -> None:
-    """Closes a coroutine, or what has one, if its task was cancelled before it began. Does nothing to a finished one.
+    """Closes a coroutine, or what has one, if its task was cancelled before it began.
 
-    Otherwise Python warns of a coroutine that was never awaited.
+    Otherwise Python warns of a coroutine that was never awaited. A compiled coroutine must not be closed after its end.
     """
     close = getattr(work, "close", None)
     if close is not None:

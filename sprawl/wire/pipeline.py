@@ -137,8 +137,9 @@ class Pipeline:
             pending.work = outcome
             outcome.when_settled(partial(self._resume, pending))
         else:
+            pending.outcome = outcome
             task = pending.work = asyncio.ensure_future(self._await(pending, outcome))
-            task.add_done_callback(lambda _: close_unstarted(outcome))
+            task.add_done_callback(lambda _: close_unstarted(pending.outcome))
 
     def _resume(self, pending: Pending, outcome: Outcome) -> None:
         connection = self._connection
@@ -152,6 +153,7 @@ class Pipeline:
             self.start_what_may_start()
 
     async def _await(self, pending: Pending, work: Awaitable[Response | None]) -> None:
+        pending.outcome = None  # it has begun, so it needs no closing
         try:
             try:
                 response = await work

@@ -16,14 +16,13 @@ from sprawl.reading.batches import StoredBatches
 from sprawl.reporting.conditions import delivery_late
 from sprawl.wire.client import ClientError
 from sprawl_protocol.compression import Codec
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
 from sprawl_protocol.messages import (
     PartitionProduceData,
     ProduceRequest,
     ProduceResponse,
     TopicProduceData,
 )
-from sprawl_protocol.produced import RecordsRefused
 from sprawl_protocol.records import Record, build_batch
 from tests.api.asked import RESTRICTED, Asked, asked
 

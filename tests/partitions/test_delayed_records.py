@@ -4,8 +4,7 @@ import pytest
 
 from sprawl.config.topics import TopicConfig
 from sprawl.partitions.delayed_records import check_delays, delayed_records
-from sprawl_protocol.errors import ErrorCode
-from sprawl_protocol.produced import RecordsRefused
+from sprawl_protocol.errors import ErrorCode, RecordsRefused
 from sprawl_protocol.records import HEADER_SIZE, Record, build_batch, read_header
 
 NOW = 1_790_000_000_000

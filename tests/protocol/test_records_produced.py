@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from sprawl_protocol.compression import Codec
-from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.produced import RecordsRefused, check_records, must_look_inside, read_produced
+from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
+from sprawl_protocol.produced import check_records, must_look_inside, read_produced
 from sprawl_protocol.records import BatchHeader, Record, build_batch, check_crc, read_header, records_of
 from tests.protocol import crafting
 from tests.protocol.crafting import NOW, around, batch, changed

@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from sprawl.quorum.serving import IdleFetch
+from sprawl.quorum.idle_fetch import IdleFetch
 from sprawl.wire.dispatch import answer_of
 from sprawl_protocol.messages import FetchResponse
 
