@@ -1,9 +1,11 @@
 """Tests the bookkeeping of builds on two small modules. `compat_tests/compiled` tries the real build."""
 
+import ast
 import os
 import re
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -33,6 +35,31 @@ def test_no_plain_class_inherits_from_a_compiled_one():
     }
     assert "Later" in final
     assert not [name for name, (module, bases) in classes.items() if bases & final and module not in compiled.MODULES]
+
+
+def nodes_of_compiled_modules(kind):
+    for module in compiled.MODULES:
+        tree = ast.parse(Path(find_spec(module).origin).read_text())
+        yield from ((module, node) for node in ast.walk(tree) if isinstance(node, kind))
+
+
+def test_compiled_classes_have_only_bases_that_are_known_to_work():
+    """An exception with a base class in plain Python compiles, and then crashes the garbage collector."""
+    classes = [node for _, node in nodes_of_compiled_modules(ast.ClassDef)]
+    bases = {ast.unparse(base).partition("[")[0] for node in classes for base in node.bases}
+    tried = {"ApiHandlers", "Exception", "Generic", "Mapping", "NamedTuple", "Protocol", "asyncio.BufferedProtocol"}
+    assert bases - {node.name for node in classes} <= tried
+
+
+def test_compiled_code_does_not_wait_while_it_handles_an_exception():
+    """Other tasks would see this exception as theirs."""
+    assert not [
+        f"{module}:{node.lineno}"
+        for module, statement in nodes_of_compiled_modules(ast.Try)
+        for part in (*statement.handlers, *statement.finalbody)
+        for node in ast.walk(part)
+        if isinstance(node, ast.Await | ast.Yield | ast.YieldFrom | ast.AsyncFor | ast.AsyncWith)
+    ]
 
 
 def test_compiled_loops_reach_the_interpreter():
