@@ -39,6 +39,7 @@ def output_of(program: str, packages: Path) -> list[str]:
         [sys.executable, "-P", "-c", f"{check}\n{program}"], env=environment, capture_output=True, text=True
     )
     assert done.returncode == 0, done.stderr[-4000:]
+    assert "TypeError" not in done.stderr and "AttributeError" not in done.stderr, done.stderr[:4000]
     return done.stdout.splitlines()
 
 

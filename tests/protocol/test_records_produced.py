@@ -22,6 +22,10 @@ CORRUPT, INVALID = ErrorCode.CORRUPT_MESSAGE, ErrorCode.INVALID_RECORD
 FOREVER = 2**63 - 1
 
 
+def fields(header):
+    return {name: getattr(header, name) for name in header.__slots__}
+
+
 @dataclass(frozen=True)
 class Rules:
     """A topic's, by default those of a topic without settings of its own."""
@@ -49,7 +53,7 @@ def put(data: bytearray, at: int, value: bytes) -> bytearray:
 @settings(max_examples=20)
 def test_a_good_batch_is_taken(codec: Codec, records: list[Record]) -> None:
     data = build_batch(records, compression=codec)
-    assert repr(read_produced(memoryview(data))) == repr(read_header(data))
+    assert fields(read_produced(memoryview(data))) == fields(read_header(data))
 
 
 @pytest.mark.parametrize(
@@ -123,13 +127,13 @@ def test_a_batch_with_a_right_header_stays_as_it_is(codec: Codec) -> None:
     data = batch(b"a", b"b", compression=codec)
     before = bytes(data)
     stored, header = check(data)
-    assert (bytes(stored), repr(header)) == (before, repr(read_header(before)))
+    assert (bytes(stored), fields(header)) == (before, fields(read_header(before)))
 
 
 @pytest.mark.parametrize("codec", list(Codec))
 def test_the_header_gets_the_largest_timestamp_of_the_records(codec: Codec) -> None:
     stored, header = check(changed(batch(b"a", b"b", b"c", compression=codec), max_timestamp=0))
-    assert (header.max_timestamp, repr(read_header(stored))) == (NOW + 2, repr(header))
+    assert (header.max_timestamp, fields(read_header(stored))) == (NOW + 2, fields(header))
     assert check_crc(stored, 0, header)
 
 
