@@ -239,7 +239,8 @@ def _report(outcomes: list[WorldOutcome], took: float) -> None:
     for outcome in failed:
         console.print(f"[red]failed[/]: seed {outcome.seed}: {outcome.problem}", highlight=False)
     if not failed:
-        console.print("[green]all was well[/]")
+        extent = f"{len(outcomes)} worlds, {virtual / 3600:.1f} simulated hours, {sum(fired.values()):,} faults"
+        console.print(f"{extent}: [green]all was well[/]", highlight=False)
 
 
 def _shown(work: Sequence[Callable[[], T]], jobs: int, what: str) -> Iterator[T]:
