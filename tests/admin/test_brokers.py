@@ -82,13 +82,13 @@ def test_a_drain_that_could_not_end_is_refused(cluster: Cluster) -> None:
     assert "everywhere-0 has 4 replicas, and without broker 3 there are 3 active brokers" in said
 
 
-def test_the_brokers_tell_why_a_drain_would_wait(cluster: Cluster) -> None:
-    cluster.create_topic("wide", partitions=1, replication_factor=4)
-
+def test_the_brokers_tell_why_a_drain_would_wait() -> None:
     async def why(session: Session) -> str:
         return await obstacle_of(session, 3, await layout(session, "wide"))
 
-    told = run(target(cluster.bootstrap_servers, 10.0), why)
+    with Cluster(4, HOSTS, in_memory=True) as cluster:  # in the shared one, replicas may be moving
+        cluster.create_topic("wide", partitions=1, replication_factor=4)
+        told = run(target(cluster.bootstrap_servers, 10.0), why)
     assert told == "wide-0 has 4 replicas, and no other active broker can take one: add a broker"
 
 
