@@ -47,7 +47,7 @@ class AbortedTransaction(Struct):
     first_offset: int = field(int64, "4+", default=0)
 
 
-class PartitionData(Struct, versions="4-18", flexible="12+"):
+class PartitionData(Struct, flexible="12+"):
     partition_index: int = field(int32, default=0)
     error_code: int = field(int16, default=0)
     high_watermark: int = field(int64, default=0)
