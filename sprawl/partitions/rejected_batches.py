@@ -90,6 +90,8 @@ class RejectedBatches:
         """Returns as `reason_for_gap`, for the first batch of a producer that this log does not know.
 
         Its first batches may have come before this node was ready to lead. A log without them has no gap."""
+        if header.base_sequence < 0:
+            return None  # a coordinator's batches have no sequence, and so no gaps
         return self.reason_for_gap(header, now) if header.base_sequence else self.reason_before(header, now)
 
     def reason_before(self, header: BatchHeader, now: float) -> ApiError | None:

@@ -106,6 +106,14 @@ async def test_a_diskless_partition_may_have_dropped_a_batch_in_its_first_epoch(
         assert refused.value.code is ErrorCode.NOT_ENOUGH_REPLICAS
 
 
+async def test_a_new_leader_takes_the_first_batch_that_a_coordinator_writes_for_a_producer(tmp_path):
+    async with partition(tmp_path, (1, 2), (1, 2)) as led:
+        with pytest.raises(ApiError, match="new leader"):
+            send(led, producer_id=7, producer_epoch=0, base_sequence=5)
+        send(led, producer_id=8, producer_epoch=0)
+        assert led.log.log_end_offset == 1
+
+
 async def test_the_second_batch_of_a_new_producer_does_not_overtake_the_first(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), (1,), min_insync_replicas="2") as led:
         with pytest.raises(ApiError) as refused:
