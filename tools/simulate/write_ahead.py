@@ -482,6 +482,7 @@ def main(
             catch = first_catch(mutant, range(first, first + seeds))
             failures += catch is None
             print(f"{mutant.name}: " + ("NOT CAUGHT" if catch is None else f"seed {catch[0]}: {catch[1]}"))
+        print(f"{len(MUTANTS) - failures} of {len(MUTANTS)} planted bugs are caught within {seeds} seeds")
         raise typer.Exit(1 if failures else 0)
     counts: Counter[str] = Counter()
     for seed in range(first, first + seeds):
