@@ -1,4 +1,4 @@
-"""What people see all day: fields of messages, kinds of topics, whole reasons, and figures that agree."""
+"""Checks the console's message columns, topic marks, uncut reasons and partition counts in a browser."""
 
 from __future__ import annotations
 
