@@ -65,8 +65,7 @@ class ProduceAnswer(Later):
         by_replicas = False
         for batch in self.batches:
             if not batch.settled:
-                batch.waiter = waiter
-                waiter.open_commits += 1
+                waiter.expect(batch)
                 by_replicas = by_replicas or batch.by_replicas
         if not waiter.open_commits:
             return self._response()

@@ -22,6 +22,11 @@ class Waiter:
         self.resume = resume
         self.open_commits = 0
 
+    def expect(self, commit: Commit) -> None:
+        """Waits for one more commit, which is not settled and has no other waiter."""
+        commit.waiter = self
+        self.open_commits += 1
+
 
 class Commit:
     """The promise that records will be committed, or refused. Settled once, by the partition."""
@@ -58,8 +63,7 @@ class Commit:
         if self.settled:
             callback()
         else:
-            self.waiter = Waiter(callback)
-            self.waiter.open_commits = 1
+            Waiter(callback).expect(self)
 
     async def wait(self) -> None:
         """Raises the `ApiError` it was refused with."""

@@ -8,8 +8,7 @@ async def test_a_request_resumes_once_and_after_all_changes():
     node_round, commits, seen = Round(), [Commit(offset) for offset in range(3)], []
     waiter = Waiter(lambda: seen.append([commit.settled for commit in commits]))
     for commit in commits[:2]:
-        commit.waiter = waiter
-        waiter.open_commits += 1
+        waiter.expect(commit)
     with node_round:
         for commit in commits:
             commit.settle(None, node_round)
