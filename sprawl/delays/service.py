@@ -174,7 +174,7 @@ class DelayService:
         )
 
     async def _opened(self) -> KeyValueStore:
-        """Returns an empty store when it is called first. A thread opens it, because RocksDB syncs its new files.
+        """Returns an empty store when it is called first. A thread removes the old one.
 
         Raises `OSError`."""
         while self._store is None:
