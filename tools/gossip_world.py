@@ -105,6 +105,10 @@ class GossipWorld:
         self._flush(node_id)
         self.at(self.now + FAREWELL, lambda: self.crash(node_id))
 
+    def set_digest(self, node_id: int, content: bytes, *, urgent: bool) -> None:
+        self.machines[node_id].swim.set_digest(content, self.now, urgent=urgent)
+        self._flush(node_id)
+
     def deliver(self, source: int, target: int, message: GossipMessage) -> None:
         self._arrive(source, target, self.machines[target].swim.me.life, message)
 

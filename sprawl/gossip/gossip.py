@@ -195,6 +195,8 @@ class Gossip:
 
     def set_digest(self, digest: Digest, urgent: bool = False) -> None:
         self._swim.set_digest(digests.encode(digest), self._now(), urgent=urgent)
+        if urgent:
+            self._wake.set()
 
     # -- packets ----------------------------------------------------------------------------------------------------
 

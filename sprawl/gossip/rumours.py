@@ -98,14 +98,17 @@ class LatestDigests:
         self._outbox: GossipQueue[DigestNote] = GossipQueue(digest_bytes)
         self._sent_at = float("-inf")
 
-    def set_mine(self, me: GossipMember, content: bytes, now: float, nodes: int, *, urgent: bool) -> None:
+    def set_mine(self, me: GossipMember, content: bytes, now: float, nodes: int, *, urgent: bool) -> DigestNote | None:
+        """Returns the new digest if it is to be sent, and None if the last one was sent too recently."""
         old = self._latest.get(me.node_id)
         version = old.version + 1 if old is not None and old.life == me.life else 1
         mine = DigestNote(me.node_id, me.life, version, content)
         self._latest[me.node_id] = mine
-        if now - self._sent_at >= self._settings.digest_pause(nodes) / (10 if urgent else 1):
-            self._sent_at = now
-            self._outbox.put(me.node_id, mine)
+        if now - self._sent_at < self._settings.digest_pause(nodes) / (10 if urgent else 1):
+            return None
+        self._sent_at = now
+        self._outbox.put(me.node_id, mine)
+        return mine
 
     def merge(self, notes: Iterable[DigestNote], now: float, snapshot_of: int | None = None) -> None:
         """`snapshot_of`: the node that told all digests it had. Those of other nodes may be minutes old if UDP is

@@ -44,6 +44,7 @@ MESSAGE_BYTES: Final = MAX_PACKET_BYTES - 64
 _NEVER: Final = float("inf")
 _MOST_INCARNATIONS: Final = 2**31 - 2
 _FAREWELLS: Final = 8
+_URGENT_RECEIVERS: Final = 32
 _MOST_RELAYED: Final = 256
 _NACK_AFTER: Final = 0.8
 _UDP_BLOCKED_AFTER: Final = 3
@@ -171,8 +172,14 @@ class Swim:
         self._next_news = now + self._settings.gossip_interval
 
     def set_digest(self, content: bytes, now: float, *, urgent: bool = False) -> None:
-        """Sets this node's digest. It is sent if a digest interval has passed, or a tenth of it for an urgent one."""
-        self._digests.set_mine(self.me, content, now, self._roster.present + 1, urgent=urgent)
+        """Sets this node's digest. It is sent if a digest interval has passed, or a tenth of it for an urgent one.
+
+        An urgent digest gets packets of its own. With the probes alone, a node may miss several digests in a row.
+        """
+        note = self._digests.set_mine(self.me, content, now, self._roster.present + 1, urgent=urgent)
+        if urgent and note is not None:
+            message = GossipMessage(MessageKind.NEWS, digests=(note,))
+            self._messages += [(member.peer, message) for member in self._roster.random_members(_URGENT_RECEIVERS)]
 
     # -- output -----------------------------------------------------------------------------------------------------
 

@@ -144,6 +144,19 @@ def test_membership_scenarios_exist() -> None:
     assert len(STORIES) > 15
 
 
+@pytest.mark.parametrize("nodes", [3, 9, 33])
+def test_urgent_digest_reaches_all_nodes_at_once(nodes: int) -> None:
+    world = GossipWorld(SwimSettings(), 0)
+    for node_id in range(nodes):
+        world.boot(node_id)
+    world.know_all()
+    world.run(10)
+    world.set_digest(0, b"slow", urgent=True)
+    world.run(0.05)
+    heard = [[note.content for note, _ in world.machines[other].swim.digests_of_others()] for other in range(1, nodes)]
+    assert heard == [[b"slow"]] * (nodes - 1)
+
+
 def test_late_digests_are_not_taken_for_news() -> None:
     """Their times would make right clocks look wrong."""
     world = GossipWorld(SwimSettings(), 0)
