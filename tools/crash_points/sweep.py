@@ -8,6 +8,7 @@ behind all of them. Each crash of a recovery begins with a copy of the disk that
 
 from __future__ import annotations
 
+import gc
 import itertools
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
@@ -25,6 +26,8 @@ from tools.simulated_runtime.disk import SimulatedDisk
 from tools.simulated_runtime.tripwire import Tripwire
 
 _NEVER: Final = -1
+_COLLECT_EVERY: Final = 50
+"""Short worlds between two garbage collections. Worlds put these off, and dead tasks slow down asyncio's set of all."""
 
 
 class CrashKind(Enum):
@@ -46,6 +49,8 @@ class CrashPoint:
 def sweep(operation: str, seed: int, kind: CrashKind, *, again: bool = True) -> Iterator[CrashPoint]:
     """Yields the result of each crash point. `again`: crash in each recovery, too."""
     for step in itertools.count():
+        if again or step % _COLLECT_EVERY == 0:
+            gc.collect()
         with Simulation(seed) as world:
             machine = _CrashingMachine(world, operation, StorageVariant.draw(seed))
             wire = machine.operate(step, kind)
