@@ -19,7 +19,7 @@ from sprawl.partitions.unified_log import RemoteLog, UnifiedLog
 from sprawl.partitions.waiting import Appended
 from sprawl.quorum.image import PartitionImage
 from sprawl.runtime import Clock
-from sprawl.storage.producers import Batch, Forgotten
+from sprawl.storage.producer_state import Batch, Forgotten
 from sprawl.storage.reading import LogPart, LogRead
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -32,10 +32,12 @@ Format of a dump: version 1, then the producers. With transactions: version 2, t
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final
 
+from msgspec.structs import replace
+
+from sprawl.storage.producer_state import Batch, Forgotten, Producer
 from sprawl.storage.transactions import EndedTransaction, TransactionIndexEntry, UnstableTransactions
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -61,63 +63,6 @@ SHORT_LIVED_MS: Final = 600_000
 _NONE: Final = -1
 _ENTRY: Final = struct.Struct(">qhiqB")
 _BATCH: Final = struct.Struct(">iqiq")
-
-
-class Batch(NamedTuple):
-    """One batch that a producer wrote."""
-
-    base_sequence: int
-    last_offset: int
-    offset_delta: int
-    timestamp: int
-
-    @property
-    def base_offset(self) -> int:
-        return self.last_offset - self.offset_delta
-
-    @property
-    def last_sequence(self) -> int:
-        return (self.base_sequence + self.offset_delta) & 0x7FFFFFFF
-
-    @property
-    def next_sequence(self) -> int:
-        return (self.base_sequence + self.offset_delta + 1) & 0x7FFFFFFF
-
-
-@dataclass(frozen=True, slots=True)
-class Forgotten:
-    """A batch that is in the log, somewhere before the offset `before`."""
-
-    before: int
-
-
-class Producer(NamedTuple):
-    """Replaced with each batch, so that a former state can be restored."""
-
-    epoch: int
-    first_sequence: int
-    """First sequence of the epoch as far as it is known here, or the first one after the last abort marker. No sequence
-    was left out since."""
-    batches: tuple[Batch, ...]
-    """Oldest first, at most `REMEMBERED_BATCHES`."""
-    heard_ms: int
-    """Time of the last batch by the broker's clock, because timestamps of records may be old or missing."""
-    coordinator_epoch: int = _NONE
-    """Epoch of the transaction coordinator that wrote its last marker; -1 if there was none."""
-    transaction_start: int = _NONE
-    """First offset of its open transaction; -1 if none is open."""
-
-    def is_silent_since(self, time_ms: int) -> bool:
-        """Returns whether the last batch is older, and no transaction is open. False if the time of the batch is
-        unknown."""
-        return 0 < self.heard_ms < time_ms and self.transaction_start < 0
-
-    def sent_before_abort(self, base_sequence: int) -> bool:
-        """Returns True if a remembered batch begins with this sequence, and an abort marker follows the batch."""
-        for count, batch in enumerate(self.batches, 1):
-            if batch.next_sequence == self.first_sequence:
-                return any(earlier.base_sequence == base_sequence for earlier in self.batches[:count])
-        return False
 
 
 class ProducerStates:
@@ -266,7 +211,7 @@ class ProducerStates:
     def end_open_transactions(self) -> None:
         """Ends transactions without markers, because no coordinator would end those of a restored log."""
         for producer_id in self._open_transactions():
-            self._producers[producer_id] = self._producers[producer_id]._replace(transaction_start=_NONE)
+            self._producers[producer_id] = replace(self._producers[producer_id], transaction_start=_NONE)
         self.unstable = UnstableTransactions()
 
     def note(self, header: BatchHeader, buffer: Buffer, pos: int, now_ms: int) -> TransactionIndexEntry | None:
@@ -339,7 +284,7 @@ class ProducerStates:
                 short_lived += 1
                 kept_ms = expiration_ms if short_lived <= MOST_SHORT_LIVED else min(expiration_ms, SHORT_LIVED_MS)
             if producer.heard_ms <= 0:
-                self._producers[producer_id] = producer._replace(heard_ms=now_ms)
+                self._producers[producer_id] = replace(producer, heard_ms=now_ms)
             elif producer.is_silent_since(now_ms - kept_ms) and producer_id not in waiting:
                 del self._producers[producer_id]
 

@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sprawl.storage.producers import MOST_PRODUCERS, REMEMBERED_BATCHES, Batch, Forgotten, Producer, ProducerStates
+from sprawl.storage.producer_state import Batch, Forgotten, Producer
+from sprawl.storage.producers import MOST_PRODUCERS, REMEMBERED_BATCHES, ProducerStates
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, Record, build_batch, read_header

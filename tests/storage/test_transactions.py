@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from sprawl.storage.log import Log
 from sprawl.storage.producers import ProducerStates
@@ -151,8 +152,8 @@ async def test_transactions_survive_a_restart(disk: Disk, how: str) -> None:
         disk.forget_index()
     async with disk.log() as log:
         assert list(log.aborted) == before[1]
-        assert {key: each._replace(heard_ms=0) for key, each in log.producers.items()} == {
-            key: each._replace(heard_ms=0) for key, each in before[0].items()
+        assert {key: replace(each, heard_ms=0) for key, each in log.producers.items()} == {
+            key: replace(each, heard_ms=0) for key, each in before[0].items()
         }
         assert log.producers.unstable.first_offset == before[2] == 0
         log.transactions_replicated(log.log_end_offset)

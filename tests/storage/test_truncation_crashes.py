@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from uuid import UUID
 
 import pytest
+from msgspec.structs import replace
 
 from sprawl.config.topics import TopicConfig
 from sprawl.runtime import Runtime
@@ -227,7 +228,7 @@ async def check_what_belongs_to_it(log: Log, batches: list[bytes]) -> None:
             aborted.append(ended)
     assert log.epochs.entries == epochs.entries
     assert list(log.aborted) == aborted
-    assert {key: each._replace(heard_ms=0) for key, each in log.producers.items()} == dict(producers.items())
+    assert {key: replace(each, heard_ms=0) for key, each in log.producers.items()} == dict(producers.items())
     log.tail.clear()  # the index and the files are to be looked at
     for header in all_headers:
         assert await first_at(log, header.last_offset) == header.base_offset
