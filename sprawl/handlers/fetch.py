@@ -18,6 +18,7 @@ from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.leader_hints import LeaderHints
 from sprawl.handlers.pending_fetch import FetchServices, PendingFetch, Work
 from sprawl.handlers.read_scheduler import ReadScheduler
+from sprawl.handlers.request_timeouts import RequestTimeouts
 from sprawl.handlers.slow_reads import MUCH, SlowReads
 from sprawl.partitions.fetch_sessions import FINAL_EPOCH, NO_SESSION, UNCHECKED, FetchSession, FetchSessions, Wanted
 from sprawl.partitions.partition import READ_COMMITTED, Partition
@@ -77,6 +78,7 @@ class FetchHandlers(ApiHandlers):
             hints,
             throttle,
             certain,
+            RequestTimeouts(),
         )
 
     @api(ApiKey.FETCH, access=Access.PER_ITEM)

@@ -19,7 +19,7 @@ from sprawl.groups.coordinator_shard import Committer, OffsetReader, Offsets
 from sprawl.groups.offsets import NO_PARTITIONS, UNKNOWN_TOPIC_ID, CommittedOffset, GroupOffsets, TopicNamePartition
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
 from sprawl.handlers.forwarder import Forwarder
-from sprawl.handlers.request_timeouts import RequestTimeouts
+from sprawl.handlers.request_timeouts import RequestTimeout, RequestTimeouts
 from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups
 from sprawl.partitions.waiting import Commit
 from sprawl.quorum.image import MetadataImage, TopicImage
@@ -126,17 +126,19 @@ def _refuse(commits: Iterable[_Commit], refusal: ApiError) -> None:
 class _CommitAnswer(Later):
     """Is settled once the offsets are written, or at the timeout."""
 
-    __slots__ = ("_commits", "_response", "_written", "deadline")
+    __slots__ = ("_commits", "_response", "_written", "timeout")
 
     def __init__(self, response: OffsetCommitResponse, commits: list[_Commit], written: Commit) -> None:
         super().__init__()
         self._response = response
         self._commits = commits
         self._written = written
-        self.deadline = 0.0
+        self.timeout: RequestTimeout | None = None
         written.when_settled(self._known)
 
     def _known(self) -> None:
+        if self.timeout is not None:
+            self.timeout.cancel()
         if not self.settled:
             if self._written.error is not None:
                 _refuse(self._commits, self._written.error)
@@ -260,7 +262,7 @@ class OffsetHandlers(ApiHandlers):
         answer = _CommitAnswer(response, fitting, written)
         if answer.settled:
             return response
-        self._request_timeouts.watch(answer, self._coordinator.commit_timeout_ms / 1000)
+        answer.timeout = self._request_timeouts.start(self._coordinator.commit_timeout_ms / 1000, answer.give_up)
         return answer
 
     def _moved(self, context: RequestContext, group_id: str, offsets: Offsets) -> Sequence[str]:

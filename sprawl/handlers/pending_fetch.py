@@ -16,6 +16,7 @@ from typing import Final
 
 from sprawl.handlers.leader_hints import LeaderHints
 from sprawl.handlers.read_scheduler import PASS_BYTES, ReadScheduler
+from sprawl.handlers.request_timeouts import RequestTimeout, RequestTimeouts
 from sprawl.handlers.slow_reads import SlowReads, aborted_of
 from sprawl.partitions.fetch_sessions import INITIAL_EPOCH, UNTOLD, FetchSession, Wanted
 from sprawl.partitions.partition import Partition
@@ -54,6 +55,7 @@ class FetchServices:
     hints: LeaderHints | None
     throttle: LeaderThrottle | None
     certain: Callable[[], bool]
+    timeouts: RequestTimeouts
 
 
 class PendingFetch(Later):
@@ -79,7 +81,8 @@ class PendingFetch(Later):
         self._turn_ends = PASS_BYTES
         """Size at which other requests get their turn."""
         self._slow: SlowReads | None = None
-        self._timer: asyncio.TimerHandle | None = None
+        self._timeout: RequestTimeout | None = None
+        """Set while the fetch waits without a task."""
 
     # -- what the kinds of readers decide ---------------------------------------------------------------------------
 
@@ -107,18 +110,21 @@ class PendingFetch(Later):
         outcome = self._proceed(wait_ms <= 0 or not self.session.partitions)
         if outcome is not None:
             return outcome
-        self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._resume, True)
+        self._timeout = self.node.timeouts.start(wait_ms / 1000, self._time_out)
         return self
 
     def cancel(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        if self._timeout is not None:
+            self._timeout.cancel()
+            self._timeout = None
             self._abandon()
 
+    def _time_out(self) -> None:
+        self._resume(is_last=True)
+
     def _resume(self, is_last: bool = False) -> None:
-        timer = self._timer
-        if timer is None:
+        timeout = self._timeout
+        if timeout is None:
             return
         try:
             outcome = self._proceed(is_last)
@@ -126,8 +132,8 @@ class PendingFetch(Later):
             self._abandon()
             outcome = _failed(problem)
         if outcome is not None:
-            timer.cancel()
-            self._timer = None
+            timeout.cancel()
+            self._timeout = None
             self.settle(outcome)
 
     def _proceed(self, is_last: bool) -> FetchResponse | Awaitable[FetchResponse] | None:

@@ -6,7 +6,7 @@ from typing import Final
 
 from sprawl.handlers.leader_hints import LeaderHints
 from sprawl.handlers.read_scheduler import ReadScheduler
-from sprawl.handlers.request_timeouts import RequestTimeouts
+from sprawl.handlers.request_timeouts import RequestTimeout, RequestTimeouts
 from sprawl.partitions.waiting import Appended, Waiter
 from sprawl.wire.dispatch import Hangup, Later, RequestContext
 from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
@@ -26,10 +26,12 @@ _LONG_THERE: Final = ApiError(
     "the records were already appended and committed; the leader no longer knows their offsets",
 )
 """Error that clients take for success without offsets."""
+_OWN_PART_SECONDS: Final = 0.05
+"""Time by which a timeout is put off while this node itself has not stored the records."""
 
 
 class ProduceAnswer(Later):
-    __slots__ = ("_context", "_hints", "_read_scheduler", "_request", "_request_timeouts", "batches", "deadline")
+    __slots__ = ("_context", "_hints", "_read_scheduler", "_request", "_request_timeouts", "_timeout", "batches")
 
     def __init__(
         self,
@@ -47,7 +49,7 @@ class ProduceAnswer(Later):
         self._hints = hints
         self.batches: list[Appended] = []
         """The outcome of each batch, in the order of the request."""
-        self.deadline = 0.0
+        self._timeout: RequestTimeout | None = None
 
     def refuse_batch(self, error: ApiError) -> None:
         error.__traceback__ = error.__context__ = None  # their frames would keep this answer in a cycle
@@ -70,17 +72,19 @@ class ProduceAnswer(Later):
         if not waiter.open_commits:
             return self._response()
         if by_replicas:
-            self._request_timeouts.watch(self, self._request.timeout_ms / 1000)
+            self._timeout = self._request_timeouts.start(self._request.timeout_ms / 1000, self._give_up)
         return self
 
-    def give_up(self) -> None:
+    def _give_up(self) -> None:
         """Answers at the request's timeout, which is only for other replicas."""
         if any(not batch.settled and not batch.by_replicas for batch in self.batches):
-            self._request_timeouts.watch(self, 0.0)  # until this node has done its part
+            self._timeout = self._request_timeouts.start(_OWN_PART_SECONDS, self._give_up)
         else:
             self._finish()
 
     def _finish(self) -> None:
+        if self._timeout is not None:
+            self._timeout.cancel()
         if not self.settled:
             self.settle(self._response())
 

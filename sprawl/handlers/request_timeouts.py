@@ -1,52 +1,65 @@
-"""Time limits of responses that nearly always come within milliseconds.
+"""Timeouts of requests that are mostly answered before their time: fetches, produce requests, commits of offsets.
 
-Waiting requests are checked now and then, so a timeout may come up to `_LOOK_SECONDS` late, but never early. A timer
-for each would cost more than everything else about waiting. It would also keep the request in memory until its time is
-up, long after the answer: on a busy node those are millions of objects, which the garbage collector takes seconds for.
+A timer of the event loop for each takes 3% of a busy node's time. But clients use few different timeouts,
+and requests with the same one are due in the order of their arrival. So they wait in one line, which has one timer.
 """
 
 from __future__ import annotations
 
 import asyncio
-from typing import Final, Protocol
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Final
 
-_LOOK_SECONDS: Final = 0.05
+_LONGEST_WAIT: Final = 1.0
+"""Seconds after which an empty line is dropped. Clients choose their timeouts, so lines must not gather."""
+_ROUNDING: Final = 1e-6
 
 
-class Impatient(Protocol):
-    deadline: float
-    """Time by the event loop's clock."""
+class RequestTimeout:
+    __slots__ = ("_give_up", "_line", "deadline")
 
-    @property
-    def settled(self) -> bool: ...
+    def __init__(self, give_up: Callable[[], None], deadline: float, line: OrderedDict[RequestTimeout, None]) -> None:
+        self.deadline = deadline
+        """Time by the event loop's clock."""
+        self._give_up: Callable[[], None] | None = give_up
+        self._line = line
 
-    def give_up(self) -> None: ...
+    def cancel(self) -> None:
+        self._give_up = None
+        self._line.pop(self, None)
+
+    def expire(self) -> None:
+        give_up = self._give_up
+        if give_up is not None:
+            self._give_up = None
+            give_up()
 
 
 class RequestTimeouts:
     def __init__(self) -> None:
-        self._watched: list[Impatient] = []
+        self._lines: dict[float, OrderedDict[RequestTimeout, None]] = {}
+        """By the length of their timeouts."""
 
-    def watch(self, waiting: Impatient, seconds: float) -> None:
-        """Ends `waiting` with a timeout if it is not settled within `seconds`."""
+    def start(self, seconds: float, give_up: Callable[[], None]) -> RequestTimeout:
+        """Calls `give_up` after `seconds`, unless the timeout is cancelled."""
         loop = asyncio.get_running_loop()
-        waiting.deadline = loop.time() + max(seconds, 0.0)
-        if not self._watched:
-            loop.call_later(_LOOK_SECONDS, self._look)
-        self._watched.append(waiting)
+        line = self._lines.get(seconds)
+        if line is None:
+            line = self._lines[seconds] = OrderedDict()
+            loop.call_later(min(seconds, _LONGEST_WAIT), self._look, seconds)
+        timeout = RequestTimeout(give_up, loop.time() + seconds, line)
+        line[timeout] = None
+        return timeout
 
-    def _look(self) -> None:
-        loop = asyncio.get_running_loop()
+    def _look(self, seconds: float) -> None:
+        loop, line = asyncio.get_running_loop(), self._lines[seconds]
         now = loop.time()
-        unsettled = [waiting for waiting in self._watched if not waiting.settled]
-        self._watched = [waiting for waiting in unsettled if waiting.deadline > now]
-        if self._watched:
-            loop.call_later(_LOOK_SECONDS, self._look)
-        for waiting in unsettled:
-            if waiting.deadline <= now:
-                loop.call_soon(_give_up, waiting)
-
-
-def _give_up(waiting: Impatient) -> None:
-    if not waiting.settled:
-        waiting.give_up()
+        while line:
+            timeout = next(iter(line))
+            if timeout.deadline > now + _ROUNDING:
+                loop.call_later(min(timeout.deadline - now, _LONGEST_WAIT), self._look, seconds)
+                return
+            del line[timeout]
+            loop.call_soon(timeout.expire)
+        del self._lines[seconds]
