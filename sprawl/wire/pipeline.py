@@ -155,14 +155,7 @@ class Pipeline:
     async def _await(self, pending: Pending, work: Awaitable[Response | None]) -> None:
         pending.outcome = None  # it has begun, so it needs no closing
         try:
-            try:
-                response = await work
-            except ApiError as error:
-                response = pending.refusal(error)
-            except Hangup:
-                raise
-            except Exception:  # noqa: BLE001 - all are logged
-                response = pending.refusal(logged_failure(str(self._connection or "a former client"), pending.request))
+            response = await self._response_to(pending, work)
         except Hangup as reason:
             if self._connection is None:
                 return
@@ -172,6 +165,17 @@ class Pipeline:
             self._connection.close_after_answer()
             response = reason.answer
         self._resume(pending, response)
+
+    async def _response_to(self, pending: Pending, work: Awaitable[Response | None]) -> Response | None:
+        """Turns a failure into a refusal. Raises `Hangup`."""
+        try:
+            return await work
+        except ApiError as error:
+            return pending.refusal(error)
+        except Hangup:
+            raise
+        except Exception:  # noqa: BLE001 - all are logged
+            return pending.refusal(logged_failure(str(self._connection or "a former client"), pending.request))
 
     def _answer(self, connection: Connection, pending: Pending, response: Response | None) -> None:
         """Sends an answer in its order, together with others that may follow in this turn."""
