@@ -37,6 +37,8 @@ MODULES: Final = """
     sprawl.handlers.pending_fetch
     sprawl.handlers.produce
     sprawl.handlers.produce_answer
+    sprawl.handlers.read_scheduler
+    sprawl.handlers.request_timeouts
     sprawl.partitions.append
     sprawl.partitions.fetch_requests
     sprawl.partitions.fetch_sessions
@@ -44,12 +46,14 @@ MODULES: Final = """
     sprawl.partitions.followed
     sprawl.partitions.insync
     sprawl.partitions.partition
+    sprawl.partitions.rejected_batches
     sprawl.partitions.replica
     sprawl.partitions.throttle
     sprawl.partitions.topic_traffic
     sprawl.partitions.waiting
     sprawl.partitions.watchers
     sprawl.quorum.idle_fetch
+    sprawl.reporting.producer_traffic
     sprawl.runtime.build
     sprawl.storage.epochs
     sprawl.storage.flusher
@@ -59,6 +63,7 @@ MODULES: Final = """
     sprawl.storage.segment
     sprawl.storage.segments
     sprawl.storage.tail
+    sprawl.storage.transactions
     sprawl.storage.write_ahead
     sprawl.storage.write_ahead_frames
     sprawl.storage.writing
@@ -163,6 +168,7 @@ def _compile_c(extensions: list[Extension], out: Path) -> None:
     """Uses all cores. setuptools would compile the files of one extension in turn."""
     compiler = [*_c_compiler(), *shlex.split(sysconfig.get_config_var("CCSHARED"))]
     compiler += ["-c", "-DNDEBUG", "-fwrapv", "-w"]  # a newer compiler's warning is no error
+    compiler += ["-fvisibility=hidden"]  # the modules call each other directly, not through the linker's table
     linker = [*_c_compiler(), *shlex.split(sysconfig.get_config_var("LDSHARED"))[1:]]
     compilations, links = [], []
     for extension in extensions:
