@@ -118,7 +118,13 @@ class PowerLoad:
             producer.abort_transaction(60)
             return
         self._transactions.request_commit(number)
-        producer.commit_transaction(60)
+        try:
+            producer.commit_transaction(60)
+        except KafkaException as refusal:
+            # An abort may get this error, as from Kafka: librdkafka also aborts a transaction that never began.
+            if refusal.args[0].code() == KafkaError.INVALID_TXN_STATE:
+                self._failures.append(f"the coordinator has lost transaction {number}: {refusal}")
+            raise
         self._transactions.acknowledge_commit(number)
 
     def judge(self) -> list[str]:
