@@ -112,12 +112,15 @@ def main(
     mutants: Annotated[
         bool, typer.Option("--mutants", help="Plant bugs, and check that the simulation catches them.")
     ] = False,
+    within: Annotated[
+        list[str] | None, typer.Option(help="With --mutants: only bugs in this package or module; may be repeated.")
+    ] = None,
 ) -> None:
     if not verbose:
         logging.disable(logging.CRITICAL)
     drawn = None if kinds is None else [FaultKind(each) for each in kinds.split(",")]
     if mutants:
-        raise typer.Exit(_mutants(first, seeds, jobs))
+        raise typer.Exit(_mutants(tuple(within or ["sprawl"]), first, seeds, jobs))
     if seed is not None:
         length = seconds or _USUAL_SECONDS
         numbers = None if only is None else [int(each) for each in only.split(",") if each]
@@ -256,8 +259,11 @@ def _shown(work: Sequence[Callable[[], T]], jobs: int, what: str) -> Iterator[T]
 # -- planted bugs -----------------------------------------------------------------------------------------------------
 
 
-def _mutants(first: int, seeds: int, jobs: int) -> int:
-    work = [partial(caught_by, mutant.name, first, seeds) for mutant in MUTANTS]
+def _mutants(modules: tuple[str, ...], first: int, seeds: int, jobs: int) -> int:
+    mutants = [mutant for mutant in MUTANTS if mutant.where.startswith(modules)]
+    if not mutants:
+        raise typer.BadParameter(f"no planted bug is within {', '.join(modules)}")
+    work = [partial(caught_by, mutant.name, first, seeds) for mutant in mutants]
     found: dict[str, MutantVerdict] = {}
     for verdict in _shown(work, jobs, "mutants"):
         found[verdict.mutant] = verdict
@@ -265,14 +271,14 @@ def _mutants(first: int, seeds: int, jobs: int) -> int:
         console.print(f"{verdict.mutant} is caught by {by}", highlight=False, soft_wrap=True)
     caught = sum(verdict.seed is not None for verdict in found.values())
     console.print("| planted bug | caught by seed | as |\n|---|---:|---|")
-    for mutant in MUTANTS:
+    for mutant in mutants:
         verdict = found[mutant.name]
         by = "none" if verdict.seed is None else str(verdict.seed)
         console.print(
             f"| {mutant.name} | {by} | {verdict.problem[:70]} |", markup=False, highlight=False, soft_wrap=True
         )
-    console.print(f"{caught} of {len(MUTANTS)} planted bugs are caught within {seeds} seeds", highlight=False)
-    return 0 if caught >= _ENOUGH * len(MUTANTS) else 1
+    console.print(f"{caught} of {len(mutants)} planted bugs are caught within {seeds} seeds", highlight=False)
+    return 0 if caught >= _ENOUGH * len(mutants) else 1
 
 
 def _fix_order_of_sets() -> None:
