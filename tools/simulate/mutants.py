@@ -213,9 +213,9 @@ MUTANTS: Final = (
     # -- reading
     Mutant(
         "read-of-the-uncommitted",
-        f"{_PARTITION}.readable_until",
-        "else self.replica.high_watermark",
-        "else self.log.log_end_offset",
+        "sprawl.handlers.fetch:ConsumerFetch.look_at",
+        "else replica.high_watermark",
+        "else partition.log.log_end_offset",
     ),
     Mutant(
         "new-leader-believes-all-is-committed",
@@ -447,7 +447,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "sequence-of-an-aborted-batch-is-a-duplicate",
-        "sprawl.storage.producers:Producer.sent_before_abort",
+        "sprawl.storage.producer_state:Producer.sent_before_abort",
         "return any(",
         "return False and any(",
         kinds=(FaultKind.CLOCK,),
