@@ -29,7 +29,7 @@ def test_the_tables_show_medians_ranges_and_missed_aims():
     lines = report.markdown().splitlines()
     assert lines[2].startswith("| Java, 10,000 a second | Kafka | 5.0 (4.0 to 9.0) |")
     assert "falls behind" in lines[3]
-    assert lines[-1] == "| Java, 10,000 a second | 1.60 | 1.00 | 2.00 **misses 1.5** | inf **misses 2** | 0.50 | 0.50 |"
+    assert lines[-1].endswith("a second | 1.60 | 1.00 | 2.00 **misses 1.25** | inf **misses 2** | 0.50 | 0.50 |")
 
 
 def test_a_consumer_is_as_late_as_its_slowest_partition():

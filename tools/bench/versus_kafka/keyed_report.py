@@ -22,8 +22,9 @@ _COLUMNS: Final = {
     "cores": "cores",
     "cpu_per_record": "CPU µs a record",
 }
+_LATENCY_AIMS: Final = {"consumed_p50": 1.25, "consumed_p99": 2}
+_FIRST_CPU_AIM: Final = {"cpu_per_record": 0.6}
 _CPU_AIM: Final = {"cpu_per_record": 0.75}
-_ALL_AIMS: Final = {"acknowledged_p50": 1.5, "acknowledged_p99": 2, "consumed_p50": 1.5, "consumed_p99": 2} | _CPU_AIM
 """Highest ratios to Kafka."""
 _TOLERANCE: Final = 1.1
 """Two cores are noisy: a figure within a tenth of its aim meets it."""
@@ -82,7 +83,7 @@ class KeyedReport:
 
 def _aims(load: KeyedLoad) -> Mapping[str, float]:
     if load == KeyedLoad(load.rate, load.client):
-        return _ALL_AIMS
+        return _LATENCY_AIMS | (_FIRST_CPU_AIM if load == KeyedLoad() else _CPU_AIM)
     return _CPU_AIM if load.tls or load.replicas > 1 or load.partitions >= 1000 else {}
 
 
