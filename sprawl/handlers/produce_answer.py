@@ -26,8 +26,8 @@ _LONG_THERE: Final = ApiError(
     "the records were already appended and committed; the leader no longer knows their offsets",
 )
 """Error that clients take for success without offsets."""
-_OWN_PART_SECONDS: Final = 0.05
-"""Time by which a timeout is put off while this node itself has not stored the records."""
+_SHORTEST_TIMEOUT: Final = 0.05
+"""Seconds. Replicas get them also if a request names no timeout, because each retry of it would append again."""
 
 
 class ProduceAnswer(Later):
@@ -72,13 +72,14 @@ class ProduceAnswer(Later):
         if not waiter.open_commits:
             return self._response()
         if by_replicas:
-            self._timeout = self._request_timeouts.start(self._request.timeout_ms / 1000, self._give_up)
+            seconds = max(self._request.timeout_ms / 1000, _SHORTEST_TIMEOUT)
+            self._timeout = self._request_timeouts.start(seconds, self._give_up)
         return self
 
     def _give_up(self) -> None:
         """Answers at the request's timeout, which is only for other replicas."""
         if any(not batch.settled and not batch.by_replicas for batch in self.batches):
-            self._timeout = self._request_timeouts.start(_OWN_PART_SECONDS, self._give_up)
+            self._timeout = self._request_timeouts.start(_SHORTEST_TIMEOUT, self._give_up)  # for this node's part
         else:
             self._finish()
 
