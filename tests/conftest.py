@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import inspect
+import logging
 import os
 import sys
 from collections.abc import Iterator
@@ -55,6 +56,18 @@ def _compile_a_share(config: pytest.Config) -> None:
     for path in modules:
         with suppress(Exception, pytest.skip.Exception):  # collection reports it
             import_module(".".join(path.relative_to(tests.parent).with_suffix("").parts))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol() -> Iterator[None]:
+    """Takes back the logging that a test's command has set up. Later tests would log to its closed stream."""
+    root = logging.getLogger()
+    level, handlers = root.level, list(root.handlers)
+    try:
+        return (yield)
+    finally:
+        root.setLevel(level)
+        root.handlers[:] = handlers
 
 
 @pytest.hookimpl(tryfirst=True)
