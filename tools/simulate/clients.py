@@ -55,6 +55,8 @@ class Seen:
     acknowledged: dict[int, int] = field(default_factory=dict)
     """Value to offset; -1 where the offset was not told."""
     last_ack: float = 0.0
+    check_ack: Callable[[int], None] = lambda _: None
+    """Gets the offset of each acknowledgement when it arrives."""
 
 
 class ClientLinks:
@@ -227,6 +229,7 @@ class SimulatedProducer:
             now = self._seen.last_ack = self._runtime.clock.monotonic()
             self._seen.journal.append(["ack", now, self._partition, value, answer.base_offset])
             self._seen.acknowledged[value] = answer.base_offset
+            self._seen.check_ack(answer.base_offset)
             self.next_value += 1
             return
         if not error.retriable:

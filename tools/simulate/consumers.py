@@ -134,6 +134,8 @@ class SimulatedReader:
             self._near = f"n{data.preferred_read_replica}"
             self.sent_elsewhere += 1
             return
+        if any(header.base_offset >= data.high_watermark for _, header in headers(data.records or b"")):
+            raise HistoryError(f"{self._ledger.name}: {asked} sends records behind its high watermark")
         self._take(bytes(data.records or b""))
         if self.position and self._runtime.rng.random() < 0.01:
             self._seek(self._runtime.rng.randrange(self.position))

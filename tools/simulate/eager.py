@@ -156,4 +156,5 @@ class EagerProducer:
                 offset = -1 if answer.base_offset < 0 else answer.base_offset + number
                 self._seen.journal.append(["ack", now, self._partition, batch.first + number, offset])
                 self._seen.acknowledged[batch.first + number] = offset
+            self._seen.check_ack(answer.base_offset)
         return error

@@ -4,6 +4,7 @@ Looks at the nodes again and again, and raises `InvariantError` if one of these 
 
 - A partition has at most one leader per leader epoch, in the metadata and on the nodes.
 - A high watermark never goes back while a node lives, unless the replica is known to have lost its data.
+- A record that is acknowledged with acks=all is below its leader's high watermark.
 - Readers of committed records get none of an aborted transaction whose marker is not replicated yet.
 - The quorum has at most one leader per epoch, and one metadata log: equal offsets have equal epochs and contents.
 - A node's quorum epoch never goes back, and the node votes once in each.
@@ -59,6 +60,7 @@ class Invariants:
         self._leaders: dict[tuple[TopicIdPartition, int], int] = {}
         self._led_since: dict[tuple[TopicIdPartition, int], tuple[float, int]] = {}
         """Time at which the leader of an epoch was elected."""
+        self._newest_epochs: dict[TopicIdPartition, int] = {}
         self._noted = -1
         """The newest metadata offset from which leaders were noted."""
         cluster.on_image = self._note_leaders
@@ -258,6 +260,7 @@ class Invariants:
         for topic in image.topics.values():
             for each in topic.partitions:
                 self._led_since.setdefault(((topic.id, each.index), each.leader_epoch), (now, each.leader))
+                self._newest_epochs[topic.id, each.index] = each.leader_epoch
 
     def _look_at_watermark(self, member: SimulatedMember, partition: Partition) -> None:
         if partition.replica.lost:  # what was damaged is cut off; nobody counts on it
@@ -273,6 +276,20 @@ class Invariants:
             raise InvariantError(f"{partition} on node {member.node_id}: high watermark beyond what is durable there")
         if partition.high_watermark <= end:  # a follower's disk may yet take back what is not durable
             self._watermarks[partition] = partition.high_watermark
+
+    def check_acknowledged(self, topic: str, index: int, offset: int) -> None:
+        """Raises `InvariantError` if the newest leader has written this record itself, and has not committed it."""
+        for member in self._cluster.up:
+            services = member.node.services if member.node is not None else None
+            partition = None if services is None else services.records.partitions.find(topic, index)
+            if partition is None or not partition.leading or partition.config.diskless_enable:
+                continue
+            is_newest = partition.leader_epoch >= self._newest_epochs.get((partition.topic_id, index), 0)
+            if is_newest and max(partition.replica.epoch_start, partition.high_watermark) <= offset:
+                raise InvariantError(
+                    f"{partition}: offset {offset} is acknowledged, but node {member.node_id} has committed only up to "
+                    f"{partition.high_watermark}"
+                )
 
     # -- what is known of the whole ---------------------------------------------------------------------------------
 

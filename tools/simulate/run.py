@@ -18,6 +18,7 @@ import warnings
 from collections import Counter
 from collections.abc import Collection, Coroutine
 from dataclasses import dataclass, field
+from functools import partial
 from time import process_time
 from typing import Any, Final
 
@@ -415,7 +416,7 @@ class _Course:
         self._names = [member.name for member in self._cluster.members.values()]
         self._links = ClientLinks(self._runtime, self._names)
         indexes = range(plan.partitions)
-        self._seen = [Seen() for _ in indexes]
+        self._seen = [Seen(check_ack=partial(invariants.check_acknowledged, TOPIC, index)) for index in indexes]
         self._ledgers = [Ledger(f"{TOPIC}-{index}") for index in indexes]
         producer = EagerProducer if plan.eager else SimulatedProducer
         keys = _KEYS if plan.shared and "share.key.order.mode" in plan.queue else 0
