@@ -46,6 +46,18 @@ _TRANSACTIONS: Final = {
     "delayed": 0,
 }
 """A small cluster with little beside the transactions, so that there are many of them."""
+_RECORDS: Final = {
+    **_TRANSACTIONS,
+    "transactional": 0,
+    "partitions": 2,
+    "eager": True,
+    "tiered": False,
+    "diskless": False,
+    "layout": None,
+}
+"""A small cluster with only producers and consumers."""
+_FAR_REPLICAS: Final = {**_RECORDS, "latency": 0.01}
+"""Batches are long on their way, so that replicas differ when a fault strikes."""
 _SLOW_MARKERS: Final = {**_TRANSACTIONS, "latency": 0.01}
 """A decided transaction needs longer for its markers, so that faults strike it before its end."""
 _OFTEN_COMPACTED: Final = {**_TRANSACTIONS, "limits": LowLimits(last_epoch=5, snapshot_bytes=300)}
@@ -127,19 +139,37 @@ _OF_JOURNALS: Final = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.ELECT, FaultKi
 
 MUTANTS: Final = (
     # -- acknowledging
-    Mutant("ack-before-replication", f"{_REPLICA}.settle_when_safe", "elif all_replicas:", "elif False:"),
+    Mutant(
+        "ack-before-replication",
+        f"{_REPLICA}.settle_when_safe",
+        "elif all_replicas:",
+        "elif False:",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
+    ),
     Mutant(
         "ack-of-a-duplicate-before-its-replication",
         f"{_PARTITION}._repeated",
         "all_replicas=all_replicas)",
         "all_replicas=False)",
+        kinds=(FaultKind.ISOLATION, FaultKind.SPLIT, FaultKind.RESET),
+        world=_RECORDS,
     ),
-    Mutant("ack-when-deposed", f"{_WAITING}.refuse", "commit.settle(reason,", "commit.settle(None,"),
+    Mutant(
+        "ack-when-deposed",
+        f"{_WAITING}.refuse",
+        "commit.settle(reason,",
+        "commit.settle(None,",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
+    ),
     Mutant(
         "ack-with-too-few-in-sync",
         f"{_REPLICA}._advance",
         "insync is not None and self.may_commit",
         "insync is not None",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
     ),
     Mutant(
         "ack-by-a-leader-that-woke-up",
@@ -153,6 +183,8 @@ MUTANTS: Final = (
         f"{_PARTITION}._repeated",
         "Appended(duplicate.base_offset,",
         "Appended(self.log.log_end_offset,",
+        kinds=(FaultKind.RESET, FaultKind.KILL),
+        world=_RECORDS,
     ),
     # -- delay topics
     Mutant(
@@ -191,24 +223,32 @@ MUTANTS: Final = (
         f"{_REPLICA}._advance",
         "insync.committed(self.log.durable_offset)",
         "self.log.log_end_offset",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
     ),
     Mutant(
         "high-watermark-without-followers",
         f"{_INSYNC}.committed",
         "for member in members:",
         "for member in ():",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
     ),
     Mutant(
         "high-watermark-goes-back",
         f"{_REPLICA}._raise_high_watermark",
         "if committed <= self.high_watermark:",
         "if committed == self.high_watermark:",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
     ),
     Mutant(
         "isr-shrinks-without-the-controller",
         f"{_INSYNC}.committed",
         "(*members, *(self.pending or ()), *self.joining)",
         "self.pending or members",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
     ),
     # -- reading
     Mutant(
@@ -216,40 +256,68 @@ MUTANTS: Final = (
         "sprawl.handlers.fetch:ConsumerFetch.look_at",
         "else replica.high_watermark",
         "else partition.log.log_end_offset",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
     ),
     Mutant(
         "new-leader-believes-all-is-committed",
         f"{_REPLICA}.lead",
         "self.high_watermark = max(self.high_watermark, self.log.local_start_offset)",
         "self.high_watermark = self.log.log_end_offset",
+        kinds=(FaultKind.ELECT, FaultKind.SLOW_DISK, FaultKind.KILL),
+        world=_FAR_REPLICAS,
     ),
-    Mutant("no-epoch-check-on-fetch", f"{_PARTITION}.check_epoch", "if current_leader_epoch < 0 or", "if True or"),
+    Mutant(
+        "no-epoch-check-on-fetch",
+        f"{_PARTITION}.check_epoch",
+        "if current_leader_epoch < 0 or",
+        "if True or",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
+    ),
     # -- following
-    Mutant("deposed-leader-leads-on", f"{_REPLICA}.follow", "self.insync = None", "pass"),
+    Mutant(
+        "deposed-leader-leads-on", f"{_REPLICA}.follow", "self.insync = None", "pass", kinds=_OF_LEADERS, world=_RECORDS
+    ),
     Mutant(
         "no-epoch-check-on-what-was-fetched",
         f"{_FETCHER}._is_as_asked",
         "return False",
         "pass",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
     ),
-    Mutant("truncation-skipped", f"{_FETCHER}._cut", "await partition.replica.truncate_to(target)", "pass"),
+    Mutant(
+        "truncation-skipped",
+        f"{_FETCHER}._cut",
+        "await partition.replica.truncate_to(target)",
+        "pass",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
+    ),
     Mutant(
         "divergence-not-told",
         "sprawl.handlers.fetch:_diverged",
         "if epoch == place.last_fetched_epoch and end_offset >= place.fetch_offset:",
         "if True:",
+        kinds=(FaultKind.ISOLATION, FaultKind.ELECT),
+        world=_FAR_REPLICAS,
     ),
     Mutant(
         "follower-reports-what-is-not-durable",
         f"{_FETCHER}._look_at_changes",
         "if log_.durable_offset < end:",
         "if False:",
+        kinds=(FaultKind.BLACKOUT, FaultKind.SLOW_DISK),
+        world=_RECORDS,
     ),
     Mutant(
         "only-the-first-leader-epoch-is-noted",
         "sprawl.storage.epochs:LeaderEpochs.assign",
         "if epoch <= self.latest:",
         "if self._entries:",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
     ),
     Mutant(
         "records-expire-by-a-wrong-clock",
@@ -264,6 +332,8 @@ MUTANTS: Final = (
         f"{_REPLICA}.lead",
         "self.epoch_start = self.log.log_end_offset",
         "self.epoch_start = self.log.log_end_offset; self.log.producers.clear()",
+        kinds=(FaultKind.KILL,),
+        world={**_FAR_REPLICAS, "pause": 0.01, "partitions": 4, "seconds": 10.0},
     ),
     Mutant(
         "no-dedup",
@@ -272,7 +342,14 @@ MUTANTS: Final = (
         "if True:",
     ),
     # -- in-sync sets and elections
-    Mutant("isr-joined-too-early", f"{_INSYNC}.wanted", "state.end_offset >= least", "state.end_offset >= 0"),
+    Mutant(
+        "isr-joined-too-early",
+        f"{_INSYNC}.wanted",
+        "state.end_offset >= least",
+        "state.end_offset >= 0",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
+    ),
     Mutant(
         "isr-change-on-stale-knowledge",
         "sprawl.quorum.isr_changes:_check_standing",
@@ -336,6 +413,8 @@ MUTANTS: Final = (
         "sprawl.storage.syncing:LogSync._go_on",
         "active.file.sync()",
         "asyncio.sleep(0)",
+        kinds=(FaultKind.BLACKOUT,),
+        world=_RECORDS,
         also=Mutant("", "sprawl.storage.syncing:LogSync._sync_all", "await active.file.sync()", "pass"),
     ),
     Mutant(
@@ -343,24 +422,32 @@ MUTANTS: Final = (
         "sprawl.storage.flusher:LogFlusher._settle",
         "self._direct_offset = self._tail.written_offset",
         "log.durable_offset = log.written_offset; log.events.advanced()",
+        kinds=(FaultKind.BLACKOUT, FaultKind.SLOW_DISK),
+        world=_RECORDS,
     ),
     Mutant(
         "failed-sync-believed",
         "sprawl.storage.syncing:LogSync._synced",
         "work.exception()) is not None:",
         "work.exception()) is not None and not isinstance(error, OSError):",
+        kinds=(FaultKind.FAILING_SYNC,),
+        world=_FAR_REPLICAS,
     ),
     Mutant(
         "failed-sync-not-written-again",
         "sprawl.storage.recovery:_Recovery._make_stable",
         "await segment.file.rewrite(begin)",
         "pass",
+        kinds=(FaultKind.BLACKOUT, FaultKind.FAILING_SYNC),
+        world=_RECORDS,
     ),
     Mutant(
         "epochs-that-wrote-nothing-stay",
         "sprawl.storage.epochs:LeaderEpochs.assign",
         "while self._entries and self._entries[-1][0] > epoch and self._entries[-1][1] >= start_offset:",
         "while False:",
+        kinds=(FaultKind.RIVALS, FaultKind.KILL),
+        world=_MANY_PROPOSALS,
     ),
     Mutant(
         "a-single-voter-will-do",
@@ -389,12 +476,16 @@ MUTANTS: Final = (
         "sprawl.storage.log:Log.end_at",
         "self.tail.truncate(offset)",
         "pass",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
     ),
     Mutant(
         "a-follower-counts-for-one-record-more",
         f"{_REPLICA}.fetched_by",
         "broker_epoch, offset, self.log",
         "broker_epoch, offset + 1, self.log",
+        kinds=_OF_LEADERS,
+        world=_RECORDS,
     ),
     # -- groups
     Mutant(
