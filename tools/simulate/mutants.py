@@ -177,6 +177,7 @@ MUTANTS: Final = (
         "self._surely_leading() and",
         "True and",
         kinds=(FaultKind.PAUSE,),
+        world={**_RECORDS, "leader_acks": 1, "leader_acks_min_isr": 1},
     ),
     Mutant(
         "wrong-offset-for-a-duplicate",
