@@ -176,7 +176,7 @@ MUTANTS: Final = (
         f"{_REPLICA}._is_confirmed",
         "self._surely_leading() and",
         "True and",
-        kinds=(FaultKind.PAUSE,),
+        kinds=(FaultKind.PAUSE, FaultKind.ISOLATION, FaultKind.SPLIT),
         world={**_RECORDS, "leader_acks": 1, "leader_acks_min_isr": 1},
     ),
     Mutant(
