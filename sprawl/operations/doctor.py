@@ -454,7 +454,10 @@ def _spreading(facts: Facts, outage: Outage, kind: str, places: int) -> str:
         steps.append(f"give {_listed(narrow)} three replicas and min.insync.replicas=2")
     if steps:
         return "; ".join(steps)
-    return "wait while the cluster spreads voters and replicas; if none move, the page names the causes"
+    wait = "wait while the cluster spreads voters and replicas; if none move, the page names the causes"
+    if empty := set(facts.active).difference(*(place.replicas for place in facts.placed)):
+        return f"there are no replicas on {_brokers_named(empty)}: after a drain, run `broker resume`. Otherwise {wait}"
+    return wait
 
 
 def _catch_up(facts: Facts) -> str:
@@ -618,6 +621,8 @@ def _settings(facts: Facts) -> Iterator[Finding]:
                 "fail"
             )
             command = f"sprawl-admin config alter topic {topic} --set min.insync.replicas={width - 1}"
+            if least == width == 2 < len(facts.active):  # with min.insync.replicas=1, records may have only one copy
+                command = f"sprawl-admin topic alter {topic} --replicas 3"
             yield _at_risk(Level.WARNING, topic, told, command)
         elif least > width == 1:
             told = f"min.insync.replicas={least} with 1 replica: acknowledged records have only one copy"

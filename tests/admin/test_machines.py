@@ -50,6 +50,26 @@ def test_each_machine_and_rack_gets_an_answer() -> None:
     }
 
 
+def test_remedy_names_brokers_that_may_be_drained() -> None:
+    replicas = (placed(replicas=(1, 2, 3)), placed("other", replicas=(1, 2, 4)))
+    assert "on brokers 5, 6: after a drain, run `broker resume`" in str(
+        answers(replace(SPREAD, placed=replicas))["machine a"].remedy
+    )
+    in_use = answers(replace(SPREAD, placed=(*replicas, placed("third", replicas=(1, 5, 6)))))
+    assert str(in_use["machine a"].remedy).startswith("wait while")
+
+
+@pytest.mark.parametrize(
+    ("active", "command"),
+    [((1, 3, 5), "topic alter t --replicas 3"), ((1, 3), "config alter topic t --set min.insync.replicas=1")],
+)
+def test_topic_that_needs_both_replicas_gets_a_third_if_there_is_a_broker(active, command) -> None:
+    facts = replace(SPREAD, active=active, placed=(placed(replicas=(1, 3)),))
+    assert [finding.command for finding in diagnose(facts) if finding.check == "settings"] == [
+        f"sprawl-admin {command}"
+    ]
+
+
 def test_two_voters_on_one_machine_are_a_finding() -> None:
     assert warnings(replace(SPREAD, voters=WELL.voters)) == {
         "machine a": "if it goes, the voters lose their majority, so no leaders are elected and no topics are created"

@@ -137,7 +137,8 @@ def broker_drain(
             "Undelete them, give them up with `topic delete --purge`, or wait until they expire. Then drain again.",
             CONFLICT,
         )
-    typer.echo(f"{chosen.name} is empty: you can stop it")
+    typer.echo(f"{chosen.name} is empty: you can stop it, and then `unregister` it. It gets no replicas until `resume`")
+    typer.echo("`cluster doctor` tells whether the other machines still outlive a failure")
 
 
 @app.command("resume")
