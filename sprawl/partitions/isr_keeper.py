@@ -50,7 +50,8 @@ _OUT_OF_DATE: Final = frozenset(
         ErrorCode.INVALID_REQUEST,
     }
 )
-"""This node has old metadata. The image that corrects it is on its way."""
+"""This node has older metadata than the controller. The image that corrects it is on its way, unless the controller has
+judged by a proposal, and loses its place before that is committed."""
 
 
 class IsrKeeper:
@@ -71,6 +72,8 @@ class IsrKeeper:
         self._due: dict[Replica, None] = {}
         self._unanswered: dict[Replica, None] = {}
         """Leaders whose requested change must be sent again."""
+        self._outdated: list[Replica] = []
+        """Leaders whose change was refused as out of date. Without a newer image, they ask again at the next look."""
         self._news = asyncio.Event()
         self._incomplete: dict[Replica, None] = {}
         """Leaders with a follower that may join as soon as the controller would take its broker."""
@@ -116,6 +119,8 @@ class IsrKeeper:
                 candidates = list(dict.fromkeys([*candidates, *self._replicas()]))
                 all_due_at = loop.time() + self._lag / 2
                 self._incomplete.clear()
+                self._unanswered.update(dict.fromkeys(self._outdated))
+                self._outdated.clear()
             self._news.clear()
             self._due.clear()
             found = []
@@ -209,7 +214,9 @@ class IsrKeeper:
                     changed.append((replica, data.isr))
                 elif error in _NOT_MADE or (error is ErrorCode.INVALID_REQUEST and replica.insync.giving_up):
                     replica.isr_refused()
-                elif error not in _OUT_OF_DATE:
+                elif error in _OUT_OF_DATE:
+                    self._outdated.append(replica)
+                else:
                     self._unanswered[replica] = None
                 if error is not ErrorCode.NONE:
                     refused.setdefault(error, []).append(replica)

@@ -145,6 +145,28 @@ async def test_a_refused_change_is_requested_again(tmp_path: Path, monkeypatch: 
         await asyncio.gather(running, return_exceptions=True)
 
 
+async def test_change_refused_as_out_of_date_is_requested_again_if_no_image_comes(tmp_path: Path) -> None:
+    """The controller may have judged by a proposal that its successor does not have."""
+    async with partition(tmp_path, (1, FOLLOWER), (1,), sprawl_durability="disk") as led:
+        requests, again = list[AlterPartitionRequest](), asyncio.Event()
+
+        async def ask(request: AlterPartitionRequest) -> AlterPartitionResponse:
+            requests.append(request)
+            if len(requests) == 2:
+                again.set()
+            refused = AlterPartitionResponsePartitionData(error_code=int(ErrorCode.INVALID_UPDATE_VERSION))
+            topic = AlterPartitionResponseTopicData(topic_id=request.topics[0].topic_id, partitions=[refused])
+            return AlterPartitionResponse(topics=[topic])
+
+        led.replica.fetched_by(FOLLOWER, BROKER_EPOCH, 0)
+        keeper = IsrKeeper(1, lambda: [led.replica], ask, lambda _: BROKER_EPOCH, lag=0.02)
+        running = asyncio.create_task(keeper.run())
+        await asyncio.wait_for(again.wait(), 60)
+        assert requests[0] == requests[1]
+        running.cancel()
+        await asyncio.gather(running, return_exceptions=True)
+
+
 async def test_a_follower_joins_once_its_broker_is_unfenced(tmp_path: Path) -> None:
     """It need not fetch again, because its partition may be idle."""
     async with partition(tmp_path, (1, FOLLOWER), (1,), sprawl_durability="disk") as led:
