@@ -8,7 +8,7 @@ Pure: an image and `now` (seconds) in, actions with their reasons out. `healing_
 - A node that registers for the first time in a cluster with topics gets its share in steps, while every replica is in
   sync. The step is a setting of the node (`sprawl.weight.ramp`), so the next controller continues from there.
 - Replicas that share a machine or a rack without need are spread whenever a node joins or returns, and by each new
-  controller. They were placed while other machines were missing.
+  controller. They were placed while other machines were missing, or had stepped aside for a slow disk.
 - Internal topics get as many replicas as there are nodes for, and two of three must be in sync (`own_topics.py`).
 
 Nothing else moves replicas, so manual placements stay until then. Only a few partitions move at a time. The ring
@@ -185,7 +185,7 @@ class Healing:
         self, image: MetadataImage, still: Mapping[tuple[UUID, int], PartitionImage], leaving: set[int], *, moving: bool
     ) -> set[tuple[UUID, int]]:
         """Returns the partitions to spread. Returns none once all were spread, until a node joins or returns."""
-        absent = leaving | {broker.id for broker in image.brokers.values() if not broker.active}
+        absent = leaving | stepped_aside(image) | {broker.id for broker in image.brokers.values() if not broker.active}
         homes = frozenset((broker.id, broker.epoch) for broker in image.brokers.values() if broker.id not in absent)
         self._spread_over &= homes
         if homes == self._spread_over:

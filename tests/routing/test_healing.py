@@ -299,6 +299,19 @@ def test_replicas_return_to_a_machine_that_was_given_up() -> None:
     assert machines_of_replicas(world) == {3}
 
 
+def test_replicas_that_avoided_a_slow_machine_are_spread_when_it_is_well() -> None:
+    world = on_machines(World(5, [(1, 3, 5), (2, 4, 5)]))
+    assert world.step() == []
+    world.limp(5)
+    assert world.step() == []
+    world.then(elections.reassign(world.image, elections.Reassignment("orders", 0, (1, 2, 3)), rules))
+    world.caught_up(0)
+    assert world.until_quiet() == []
+    world.limp()
+    world.until_quiet()
+    assert machines_of_replicas(world) == {3}
+
+
 def test_manual_placement_on_one_machine_stays_until_a_node_returns() -> None:
     world = on_machines(World(6, [(1, 3, 5), (2, 4, 6)]))
     assert world.step() == []
