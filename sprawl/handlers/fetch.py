@@ -208,11 +208,12 @@ class ConsumerFetch(PendingFetch):
 
     def refuse(self, wanted: Wanted, error: ErrorCode) -> None:
         if error is ErrorCode.OFFSET_OUT_OF_RANGE:
-            if not self.node.certain():  # a former leader may lack the newest offsets, and the consumer would reset
+            context, partition = self.context, wanted.partition
+            if not self.node.certain() or (partition is not None and not partition.replica.surely_leads):
+                # A former leader may lack the newest offsets, and the consumer would reset its position.
                 error = ErrorCode.NOT_LEADER_OR_FOLLOWER
-            elif wanted.partition is not None:
-                context = self.context
-                wanted.partition.readers.refused(context.client_id, context.client_host, wanted.place.fetch_offset)
+            elif partition is not None:
+                partition.readers.refused(context.client_id, context.client_host, wanted.place.fetch_offset)
         super().refuse(wanted, error)
 
     def new_slow_reads(self) -> SlowReads:

@@ -276,7 +276,7 @@ class ProduceHandlers(ApiHandlers):
         try:
             return partition.append(batch, header, all_replicas=acks == _ACKS_ALL)
         except ApiError as refusal:
-            if refusal.code in _OF_LEADER and not self._certain():
+            if refusal.code in _OF_LEADER and not (self._certain() and partition.replica.surely_leads):
                 raise ApiError(
                     ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} may have a new leader; {refusal.message}"
                 ) from None

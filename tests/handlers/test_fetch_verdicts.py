@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from typing import Any, cast
+from typing import Any
 from uuid import UUID
 
 import pytest
@@ -15,6 +15,8 @@ from sprawl.security.access import AllowAll, Principal
 from sprawl.wire.dispatch import RequestContext, answer_of
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from tests.handlers.test_fetch_waits import Router
+from tests.partitions.test_partition import partition
 
 
 class Refusing:
@@ -33,8 +35,11 @@ class Refusing:
 
 
 async def verdict(failure: ErrorCode, version: int = 11, *, certain: bool = True) -> int:
+    return await verdict_by(Refusing(failure), version, certain=certain)
+
+
+async def verdict_by(router: Any, version: int = 11, *, certain: bool = True) -> int:
     sessions = FetchSessions(10, 60.0, random.Random(1))
-    router = cast(Any, Refusing(failure))
     handlers = FetchHandlers(router, sessions, AllowAll(), RealRuntime().clock, 1 << 20, certain=lambda: certain)
     wanted = FetchPartition(partition=0, fetch_offset=100, partition_max_bytes=1000)
     request = FetchRequest(max_bytes=1000, session_epoch=-1, topics=[FetchTopic(topic="orders", partitions=[wanted])])
@@ -51,6 +56,13 @@ async def verdict(failure: ErrorCode, version: int = 11, *, certain: bool = True
 )
 async def test_uncertain_leader_does_not_answer_offset_out_of_range(certain: bool, told: ErrorCode) -> None:
     assert await verdict(ErrorCode.OFFSET_OUT_OF_RANGE, certain=certain) == told
+
+
+async def test_leader_that_hands_over_does_not_answer_offset_out_of_range(tmp_path):
+    async with partition(tmp_path, (1, 2), (1, 2)) as led:
+        assert await verdict_by(Router([led])) == ErrorCode.OFFSET_OUT_OF_RANGE
+        led.replica.hand_over()
+        assert await verdict_by(Router([led])) == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 async def test_an_old_consumer_tries_again_after_a_failure_of_the_disk() -> None:

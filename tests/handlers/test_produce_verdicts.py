@@ -22,7 +22,7 @@ from sprawl_protocol.records import Record, build_batch, read_header
 class Refusing:
     """A router, and the partition that it finds."""
 
-    replica = SimpleNamespace(accepting=True, write_if_alone=lambda: None)
+    replica = SimpleNamespace(accepting=True, surely_leads=True, write_if_alone=lambda: None)
     log = SimpleNamespace(config=TopicConfig())
     latest_producer = 0
 
@@ -67,6 +67,12 @@ async def test_a_leader_that_may_have_a_successor_sends_producers_there_instead_
 ) -> None:
     assert await refusal(code, monkeypatch, certain=True) == code
     assert await refusal(code, monkeypatch, certain=False) == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+async def test_leader_that_hands_over_does_not_judge_sequences_although_its_lease_holds(monkeypatch):
+    monkeypatch.setattr(Refusing.replica, "surely_leads", False)
+    told = await refusal(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, monkeypatch, certain=True)
+    assert told == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 async def test_storage_error_of_uncertain_leader_is_returned_unchanged(monkeypatch: pytest.MonkeyPatch) -> None:
