@@ -139,7 +139,8 @@ class Replica:
                 self._events.isr_due(self)
         else:
             assert image.leader_epoch > self.leader_epoch, "leader epochs only grow"
-            self.waiting.refuse(_moved(self, image.leader_epoch))
+            if not self.leads_in(image.leader_epoch - 1):  # otherwise no other node has led, and records only wait on
+                self.waiting.refuse(_moved(self, image.leader_epoch))
             self.insync = InSync(self._node_id, image.replicas, image.isr, image.partition_epoch, now)
             self.insync.eligible = image.eligible_leader_replicas
             self._accept()

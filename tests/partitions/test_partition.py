@@ -303,6 +303,24 @@ async def test_former_leader_fails_pending_produce_with_not_leader(tmp_path: Pat
         assert refused.value.code is ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
+async def test_records_that_wait_at_the_end_of_a_move_are_acknowledged_by_the_same_leader(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2, 3), (1, 2, 3)) as led:
+        commit = send(led)
+        await led.replica.until_durable()
+        led.lead(image(4, (1, 2), (1, 2)))
+        assert not commit.settled, "a producer without idempotence would send them again"
+        led.replica.fetched_by(2, 1, 1)
+        assert (commit.settled, commit.error) == (True, None)
+
+
+async def test_records_that_wait_are_refused_if_another_node_may_have_led_meanwhile(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2), (1, 2)) as led:
+        commit = send(led)
+        led.lead(image(5, (1, 2), (1, 2)))
+        assert commit.error is not None
+        assert commit.error.code is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
 async def test_a_new_leader_is_established_once_it_knows_what_was_committed(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         send(led)
