@@ -6,8 +6,10 @@ there was no leader, or the node asked was not the controller.
 
 from __future__ import annotations
 
+import asyncio
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final, TypeVar, cast
 
 from sprawl.quorum.controller import Controller
@@ -136,8 +138,11 @@ class AnyController:
             if each.error_code
         }
         made = {each.name for each in topics} - outcomes.keys()
-        image = await self._quorum.until(lambda image: all(name in image.topics for name in made))
-        return [outcomes.get(each.name) or image.topics[each.name] for each in topics]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_CHANGE_TIMEOUT):
+                await self._quorum.until(lambda image: all(name in image.topics for name in made))
+        known = self._quorum.image.topics
+        return [outcomes.get(each.name) or known.get(each.name) or _unseen(each.name) for each in topics]
 
     async def make_topic(self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]) -> None:
         """Raises `ApiError`."""
@@ -162,6 +167,13 @@ class AnyController:
         if answer.error_code:
             raise ApiError(ErrorCode(answer.error_code), "The controller has no producer ids available: retry.")
         return answer.producer_id_start, answer.producer_id_len
+
+
+def _unseen(topic: str) -> ApiError:
+    return ApiError(
+        ErrorCode.REQUEST_TIMED_OUT,
+        f"Topic {topic} was created, but was deleted again, or this node is behind the controller: retry.",
+    )
 
 
 def _creatable(topic: WantedTopic) -> CreatableTopic:
