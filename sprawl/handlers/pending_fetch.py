@@ -24,6 +24,7 @@ from sprawl.partitions.throttle import LeaderThrottle
 from sprawl.partitions.topic_traffic import TrafficByTopic
 from sprawl.routing.router import NearestReplica, Router
 from sprawl.runtime import Clock
+from sprawl.runtime.pauses import set_within
 from sprawl.runtime.turns import TURN
 from sprawl.security.access import Authorizer
 from sprawl.storage.reading import LogPart
@@ -172,9 +173,7 @@ class PendingFetch(Later):
                     break
                 elif not session.has_news:
                     session.resume = news.set
-                    timer = asyncio.get_running_loop().call_later(deadline - self.node.clock.monotonic(), news.set)
-                    await news.wait()
-                    timer.cancel()
+                    await set_within(news, deadline - self.node.clock.monotonic())
                     news.clear()
                     self._turn_ends = self.size + PASS_BYTES
                     is_last = not session.has_news
