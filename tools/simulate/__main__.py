@@ -22,9 +22,10 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
+from tools.simulate.catching import MutantVerdict, caught_by
 from tools.simulate.faults import FaultKind
 from tools.simulate.ledger import keep
-from tools.simulate.mutants import MUTANTS, MutantVerdict, caught_by
+from tools.simulate.mutants import MUTANTS
 from tools.simulate.run import WorldOutcome, WorldPlan, plan, simulate
 from tools.simulate.shrink import shrink
 from tools.simulate.workers import results

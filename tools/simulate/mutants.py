@@ -6,18 +6,13 @@ they change, and is to be written anew then.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
 from typing import Final
 
 from tools.simulate.faults import FaultKind
 from tools.simulate.limping import Limp, LimpKind
 from tools.simulate.low_limits import LowLimits
 from tools.simulate.machines import MachineLayout
-from tools.simulate.planting import Mutant, planted
-from tools.simulate.run import WorldPlan, plan, simulate
-
-_PACES: Final = (("dense", 25.0), ("calm", 60.0))
-"""Paces in turn, with their seconds of faults. Some bugs need quiet phases, because disks are wiped only then."""
+from tools.simulate.planting import Mutant
 
 _PARTITION: Final = "sprawl.partitions.partition:Partition"
 _REPLICA: Final = "sprawl.partitions.replica:Replica"
@@ -887,34 +882,3 @@ MUTANTS: Final = (
         world={**_TRANSACTIONS, "transactional": 0, "undone": 1},
     ),
 )
-
-
-@dataclass(frozen=True, slots=True)
-class MutantVerdict:
-    mutant: str
-    seed: int | None
-    """Seed that catches the bug; None if no tried one does."""
-    problem: str
-
-
-_clean_worlds: Final[list[WorldPlan]] = []
-
-
-def caught_by(name: str, first: int, seeds: int, share: float = 1.0) -> MutantVerdict:
-    """The first seed that fails once the bug is planted, and doesn't without it. `share`: of the usual time."""
-    (mutant,) = (each for each in MUTANTS if each.name == name)
-    for seed in range(first, first + seeds):
-        pace, seconds = _PACES[seed % len(_PACES)]
-        world = replace(plan(seed, share * seconds, pace=pace, kinds=mutant.kinds), **mutant.world)
-        with planted(mutant):
-            problem = simulate(world).problem
-        if problem and _is_clean(world):
-            return MutantVerdict(name, seed, problem)
-    return MutantVerdict(name, None, "")
-
-
-def _is_clean(world: WorldPlan) -> bool:
-    """Runs each world once, because the first seeds catch many bugs."""
-    if world not in _clean_worlds and not simulate(world).problem:
-        _clean_worlds.append(world)
-    return world in _clean_worlds
