@@ -15,10 +15,10 @@ from sprawl.operations import drain_obstacles
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import alter_settings, describe_settings
 from sprawl.operations.disks import disks_of
-from sprawl.operations.drain_obstacles import WEIGHT, is_drained
+from sprawl.operations.drain_obstacles import is_drained
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.operations.layout import Placed, layout, led_by, replicas_on
-from sprawl.operations.listings import list_brokers, registered_brokers
+from sprawl.operations.listings import WEIGHT, list_brokers, registered_brokers
 from sprawl.operations.machines import known_machines
 from sprawl.operations.partitions import row_of
 from sprawl.operations.topics import DELETED_TOPICS
@@ -125,14 +125,19 @@ async def last_copies(cluster: HttpQueries, leaving: Collection[int]) -> list[st
     return sorted({name for name, copies in here if staying.isdisjoint(copies)})
 
 
-async def resume(cluster: ClusterQueries, drained: Sequence[int]) -> None:
-    """Ends a drain. The brokers get their share of partitions again in steps, as new ones do."""
+async def resume(cluster: ClusterQueries, drained: Sequence[int]) -> bool:
+    """Ends a drain. The brokers get their share of partitions again in steps, as new ones do.
+
+    Returns False if all of them had their share already.
+    """
     _, brokers = await registered_brokers(cluster)
     _refuse_if_unknown(drained, brokers)
     fenced = {broker.broker_id for broker in brokers if broker.is_fenced}
+    returning = [broker for broker in drained if broker in fenced or await is_drained(cluster, broker)]
     for broker in drained:
-        has_share = broker not in fenced and not await is_drained(cluster, broker)
-        await _change(cluster, broker, {WEIGHT: None} if has_share else {WEIGHT: None, RAMP: str(RAMP_STEP_PERCENT)})
+        ramp = {RAMP: str(RAMP_STEP_PERCENT)} if broker in returning else {}
+        await _change(cluster, broker, {WEIGHT: None, **ramp})
+    return bool(returning)
 
 
 async def unregister(cluster: ClusterQueries, stopped: Sequence[int], *, execute: bool) -> list[dict[str, Any]]:

@@ -399,6 +399,9 @@ def _machines(facts: Facts) -> Iterator[Finding]:
                 level = Level.ADVICE if brokers == facts.machines.keys() else Level.WARNING
                 remedy = _spreading(facts, outage, kind, len(places))
                 yield Finding("machines", level, f"{kind} {name}", _if_it_goes(outage), remedy, PAGES["machines"])
+            elif brokers <= {*facts.fenced, *facts.silent}:
+                message, remedy = "is away: none of its brokers answers", _bring_back(facts, brokers)
+                yield Finding("machines", Level.WARNING, f"{kind} {name}", message, remedy, PAGES["brokers"])
             elif _outage_now(facts, at_present, brokers):
                 needed_for_now.append(f"{kind} {name}")
             else:

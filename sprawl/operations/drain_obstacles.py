@@ -12,11 +12,10 @@ from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import setting_of
 from sprawl.operations.disks import Disk, disks_of
 from sprawl.operations.layout import Placed
-from sprawl.operations.listings import registered_brokers
+from sprawl.operations.listings import WEIGHT, registered_brokers
 from sprawl.operations.partitions import moves
 from sprawl.routing.healing_service import SPARE, NodeDisk, ReplicaCopy, without_room
 
-WEIGHT: Final = "sprawl.weight"
 _MB: Final = 1_000_000
 
 

@@ -28,6 +28,7 @@ _BROKER: Final = 4
 """DescribeConfigs' number for brokers."""
 _VERSION: Final = "sprawl.version"
 _HOST: Final = "sprawl.host"
+WEIGHT: Final = "sprawl.weight"
 """A setting that every release has. The first releases lack `sprawl.version`."""
 _FIRST_VERSION: Final = "0.1.0"
 _START_COMMAND: Final = "sprawl.start.command"
@@ -105,22 +106,20 @@ async def list_brokers(cluster: ClusterQueries, placed: Sequence[Placed] | None 
 
 
 async def list_broker_versions(cluster: ClusterQueries) -> list[dict[str, Any]]:
-    """Lists brokers with the version of each active one; None for brokers that are not Sprawl."""
+    """Lists brokers with their version, and whether they are drained. Both are None if a broker does not tell them."""
     rows = await list_brokers(cluster)
     for row in rows:
-        is_active = row["state"] == "active"
+        settings: dict[str, str | None] = {}
         try:
-            row["version"] = await _version_of(cluster, row["id"]) if is_active else None
+            if row["state"] == "active":
+                settings = await _broker_settings(cluster, row["id"], [_VERSION, _HOST, WEIGHT], answered_by=row["id"])
         except ClusterRefusedError as problem:
             if problem.exit_code != NOT_FOUND:
                 raise
-            row |= {"state": "fenced", "version": None}  # it has stopped since the list was made
+            row["state"] = "fenced"  # it has stopped since the list was made
+        row["version"] = settings.get(_VERSION) or (_FIRST_VERSION if _HOST in settings else None)
+        row["drained"] = None if (weight := settings.get(WEIGHT)) is None else float(weight) == 0
     return rows
-
-
-async def _version_of(cluster: ClusterQueries, broker: int) -> str | None:
-    settings = await _broker_settings(cluster, broker, [_VERSION, _HOST], answered_by=broker)
-    return settings.get(_VERSION) or (_FIRST_VERSION if _HOST in settings else None)
 
 
 async def start_command(cluster: ClusterQueries, broker: int) -> str:

@@ -71,8 +71,11 @@ def test_a_broker_is_drained_and_resumes(cluster: Cluster) -> None:
     found = brokers(cluster)
     assert (found[2]["leaders"], found[2]["replicas"]) == (0, 0)
     assert sum(row["replicas"] for row in found.values()) >= 12
+    assert [row["drained"] for row in found.values()] == [False, True, False, False]
     code, said = ask(cluster, "broker", "resume", "2")
-    assert code == 0, said
+    assert (code, "drain cancelled" in said) == (0, True), said
+    code, said = ask(cluster, "broker", "resume", "3")
+    assert (code, "was not drained" in said) == (0, True), said
 
 
 def test_a_drain_that_could_not_end_is_refused(cluster: Cluster) -> None:

@@ -118,6 +118,13 @@ def test_no_other_machine_may_stop_while_a_broker_is_down() -> None:
     assert judge_stop(facts, "machine c", frozenset({5, 6})).level is Level.OK
 
 
+def test_a_machine_that_is_away_is_not_called_well() -> None:
+    facts = replace(SPREAD, active=(1, 2, 3, 4), fenced=(5, 6), placed=(placed(replicas=(2, 4, 6), away=1),))
+    finding = answers(facts)["machine c"]
+    assert (finding.level, finding.remedy) == (Level.WARNING, "start brokers 5, 6")
+    assert {incident.cause.check for incident in incidents_of(diagnose(facts), [])} == {"brokers"}
+
+
 def test_no_other_machine_may_stop_while_a_replica_or_a_voter_catches_up() -> None:
     behind = replace(SPREAD, placed=(placed(replicas=(2, 4, 6), away=1),))
     late = replace(SPREAD, voters=(*SPREAD.voters[:2], VoterLag(5, 60_000)))

@@ -30,7 +30,7 @@ MachineName = Annotated[str, typer.Option("--machine", help="All brokers of this
 
 @app.command("list")
 def broker_list(where: Target, output: OutputOption = None, watch: Watch = None) -> None:
-    """List brokers by machine, with address, state, version, and number of led and stored partitions.
+    """List brokers by machine, with address, state, led and stored partitions, version, and whether they are drained.
 
     Example: `sprawl-admin broker list`
     """
@@ -148,8 +148,10 @@ def broker_resume(where: Target, broker: IdOrNone = None, machine: MachineName =
     Example: `sprawl-admin broker resume 3`
     """
     chosen = _choose(where, broker, machine)
-    run(where, lambda session: resume(session, chosen.brokers))
-    typer.echo(f"{chosen.name}: drain cancelled, partitions return in steps")
+    if run(where, lambda session: resume(session, chosen.brokers)):
+        typer.echo(f"{chosen.name}: drain cancelled, partitions return in steps")
+    else:
+        typer.echo(f"{chosen.name} was not drained, and has its usual weight")
 
 
 @app.command("unregister")
