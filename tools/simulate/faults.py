@@ -22,6 +22,7 @@ from tools.simulate.damage import DiskDamage
 from tools.simulate.machines import MachineFaults
 from tools.simulate.membership import VoterMembership
 from tools.simulate.rivals import Rivals
+from tools.simulate.succession import Succession
 from tools.simulate.voters import VoterFaults
 from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.fabric import Link
@@ -33,6 +34,7 @@ class FaultKind(Enum):
     BLACKOUT = "blackout"
     DOMINO = "domino"
     RIVALS = "rivals"
+    SUCCESSION = "succession"
     VOTERS = "voters"
     PAUSE = "pause"
     STALL = "stall"
@@ -152,6 +154,7 @@ class Nemesis:
             FaultKind.BLACKOUT: self._blackout,
             FaultKind.DOMINO: self._domino,
             FaultKind.RIVALS: lambda rng, length: self._rivals.stand(length),
+            FaultKind.SUCCESSION: Succession(cluster, self._cut, self._all_names).strike,
             FaultKind.VOTERS: self._voters.interrupt,
             FaultKind.PAUSE: self._pause,
             FaultKind.STALL: self._stall,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tools.simulate.faults import FaultKind
+from tools.simulate.faults import FaultKind, SimulatedFault
 from tools.simulate.limping import Limp, LimpKind
 from tools.simulate.low_limits import LowLimits
 from tools.simulate.machines import MachineLayout
@@ -65,6 +65,8 @@ _LATE_VERIFICATION: Final = Mutant(
 """A busy leader, which handles the coordinator's answers late. This is no bug, but markers overtake answers then."""
 _TASKS: Final = {**_TRANSACTIONS, "transactional": 0, "streams": 1, "partitions": 4}
 _SHARES: Final = {**_TRANSACTIONS, "transactional": 0, "shared": 1, "partitions": 2}
+_LONG_SPLIT: Final = SimulatedFault(8.0, 25.0, FaultKind.SPLIT, 1)
+"""Lasts until a new leader has overtaken the former one, which clients still reach."""
 _SCHEMAS: Final = {**_TRANSACTIONS, "transactional": 0, "schemas": True}
 _COMPARISON: Final = "sprawl.gossip.sync_times:DiskComparison"
 _ONLY_LIMPS: Final = {
@@ -442,8 +444,8 @@ MUTANTS: Final = (
         "sprawl.storage.epochs:LeaderEpochs.assign",
         "while self._entries and self._entries[-1][0] > epoch and self._entries[-1][1] >= start_offset:",
         "while False:",
-        kinds=(FaultKind.RIVALS, FaultKind.KILL),
-        world=_MANY_PROPOSALS,
+        kinds=(FaultKind.SUCCESSION,),
+        world=_FAR_REPLICAS,
     ),
     Mutant(
         "a-single-voter-will-do",
@@ -520,8 +522,8 @@ MUTANTS: Final = (
         f"{_REPLICA}.may_share_records",
         "if self.surely_leads:",
         "if True:",
-        kinds=(FaultKind.FULL_DISK, FaultKind.ISOLATION),
-        world={**_SHARES, "eager": True},
+        kinds=(FaultKind.SPLIT,),
+        world={**_SHARES, "eager": True, "partitions": 3, "queue": {}, "faults": (_LONG_SPLIT,)},
     ),
     # -- transactions
     Mutant(

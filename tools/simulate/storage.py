@@ -38,6 +38,7 @@ _LOSES_UNSYNCED_DATA: Final = frozenset(
 _LOSES_MEMORY: Final = _LOSES_UNSYNCED_DATA | {
     FaultKind.KILL,
     FaultKind.RIVALS,
+    FaultKind.SUCCESSION,
     FaultKind.FAILING_APPEND,
     FaultKind.CORRUPTION,
     FaultKind.CACHES_LOST,
