@@ -420,7 +420,8 @@ def batches_in(
 ) -> Found:
     """Returns the batches from the one with `offset` up to `until`, in `room` bytes. `data` was read at `position`.
 
-    Each returned batch has the right checksum and fits its predecessors. Raises `DamagedError`.
+    Each returned batch has the right checksum and fits its predecessors. They end before any damage. Raises
+    `DamagedError` if there is no intact batch to return.
     """
     view = memoryview(data)
     begin = end = wanted = 0
@@ -430,8 +431,14 @@ def batches_in(
         size = size_at(view, pos)
         if size > len(view) - pos and HEADER_SIZE <= size <= segment.size - position - pos:
             break  # the rest of it was not read
-        header = checked(segment, view, position, pos)
-        if not order.admit(view, position, pos, header):
+        try:
+            header = checked(segment, view, position, pos)
+            is_admitted = order.admit(view, position, pos, header)
+        except DamagedError:
+            if end:
+                break  # the next read meets it
+            raise
+        if not is_admitted:
             wanted = header.size + HEADER_SIZE
             break
         if header.base_offset >= until:

@@ -175,8 +175,9 @@ def test_read_at_end_of_segment_requests_no_bytes(tmp_path: Path) -> None:
 def test_a_damaged_batch_is_told_by_its_place(tmp_path: Path, at: int) -> None:
     spoiled = bytearray(ALL)
     spoiled[SIZE + at] ^= 0xFF
+    assert bytes(in_bytes(tmp_path, bytes(spoiled), 0).data) == FIRST
     with pytest.raises(DamagedError) as damage:
-        in_bytes(tmp_path, bytes(spoiled), 0)
+        in_bytes(tmp_path, bytes(spoiled), 2)
     assert (damage.value.segment, damage.value.position) == (0, SIZE)
 
 
