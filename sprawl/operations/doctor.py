@@ -339,8 +339,8 @@ def _damage(facts: Facts) -> Iterator[Finding]:
             )
         else:
             told = f"{told}. It has no other replica"
-            command = f"sprawl accept-loss --data-dir {shlex.quote(_directory(facts, each))} --yes"
-            remedy = f"to give up only the damaged records, stop broker {each.leader}, and on its machine run"
+            command = f"sprawl accept-loss --data-dir {shlex.quote(_directory(facts, each))}"
+            remedy = f"to see what is lost before you give it up, stop broker {each.leader}, and on its machine run"
         yield Finding("damage", Level.CRITICAL, name, told, remedy, PAGES["damage"]).then_run(command)
 
 

@@ -206,7 +206,7 @@ def test_damage_of_an_only_replica_comes_with_the_way_out() -> None:
     held = {1: (Disk("/data", 100 * GIB, 50 * GIB, False, (Held("t", 0, 1, 0),)),)}
     (finding, *_) = found(replace(WELL, placed=(placed(replicas=(1,)),), damaged=(placed(replicas=(1,)),), disks=held))
     assert (finding.check, finding.level, finding.subject) == ("damage", Level.CRITICAL, "t-0")
-    assert "sprawl accept-loss --data-dir /data --yes" in (finding.remedy or "")
+    assert finding.command == "sprawl accept-loss --data-dir /data", "without --yes, it only shows the loss"
 
 
 def test_the_worst_comes_first_and_long_lists_are_cut() -> None:
