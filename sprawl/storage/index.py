@@ -228,6 +228,11 @@ class LogIndex:
         packed = self._store.get(self._id + b"s" + _LONG.pack(segment))
         return None if packed is None else SegmentFacts(*_SEGMENT.unpack(packed))
 
+    def closed_before(self, segment: int) -> list[int]:
+        """Returns the base offsets of earlier segments, in ascending order."""
+        found = self._store.scan(self._id + b"s", self._id + b"s" + _LONG.pack(segment))
+        return [_LONG.unpack(key[-_LONG.size :])[0] for key, _ in found]
+
     def forget_segment(self, segment: int) -> None:
         self._store.write([(self._id + kind + _LONG.pack(segment), None) for kind in (b"s", b"q", b"n")])
         self.forget_places(segment)

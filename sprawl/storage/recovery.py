@@ -122,6 +122,8 @@ async def recover(
         modified_ms = files.modified_ms(path)
         segments.append(Segment(base, file, file.size, base, created_ms=modified_ms, modified_ms=modified_ms))
     await _complete_swaps(files, directory, index, segments)
+    if segments:
+        _forget_gone_segments(directory, index, segments[0].base_offset)
     start = await _written_point(index, segments, place) or await _starting_point(index, segments)
     aborted = await _known_aborted(index, start.offset)
     clean = start.checkpoint is not None and start.is_end_of(segments, clean_end)
@@ -146,6 +148,16 @@ async def recover(
             "%s: %s; serving the records before, refusing new ones until it is repaired", directory, found.damaged
         )
     return found
+
+
+def _forget_gone_segments(directory: str, index: LogIndex, first: int) -> None:
+    """Missing oldest segments are no damage, because retention may have removed them just before a crash."""
+    if gone := index.closed_before(first):
+        log.warning(
+            "%s: the files with offsets %d to %d are gone; going on without them", directory, gone[0], first - 1
+        )
+    for base in gone:
+        index.forget_segment(base)
 
 
 async def _known_aborted(index: LogIndex, until: int) -> AbortedTransactions:
@@ -337,10 +349,9 @@ class _Recovery:
         checkpoint = self._start.checkpoint
         if checkpoint is None:
             return None
-        end = kept[-1].next_offset if kept else -1
-        if kept and kept[-1].base_offset < checkpoint.segment:
+        if not kept or kept[-1].base_offset < checkpoint.segment:
             return f"the segment that began at offset {checkpoint.segment} is missing"
-        if end < checkpoint.offset:
+        if (end := kept[-1].next_offset) < checkpoint.offset:
             return (
                 f"records up to offset {checkpoint.offset - 1} were on stable storage, but the files end at offset "
                 f"{end}"

@@ -86,6 +86,7 @@ class _LogSalvage:
         bases = sorted(base for name in files.list(directory) if (base := base_offset_of(name)) is not None)
         if not bases:
             self._lost.append(range(noted_start(files, directory), self._least_end))
+            self._may_lack_end = True
             bases = [self._least_end]
         for base, following in zip(bases, [*bases[1:], None], strict=True):
             path = f"{directory}/{file_name(base)}"
@@ -118,9 +119,9 @@ class _LogSalvage:
                 self._due = header.next_offset
                 self._epoch = header.partition_leader_epoch
                 kept_end = position + header.size
+        if following is None and (kept_end < len(data) or self._due < self._least_end):
+            self._may_lack_end = True  # records behind the checkpoint may have gone with those before it
         yield from self._fill(self._least_end if following is None else following, is_loss=True)
-        if following is None and kept_end < len(data):
-            self._may_lack_end = True
 
     def _is_in_place(
         self, header: BatchHeader, behind: BatchHeader | None, following: int | None, *, is_after_damage: bool

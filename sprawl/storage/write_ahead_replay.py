@@ -23,8 +23,9 @@ from sprawl.storage.damage_notes import note_lost_records
 from sprawl.storage.directories import DELETED, PartitionDirectory, partition_directories
 from sprawl.storage.generation import GENERATION_BYTES, remove_generations, stored_generations
 from sprawl.storage.index import log_id
-from sprawl.storage.segment import file_name
+from sprawl.storage.segment import base_offset_of, file_name
 from sprawl.storage.write_ahead_frames import LapContents, LapName, StoredEntry, read_laps
+from sprawl_protocol.records import read_header
 
 log_ = logging.getLogger(__name__)
 
@@ -95,7 +96,9 @@ class Replay:
             entries = self._contents.entries.get(log_id(directory.topic_id, directory.partition) + generation, [])
             damage = await self._write(path, entries) or self._contents.unreadable
             if damage is not None:
-                reason = f"acknowledged records may be missing, because of damage in the write-ahead log: {damage}"
+                reason = (
+                    f"acknowledged records may be missing, because the write-ahead log cannot be replayed: {damage}"
+                )
                 await self._runtime.in_disk_thread(partial(note_lost_records, self._files, path, reason))
         remove_generations(self._files, path)
         await self._runtime.in_disk_thread(lambda: self._files.sync_dir(path))
@@ -109,24 +112,46 @@ class Replay:
 
     async def _write(self, path: str, entries: Sequence[StoredEntry]) -> str | None:
         """Returns a description of damage that the segments cannot make good; None if there is none."""
+        oldest = min((base for name in self._files.list(path) if (base := base_offset_of(name)) is not None), default=0)
         damage = None
         for segment, segment_entries in groupby(entries, key=lambda entry: entry.segment):
-            segment_path = f"{path}/{file_name(segment)}"
-            if not self._files.exists(segment_path):
+            if segment < oldest:
                 continue  # retention has deleted it
-            with closing(self._files.open(segment_path)) as file:
-                for entry in segment_entries:
-                    if entry.position > file.size:
-                        # After a power failure: earlier batches were not synced, so these were never acknowledged.
-                        if self._contents.has_all_writes:
-                            damage = damage or f"{file_name(segment)} has {file.size} of {entry.position} bytes"
-                        break
-                    data = await _intact_data(file, entry)
-                    if data is None:
-                        damage = f"{entry.size} bytes for position {entry.position} of {file_name(segment)}"
-                    file.write_at(entry.position, entry.data if data is None else data)
-                await file.sync()
+            if self._contents.has_all_writes or self._files.exists(f"{path}/{file_name(segment)}"):
+                damage = await self._write_segment(path, segment, list(segment_entries)) or damage
         return damage
+
+    async def _write_segment(self, path: str, segment: int, entries: list[StoredEntry]) -> str | None:
+        """Writes the entries of one segment, and returns as `_write`."""
+        damage = None
+        with closing(self._files.open(f"{path}/{file_name(segment)}", create=True)) as file:
+            for number, entry in enumerate(entries):
+                if entry.position > file.size:
+                    # After a power failure: earlier batches were not synced, so these were never acknowledged.
+                    if self._contents.has_all_writes:
+                        damage = f"{file_name(segment)} has {file.size} of {entry.position} bytes"
+                        await self._keep_behind_gap(path, entries[number:])
+                    break
+                data = await _intact_data(file, entry)
+                if data is None:
+                    damage = f"{entry.size} bytes for position {entry.position} of {file_name(segment)} are damaged"
+                file.write_at(entry.position, entry.data if data is None else data)
+            await file.sync()
+        return damage
+
+    async def _keep_behind_gap(self, path: str, entries: list[StoredEntry]) -> None:
+        """Gives each row of intact entries a segment of its own, so that an operator can keep them (`salvage.py`)."""
+        rows: list[bytearray] = []
+        due = -1
+        for entry in entries:
+            if not entry.damaged:
+                if entry.position != due:
+                    rows.append(bytearray())
+                rows[-1] += entry.data
+                due = entry.position + entry.size
+        for row in rows:
+            name = f"{path}/{file_name(read_header(row).base_offset)}"
+            await self._runtime.in_disk_thread(partial(self._files.write_atomic, name, row))
 
 
 async def _intact_data(file: File, entry: StoredEntry) -> Buffer | None:

@@ -62,8 +62,26 @@ async def test_offsets_of_a_missing_segment_are_not_used_again(disk, segment, lo
     preview = await salvage(disk, dry_run=True)
     assert [path.read_bytes() for path in disk.segments] == before
     assert await salvage(disk) == preview
-    assert preview[0].lost == [lost]
+    assert (preview[0].lost, preview[0].may_lack_end) == ([lost], lost.stop == 2 * BATCHES)
     await check_sound_without(disk, lost)
+
+
+async def test_records_before_the_damage_are_served_whatever_the_size_of_the_read(disk):
+    size = await write(disk)
+    disk.flip(disk.segments[0], 2 * size + 100)
+    async with disk.log() as log:
+        assert (await log.reader.read(0, 1 << 20, log.log_end_offset)).next_offset == 4
+        with pytest.raises(ApiError, match="damaged"):
+            await log.reader.read(4, 1 << 20, log.log_end_offset)
+
+
+async def test_start_tells_once_that_the_oldest_segment_is_gone(disk, caplog):
+    await write(disk)
+    disk.segments[0].unlink()
+    for _ in range(2):
+        async with disk.log() as log:
+            assert (log.log_start_offset, log.damaged) == (8, None)
+    assert caplog.text.count("offsets 0 to 7 are gone") == 1
 
 
 async def test_log_with_other_replicas_is_left_to_its_repair(disk):

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from sprawl.storage.manager import LogManager
+from sprawl.storage.salvage import salvage_logs
 from sprawl.storage.write_ahead import GUARD_FILE
 from sprawl.storage.write_ahead_frames import LapName, Synced, pack_frame, read_laps
 from sprawl.storage.write_ahead_replay import RECEIPTS_DIRECTORY
@@ -176,7 +177,7 @@ def test_damage_marks_logs_until_they_are_repaired(machine, position, damaged):
         states = [log.damaged is not None for log in logs]
         for log in logs:
             if log.damaged is not None and repair:
-                assert "damage in the write-ahead log" in log.damaged
+                assert "the write-ahead log cannot be replayed" in log.damaged
                 await log.truncation.truncate_to(log.damaged_from)
         return states
 
@@ -258,6 +259,31 @@ def test_missing_file_of_an_earlier_release_is_noticed(machine):
     machine.node.disk.names.remove_tree(RECEIPTS)
     machine.node.disk.names.remove(first_lap(machine))
     assert "is missing" in machine.run(machine.start())[0].damaged
+
+
+@pytest.mark.parametrize("is_deleted", [True, False], ids=["deleted", "emptied"])
+def test_entries_of_a_lost_segment_can_be_kept(machine, is_deleted):
+    async def write():
+        (log,) = await machine.start_warm()
+        await machine.append_one_by_one(log, 2)
+        append(log, size=LARGE_RUN)  # only the segment has it
+        await written(log)
+        await machine.append_one_by_one(log, 2)
+
+    async def lose_and_salvage():
+        files, path = machine.node.runtime.files, "/data/orders-0/00000000000000000000.log"
+        files.remove(path) if is_deleted else files.write_atomic(path, b"")
+        (log,) = await machine.start()
+        assert log.damaged is not None
+        log.damage.update_notes(only_replica_in=0)
+        await machine.manager.close()
+        (loss,) = await salvage_logs(machine.node.runtime, "/data", dry_run=False)
+        (log,) = await machine.start()
+        return loss.lost, log.damaged, await offsets(log)
+
+    machine.run(write())
+    machine.restart(power_failed=False)
+    assert machine.run(lose_and_salvage()) == ([range(1), range(3, 4)], None, [1, 2, 4, 5])
 
 
 def test_segment_that_ends_before_its_entries_is_damage(machine):
