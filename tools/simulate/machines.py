@@ -91,7 +91,14 @@ class MachineFaults:
     async def restart(self, rng: random.Random, length: float) -> bool:
         """Stops the nodes of a machine or a rack at once and in order, as their supervisor does."""
         running = [member for member in self._struck(rng) if member.up and member.node and member.node.ready]
-        await asyncio.gather(*(member.stop() for member in running))
+        stopping = asyncio.gather(*(member.stop() for member in running))
+        try:
+            await asyncio.shield(stopping)
+        except asyncio.CancelledError:  # the faults are over. A kill would lose what only the memory has
+            for member in running:
+                member.machine.resume()
+            await stopping
+            raise
         await asyncio.sleep(rng.choice([0.05, length]))
         for member in running:
             self._start(member)
