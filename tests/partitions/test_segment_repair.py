@@ -145,8 +145,9 @@ async def test_segment_damaged_on_all_replicas_is_not_patched(tmp_path: Path) ->
     spoilt = [each.read_bytes() for each in one.segments]
     async with AsyncExitStack() as stack:
         replica, other = await opened(stack, one), await opened(stack, Disk(tmp_path / "two"))
+        intact = await Other(other).read(replica, other.log.damaged_from, 1 << 20)
         with pytest.raises(ApiError):
-            await Other(other).read(replica, other.log.damaged_from, 1)
+            await Other(other).read(replica, intact.next_offset, 1)
         assert not await SegmentRepair(Other(other)).patch(replica)
         assert replica.log.damaged is not None
     assert [each.read_bytes() for each in one.segments] == spoilt
