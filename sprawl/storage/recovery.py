@@ -44,7 +44,7 @@ from sprawl.storage.segment import (
     DamagedError,
     Segment,
     TornError,
-    base_offset_of,
+    base_offsets_in,
     checked,
     size_at,
 )
@@ -114,9 +114,8 @@ async def recover(
             files.remove(f"{directory}/{name}")
     if has_reset(files, directory):
         await disk.run(finish_reset, files, directory)
-    bases = sorted(b for name in files.list(directory) if (b := base_offset_of(name)) is not None)
     segments: list[Segment] = []
-    for base in bases:
+    for base in base_offsets_in(files, directory):
         path = f"{directory}/{base:020d}.log"
         file = files.open(path)
         modified_ms = files.modified_ms(path)

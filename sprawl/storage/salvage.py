@@ -16,7 +16,7 @@ from sprawl.storage.directories import PartitionDirectory, partition_directories
 from sprawl.storage.index import IndexStore, LogIndex, log_id
 from sprawl.storage.log_start_file import noted_start
 from sprawl.storage.manager import INDEX_DIRECTORY
-from sprawl.storage.segment import base_offset_of, file_name, size_at
+from sprawl.storage.segment import base_offsets_in, file_name, size_at
 from sprawl.storage.segments import MAX_OFFSET_DELTA
 from sprawl.storage.write_ahead_replay import Replay
 from sprawl_protocol.batches import empty_batch
@@ -83,7 +83,7 @@ class _LogSalvage:
 
     async def run(self, *, dry_run: bool) -> LogLoss:
         files, directory = self._files, self._log.path
-        bases = sorted(base for name in files.list(directory) if (base := base_offset_of(name)) is not None)
+        bases = base_offsets_in(files, directory)
         if not bases:
             self._lost.append(range(noted_start(files, directory), self._least_end))
             self._may_lack_end = True

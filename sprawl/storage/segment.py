@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.runtime import File
+from sprawl.runtime import File, FileSystem
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import LOG_OVERHEAD, BatchHeader, check_crc, read_header
 
@@ -42,6 +42,11 @@ def file_name(base_offset: int) -> str:
 def base_offset_of(name: str) -> int | None:
     stem = name.removesuffix(SUFFIX)
     return int(stem) if name.endswith(SUFFIX) and len(stem) == 20 and stem.isdigit() else None
+
+
+def base_offsets_in(files: FileSystem, directory: str) -> list[int]:
+    """Returns the base offsets of a directory's segment files, in ascending order. Raises `OSError`."""
+    return sorted(base for name in files.list(directory) if (base := base_offset_of(name)) is not None)
 
 
 @dataclass(slots=True)

@@ -9,7 +9,7 @@ from typing import Final
 
 from sprawl.config.topics import TopicConfig
 from sprawl.runtime import FileSystem
-from sprawl.storage.segment import DELETED, Segment, base_offset_of, file_name
+from sprawl.storage.segment import DELETED, Segment, base_offsets_in, file_name
 
 _BASE_OFFSET: Final = attrgetter("base_offset")
 MAX_OFFSET_DELTA = 2**31 - 1
@@ -103,8 +103,7 @@ class Segments:
 
         Also files that are not in the list: those of a damaged log that lie behind the damage. Raises `OSError`.
         """
-        bases = sorted(base for name in self._files.list(self._directory) if (base := base_offset_of(name)) is not None)
-        behind = [base for base in bases if base > segment.base_offset]
+        behind = [base for base in base_offsets_in(self._files, self._directory) if base > segment.base_offset]
         for base in reversed(behind):
             self._files.remove(f"{self._directory}/{file_name(base)}")
         if behind:

@@ -23,7 +23,7 @@ from sprawl.storage.damage_notes import note_lost_records
 from sprawl.storage.directories import DELETED, PartitionDirectory, partition_directories
 from sprawl.storage.generation import GENERATION_BYTES, remove_generations, stored_generations
 from sprawl.storage.index import log_id
-from sprawl.storage.segment import base_offset_of, file_name
+from sprawl.storage.segment import base_offsets_in, file_name
 from sprawl.storage.write_ahead_frames import LapContents, LapName, StoredEntry, read_laps
 from sprawl_protocol.records import read_header
 
@@ -112,7 +112,7 @@ class Replay:
 
     async def _write(self, path: str, entries: Sequence[StoredEntry]) -> str | None:
         """Returns a description of damage that the segments cannot make good; None if there is none."""
-        oldest = min((base for name in self._files.list(path) if (base := base_offset_of(name)) is not None), default=0)
+        oldest = min(base_offsets_in(self._files, path), default=0)
         damage = None
         for segment, segment_entries in groupby(entries, key=lambda entry: entry.segment):
             if segment < oldest:
