@@ -28,10 +28,10 @@ _BROKER: Final = 4
 """DescribeConfigs' number for brokers."""
 _VERSION: Final = "sprawl.version"
 _HOST: Final = "sprawl.host"
-WEIGHT: Final = "sprawl.weight"
 """A setting that every release has. The first releases lack `sprawl.version`."""
 _FIRST_VERSION: Final = "0.1.0"
 _START_COMMAND: Final = "sprawl.start.command"
+WEIGHT: Final = "sprawl.weight"
 _TOPIC: Final = 2
 """DescribeConfigs' number for topics."""
 _SET_ON_TOPIC: Final = 1
