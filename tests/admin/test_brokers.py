@@ -79,10 +79,11 @@ def test_a_broker_is_drained_and_resumes(cluster: Cluster) -> None:
 
 
 def test_a_drain_that_could_not_end_is_refused(cluster: Cluster) -> None:
-    cluster.create_topic("everywhere", partitions=1, replication_factor=4)
+    """The name sorts before internal topics, which have four replicas too while they move back after a drain."""
+    cluster.create_topic("Everywhere", partitions=1, replication_factor=4)
     code, said = ask(cluster, "broker", "drain", "3")
     assert code == REFUSED
-    assert "everywhere-0 has 4 replicas, and without broker 3 there are 3 active brokers" in said
+    assert "Everywhere-0 has 4 replicas, and without broker 3 there are 3 active brokers" in said
 
 
 def test_the_brokers_tell_why_a_drain_would_wait() -> None:
