@@ -5,6 +5,7 @@ write-ahead log cannot take batches, their log writes and syncs its segment inst
 
 Two files take turns. While one takes frames (`write_ahead_frames.py`), the logs of the other one sync their segments.
 That file then gets the name of a new lap, and is overwritten later, so that a sync changes no metadata.
+Bytes that the new lap does not overwrite are wiped when it ends, so that no deleted record stays here.
 Each lap has a second file with the receipts of its frames. No producer waits for its sync.
 
 `docs/inside/storage-design.md` has the invariants. `write_ahead_replay.py` reads the files after a crash.
@@ -51,6 +52,8 @@ _WRITE_SECONDS: Final = 1.0
 """Longest time for which a segment lacks batches that the write-ahead log has."""
 _LOGS_AT_ONCE: Final = 16
 """Segments that are written in one turn of the event loop: about a millisecond."""
+_WIPE_BYTES: Final = 1024 * 1024
+"""Zeros for one sync, so that the syncs of producers wait behind little."""
 
 
 @dataclass(slots=True)
@@ -59,6 +62,8 @@ class _Lap:
     file: File
     receipts: File | None
     """None once the lap is not needed any more."""
+    stale_end: int = 0
+    """Behind this lap's frames, the file has other records up to this position, and then only zeros."""
     synced_receipts: int = 0
     size: int = 0
     """Bytes of this lap's frames. The file may be longer."""
@@ -198,6 +203,7 @@ class WriteAheadLog:
         """Ends the lap, because a power failure could join a frame that was cut short with the end of the next one."""
         lap.has_ended = True
         self._lap_is_due.set()
+        lap.stale_end = lap.file.size
         if not is_full(error):
             self._fail(logs, f"cannot write to the write-ahead log: {error}")
 
@@ -279,16 +285,17 @@ class WriteAheadLog:
             self._files.open(f"{directory}/{name}", create=True).close()
         self._files.sync_dir(directory)
 
-    def _open(self, name: LapName) -> _Lap:
+    def _open(self, name: LapName, stale_end: int = 0) -> _Lap:
         file = self._files.open(f"{self._laps_directory}/{name}")
-        return _Lap(name, file, self._files.open(f"{self._receipts_directory}/{name}"))
+        return _Lap(name, file, self._files.open(f"{self._receipts_directory}/{name}"), stale_end)
 
     async def _next_lap(self) -> None:
         """Changes to the other file, and frees the present one. Raises `ApiError`, `OSError`."""
         assert self._lap is not None and self._other is not None, "the files are made"
         if not self._other.has_ended:
             self._lap_is_due.clear()
-            if not self._lap.size and not self._lap.has_ended:
+            has_records = self._lap.size or self._lap.stale_end or self._other.stale_end
+            if not has_records and not self._lap.has_ended:
                 return
             self._lap.has_ended = True
             self._lap, self._other = self._other, self._lap
@@ -296,8 +303,18 @@ class WriteAheadLog:
         await _sync_segments(ended, 1)  # so that the syncs of producers find the disk nearly idle
         ended.close_receipts()
         await self._disk.run(self._free, ended, self._new_name())
-        self._other = self._open(ended.name)
+        await self._wipe(ended)
+        self._other = self._open(ended.name, stale_end=ended.size)
         ended.file.close()
+
+    async def _wipe(self, lap: _Lap) -> None:
+        """Writes zeros over the records that a freed lap has not overwritten. Raises `OSError`.
+
+        A steady load leaves next to nothing to wipe. A shorter file would make later syncs change metadata."""
+        end = min(lap.stale_end, lap.file.size)
+        for position in range(lap.size, end, _WIPE_BYTES):
+            await self._disk.run(lap.file.write_at, position, bytes(min(_WIPE_BYTES, end - position)))
+            await lap.file.sync()
 
     def _free(self, lap: _Lap, name: LapName) -> None:
         """Gives the file of an ended lap a new name. Receipts without their lap count as damage. Raises `OSError`."""

@@ -379,3 +379,26 @@ def test_without_a_power_failure_only_the_last_write_can_be_torn():
 
 def test_missing_file_is_damage():
     assert read_laps([(LAP, frame(0))], None).unreadable == f"the file beside {LAP} is missing"
+
+
+def test_lighter_load_leaves_no_record_of_a_busy_lap_and_the_files_keep_their_size(machine):
+    def files():
+        return [inode.synced_data() for inode in machine.node.disk.names.below(LAPS)]
+
+    async def story():
+        (log,) = await machine.start_warm()
+        await machine.append_one_by_one(log, 200)
+        busy = max(files(), key=len)
+        for _ in range(10):
+            await asyncio.sleep(10)
+            await machine.append_one_by_one(log, 1)
+        lighter = max(files(), key=len)
+        assert len(lighter) >= len(busy)
+        assert not any(lighter[len(busy) // 20 :])
+        await asyncio.sleep(100)
+        assert not any(map(any, files()))
+        names = machine.node.disk.names.entries(LAPS)
+        await asyncio.sleep(100)
+        assert machine.node.disk.names.entries(LAPS) == names, "laps end with the last record"
+
+    machine.run(story())

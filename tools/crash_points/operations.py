@@ -119,6 +119,14 @@ async def _lap(stage: StorageStage, disk: SimulatedDisk) -> None:
     await stage.write(10, value_bytes=LAP_BYTES // 6)
 
 
+async def _wipe(stage: StorageStage, disk: SimulatedDisk) -> None:
+    """Lets a short lap follow a full one in the same file, whose older frames are then wiped."""
+    await _lap(stage, disk)
+    for _ in range(3):
+        await stage.write(1)
+        await asyncio.sleep(32)
+
+
 async def _checkpoint(stage: StorageStage, disk: SimulatedDisk) -> None:
     await stage.checkpoint()
 
@@ -202,5 +210,6 @@ OPERATIONS: Final = {
     "undelete-as": FileOperation(_undelete_beside_namesake, _keep),
     "repair": FileOperation(_patch, _damage),
     "repair-by-truncation": FileOperation(_fetch_anew, _damage),
+    "wipe": FileOperation(_wipe),
 }
 """The replay of the write-ahead log is part of each recovery."""
