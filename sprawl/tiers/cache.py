@@ -2,6 +2,7 @@
 
 In: chunks, under a name. Out: the same bytes, if they are still there; the caller checks them. The cache is empty after
 a restart, and skips chunks that the disk does not take. Threads wait for the disk.
+Chunks without readers leave within an hour, so that deleted records do not stay here.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from asyncio.tasks import sleep
 from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final
@@ -21,6 +23,8 @@ log = logging.getLogger(__name__)
 Name = tuple[str, int]
 """A segment's id, and the number of the chunk."""
 _IN_MEMORY: Final = 16 * 1024 * 1024
+_UNREAD_SECONDS: Final = 1800.0
+"""Time between two looks for chunks that were not read since the look before."""
 
 
 class ChunkCache:
@@ -35,6 +39,7 @@ class ChunkCache:
         self._memory_bytes = 0
         self._disk: OrderedDict[Name, int] = OrderedDict()
         self._pinned: set[str] = set()
+        self._unread: set[Name] = set()
         self.disk_bytes = 0
         self._asides = 0
         self._writing = asyncio.Lock()
@@ -49,6 +54,15 @@ class ChunkCache:
             self._files.make_dirs(self._directory)
 
         await self._runtime.in_thread(clear)
+
+    async def run(self) -> None:
+        """Removes chunks without readers. Ends with the node."""
+        while True:
+            self._unread = {*self._memory, *self._disk}
+            await sleep(_UNREAD_SECONDS)
+            for name in sorted(self._unread):
+                if name in self._unread:
+                    await self.drop(name)
 
     def pin(self, segment_id: str) -> None:
         """Keeps the segment's chunks until all others are gone. The caller limits the number of pinned bytes."""
@@ -65,6 +79,7 @@ class ChunkCache:
 
     def get_now(self, name: Name) -> Content | None:
         """Returns the chunk if it is in memory."""
+        self._unread.discard(name)
         found = self._memory.get(name)
         if found is not None:
             self._memory.move_to_end(name)
@@ -139,7 +154,6 @@ class ChunkCache:
             return None
 
     async def drop(self, name: Name) -> None:
-        """Removes a damaged chunk."""
         self._memory_bytes -= len(self._memory.pop(name, b""))
         if name in self._disk:
             self._forget(name)

@@ -326,10 +326,11 @@ def neighbours(catalog: Catalog, first: Entry, until: int, segment_bytes: int) -
 
 
 def dirty_until(partition: Partition, catalog: Catalog, now_ms: int, lacking: int | None) -> int | None:
-    """Returns the offset up to which the tier should be compacted now; None if too little is new. `lacking`: see
-    `RetentionLimits`. Pure."""
+    """Returns the offset up to which the tier should be compacted now; None if too little is new, and
+    `max.compaction.lag.ms` has not passed. `lacking`: see `RetentionLimits`. Pure."""
     config, until = partition.config, catalog.compacted_until
     clean = dirty = 0
+    is_overdue = False
     for entry in catalog.chain:
         if entry.end_offset <= catalog.compacted_until:
             clean += entry.segment.size
@@ -339,7 +340,8 @@ def dirty_until(partition: Partition, catalog: Catalog, now_ms: int, lacking: in
             break
         dirty += entry.segment.size
         until = entry.end_offset
-    return until if dirty and dirty / (clean + dirty) >= config.min_cleanable_dirty_ratio else None
+        is_overdue = is_overdue or now_ms - min(newest, entry.since_ms) > config.max_compaction_lag_ms
+    return until if dirty and (is_overdue or dirty / (clean + dirty) >= config.min_cleanable_dirty_ratio) else None
 
 
 def _size_of_batch(data: memoryview, at: int) -> int | None:

@@ -253,6 +253,8 @@ class TierService:
                 tasks.create_task(TierScrubber(interval_ms, rate, bucket, self._led, self._found_damaged).run())
                 if self.diskless is not None:
                     tasks.create_task(self.diskless.sweep())
+                if self._cache is not None:
+                    tasks.create_task(self._cache.run())
                 if self._hot_segment_cache is not None:
                     tasks.create_task(self._hot_segment_cache.run())
                 if self.second_region is not None:
