@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from heapq import nsmallest
 from typing import Any, Final, NamedTuple
 from uuid import UUID
@@ -25,7 +25,6 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger(__name__)
 
-_STORE: Final = "delays.rocksdb"
 _LATE_SECONDS: Final = 10.0
 _ORDER_SECONDS: Final = 4.0
 """Time for storing that records are to be delivered at once. The asking node waits a little longer."""
@@ -42,15 +41,18 @@ class DelayService:
     def __init__(
         self,
         runtime: Runtime,
-        data_dir: str,
+        path: str,
+        remove_store: Callable[[], Awaitable[None]],
         partitions: PartitionManager,
         dependencies: TopicDependencies,
         transactions: CoordinatorLocator,
         groups: CoordinatorLocator,
         topic_config: Callable[[MetadataImage, str], TopicConfig],
     ) -> None:
+        """`path` is the place of the key-value store, whose files `remove_store` removes."""
         self._runtime = runtime
-        self._path = f"{data_dir}/{_STORE}"
+        self._path = path
+        self._remove_store = remove_store
         self._partitions = partitions
         self._dependencies = dependencies
         self._transactions = transactions
@@ -67,13 +69,13 @@ class DelayService:
             while True:
                 changed.clear()
                 await self._follow(frozenset(self._led(self._image)))
+                if not self.copiers and self._store is not None:
+                    await self._close_store()
+                    await self._remove_store()
                 await changed.wait()
         finally:
             await self._follow(frozenset())
-            if self._opening is not None:
-                await asyncio.gather(self._opening, return_exceptions=True)  # a store that failed needs no closing
-            if self._store is not None:
-                self._store.close()
+            await self._close_store()
 
     async def due(self, topic: str, most: int, *, now: bool) -> list[dict[str, Any]]:
         """Describes the partitions of a topic that this node leads, each with its first `most` hours. With `now`, it
@@ -182,6 +184,13 @@ class DelayService:
                 self._opening = asyncio.create_task(self._runtime.in_disk_thread(self._open), name="index of delays")
             await asyncio.shield(self._opening)
         return self._store
+
+    async def _close_store(self) -> None:
+        if self._opening is not None:
+            await asyncio.gather(self._opening, return_exceptions=True)  # a store that failed needs no closing
+        store, self._store = self._store, None
+        if store is not None:
+            store.close()
 
     def _open(self) -> None:
         if self._runtime.files.exists(self._path):

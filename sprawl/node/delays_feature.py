@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Coroutine, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.config.delays import DUE, WAITING_COUNT, target_of
 from sprawl.coordinators.topic import CoordinatorKind
@@ -18,12 +19,15 @@ from sprawl.security.access import Operation, Requester, check_access, topic
 if TYPE_CHECKING:
     from sprawl.delays.service import DelayService
 
+log: Final = logging.getLogger(__name__)
+
 
 class DelaysFeature(NodeFeature):
     def __init__(
         self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature, groups: GroupsFeature
     ) -> None:
         self._node = node
+        self._store_path = f"{node.config.data_dir}/delays.rocksdb"
         self._partitions = records.partitions
         self._coordinators = groups.coordinators
         self._topic_dependencies = metadata.topic_dependencies
@@ -55,15 +59,26 @@ class DelaysFeature(NodeFeature):
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"delays": self._run()}
 
+    async def _remove_store(self) -> None:
+        """Removes the index of delayed records, because its files keep deleted records for a long time."""
+        runtime = self._node.runtime
+        try:
+            if runtime.files.exists(self._store_path):
+                await runtime.in_disk_thread(lambda: runtime.files.remove_tree(self._store_path))
+        except OSError as problem:
+            log.warning("%s: not removed, and may still have deleted records: %s", self._store_path, problem)
+
     async def _run(self) -> None:
         node = self._node
+        await self._remove_store()
         await node.until_topic(target_of)
         await import_in_thread(node.runtime.in_thread, "sprawl.delays.service")
         from sprawl.delays.service import DelayService  # few clusters have delay topics
 
         self.service = DelayService(
             node.runtime,
-            node.config.data_dir,
+            self._store_path,
+            self._remove_store,
             self._partitions,
             self._topic_dependencies,
             self._coordinators[CoordinatorKind.TRANSACTION],
