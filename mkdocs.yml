@@ -32,6 +32,7 @@ nav:
       - console.md
       - admin.md
       - undo.md
+      - erasure.md
       - tui.md
       - schema-registry.md
       - transactions.md

@@ -101,6 +101,12 @@ def can_write_tables() -> bool:
 
 def check_table(config: TopicConfig, broker: BrokerConfig, *, internal: bool, before: TopicConfig | None) -> None:
     """Checks that the topic can get a table, and raises `ApiError` otherwise. An existing table can stay."""
+    if config.sprawl_table_erase_lag_ms >= 0 and not config.compacts:
+        raise ApiError(
+            ErrorCode.INVALID_CONFIG,
+            "sprawl.table.erase.lag.ms needs cleanup.policy=compact, because only compacted topics have tombstones. "
+            "For other topics, set sprawl.table.retention.ms.",
+        )
     if config.sprawl_table_mode == "off" or (before is not None and before.sprawl_table_mode != "off"):
         return
     problem = ""

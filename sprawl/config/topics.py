@@ -348,6 +348,13 @@ class TopicConfig(_Derives):
         "stay, and at most 3000.",
         at_least(0),
     )
+    sprawl_table_erase_lag_ms: int = setting(
+        LONG,
+        -1,
+        "Time in which a tombstone in the table of a compacted topic removes the rows of its key from all files. The "
+        "table then loses its older snapshots. -1: never.",
+        Allowed("-1 or at least 60000", lambda lag: lag == -1 or lag >= 60_000),
+    )
     sprawl_table_delete: bool = setting(BOOLEAN, True, "Deletes the table with its topic.")
 
     @cached_property

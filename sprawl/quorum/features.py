@@ -6,7 +6,7 @@ take part, the levels of a new cluster, and the records that change a level.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -64,6 +64,10 @@ UNDELETE: Final = "sprawl.undelete"
 SLOW_DISKS: Final = "sprawl.slow.disks"
 """Brokers that can step aside for a slow disk register with this feature."""
 
+TABLE_ERASURE: Final = "sprawl.table.erasure"
+"""Brokers that obey `sprawl.table.erase.lag.ms` register with this feature."""
+_ERASE_LAG: Final = "sprawl.table.erase.lag.ms"
+
 ALWAYS_ON: Final[Mapping[str, int]] = {"kraft.version": KRAFT_VERSION, "eligible.leader.replicas.version": 1}
 """Features that every cluster has had from its start, with their only level. The metadata log does not name them."""
 
@@ -80,7 +84,14 @@ SUPPORTED: Final[Mapping[str, tuple[int, int]]] = {
     **{name: (0, len(since)) for name, since in _INITIAL_SINCE.items()},
 }
 """The least and greatest level of each feature that this software has."""
-REGISTERED: Final = {**SUPPORTED, VALIDATION: (0, 1), UNDELETE: (0, 1), SLOW_DISKS: (0, 1), LINKS: (0, 2)}
+REGISTERED: Final = {
+    **SUPPORTED,
+    VALIDATION: (0, 1),
+    UNDELETE: (0, 1),
+    SLOW_DISKS: (0, 1),
+    TABLE_ERASURE: (0, 1),
+    LINKS: (0, 2),
+}
 """The same, with features that turn themselves on. Clients cannot change their levels."""
 
 
@@ -160,8 +171,13 @@ def check_all_support(brokers: Iterable[BrokerImage], level: int) -> None:
         )
 
 
-def check_topic_settings(brokers: Iterable[BrokerImage], names: Iterable[str]) -> None:
-    """Refuses settings at which a registered broker of the first version would stop. Raises `ApiError`."""
+def check_topic_settings(brokers: Collection[BrokerImage], names: Collection[str]) -> None:
+    """Refuses settings at which an older registered broker would stop, or keep erased rows. Raises `ApiError`."""
+    if _ERASE_LAG in names and (old := [str(broker.id) for broker in brokers if TABLE_ERASURE not in broker.features]):
+        raise ApiError(
+            ErrorCode.UNSUPPORTED_VERSION,
+            f"broker {', '.join(old)} runs an older version, which would ignore {_ERASE_LAG}: upgrade it first",
+        )
     if any(
         name.startswith(("confluent.", "diskless.", "redpanda.", "sprawl.")) and name != _FIRST_TOPIC_SETTING
         for name in names

@@ -125,6 +125,27 @@ class MergeFile:
 
 
 @dataclass(frozen=True, slots=True)
+class NoteTombstones:
+    """Notes the tombstones of a Parquet file for `EraseRows`. `TakenRecords.rows` has their number."""
+
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class ForgetTombstones:
+    """Frees the memory of all noted tombstones."""
+
+
+@dataclass(frozen=True, slots=True)
+class EraseRows:
+    """If noted tombstones erase rows of a file, adds its other rows to the one that `FinishMerge` returns."""
+
+    columns: Sequence[Column]
+    last_id: int
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
 class FinishMerge:
     """Asks for the merged file."""
 
@@ -217,6 +238,9 @@ Message = (
     | TakenRecords
     | FinishFiles
     | MergeFile
+    | NoteTombstones
+    | ForgetTombstones
+    | EraseRows
     | FinishMerge
     | GetColumns
     | TableColumns
@@ -230,6 +254,8 @@ Message = (
 _BODIES: Final = {
     "TakeRecords": "batches",
     "MergeFile": "content",
+    "NoteTombstones": "content",
+    "EraseRows": "content",
     "LearnRest": "content",
     "RenewFile": "content",
     "FileContent": "content",

@@ -19,15 +19,18 @@ from sprawl.runtime.real.directories import write_atomic
 from sprawl.storage.batches_in_file import BatchesInFile
 from sprawl.tables.conversion import (
     BeginTable,
+    EraseRows,
     FileContent,
     Files,
     FinishFiles,
     FinishMerge,
+    ForgetTombstones,
     GetColumns,
     KnownSchema,
     LearnRest,
     MergeFile,
     Message,
+    NoteTombstones,
     ReadFile,
     RenewFile,
     SeenFile,
@@ -54,6 +57,7 @@ from sprawl.tables.schema import (
 )
 from sprawl.tables.table_columns import INVALID_RECORDS, KAFKA, SCHEMA, TableSchema, column_ids, has_renewed, readers_of
 from sprawl.tables.time_units import Path, TimeUnits
+from sprawl.tables.tombstones import NotedTombstones
 from sprawl.tables.values import ConvertedValues, ValueColumns
 from sprawl_protocol.batches import headers
 from sprawl_protocol.compression import MAX_DECOMPRESSED
@@ -91,7 +95,7 @@ class Converters:
         if converter is None:
             return b""
         answer = converter.answer(request)
-        if isinstance(answer, TakenRecords):
+        if isinstance(request, TakeRecords) and isinstance(answer, TakenRecords):
             answer = replace(answer, is_full=self._is_full(converter))
         return b"".join(pack(answer))
 
@@ -127,6 +131,7 @@ class Converter:
         self._files, self._invalid, self._merged = FileWriter(), FileWriter(), FileWriter()
         self._rows = rows or self._files
         self._merge_schema = self._schema
+        self._tombstones = NotedTombstones()
         self._rest: Counter[str] = Counter()
         """Values in `rest` since the last `FinishFiles`, by field."""
         self._table_rows = begin.rows
@@ -170,6 +175,14 @@ class Converter:
                 return self._finish()
             case MergeFile():
                 return self._merge(request)
+            case NoteTombstones():
+                count = self._tombstones.note(request.content)
+                return TakenRecords(0, -1, count, is_full=self._tombstones.is_full)
+            case ForgetTombstones():
+                self._tombstones = NotedTombstones()
+                return TakenRecords(0, -1, 0)
+            case EraseRows():
+                return self._erase(request)
             case GetColumns():
                 schema = self.settled_schema()
                 return TableColumns(schema.columns, schema.last_id, self.kinds.stored())
@@ -389,6 +402,15 @@ class Converter:
             if len(rows):
                 self._merged.add(rows, self._merge_schema)
         return TakenRecords(0, -1, 0)
+
+    def _erase(self, request: EraseRows) -> SeenFile:
+        if not self._tombstones.erase_rows_of(request.content):
+            return SeenFile()
+        self._merge_schema = TableSchema(tuple(request.columns), request.last_id)
+        for rows in map(self._tombstones.kept, rows_of_file(request.content)):
+            if len(rows):
+                self._merged.add(rows, self._merge_schema)
+        return SeenFile(is_current=False)
 
     def _described(
         self, schema: TableSchema, rows: list[WrittenFile], invalid: list[WrittenFile], rest: Counter[str]

@@ -78,6 +78,8 @@ class TableChange:
     """Change of the number of values in `rest`, by field."""
     kinds: str = ""
     """The stored `FieldKinds` of all rows; empty if they stay."""
+    erases: bool = False
+    """No snapshot may name the removed files any more. So all earlier snapshots leave."""
 
 
 class LakeTable:
@@ -152,12 +154,7 @@ class LakeTable:
         Young ones stay, because another writer may be about to commit them. A writer cannot commit manifests that are
         older than the oldest snapshot, because these belong to a version that exists already.
         """
-        lists = [snapshot["manifest-list"] for snapshot in version.content["snapshots"]]
-        manifests = {
-            manifest["manifest_path"]: manifest for some in await _each(self._listed_in, lists) for manifest in some
-        }
-        files = {entry.file.path for some in await _each(self._entries, list(manifests.values())) for entry in some}
-        used = {path.rsplit("/", 1)[1] for path in (*lists, *manifests, *files)} | {_HINT}
+        used = await self._used_names(version)
         now_ms = self._runtime.clock.expiry_ms()
         oldest_ms = min((snapshot["timestamp-ms"] for snapshot in version.content["snapshots"]), default=0)
         files_before_ms = now_ms - _YOUNG_MS
@@ -178,6 +175,27 @@ class LakeTable:
         ]
         await self._store.delete_many(gone)
         return len(gone)
+
+    async def _used_names(self, version: TableVersion) -> set[str]:
+        lists = [snapshot["manifest-list"] for snapshot in version.content["snapshots"]]
+        manifests = {
+            manifest["manifest_path"]: manifest for some in await _each(self._listed_in, lists) for manifest in some
+        }
+        files = {entry.file.path for some in await _each(self._entries, list(manifests.values())) for entry in some}
+        return {path.rsplit("/", 1)[1] for path in (*lists, *manifests, *files)} | {_HINT}
+
+    async def unused_files(self, version: TableVersion) -> list[str]:
+        """Returns the keys of data files that no snapshot names, also young ones. Raises `StoreError`."""
+        used = await self._used_names(version)
+        return [stored.key async for stored in self._listed("data/") if stored.key.rsplit("/", 1)[1] not in used]
+
+    async def announce_sweep(self, base: TableVersion) -> bool:
+        """Adds the version after `base`. Returns False if another writer was quicker. Raises `StoreError`."""
+        return await self._add(base.before_sweep())
+
+    async def delete_files(self, keys: Sequence[str]) -> None:
+        """Raises `StoreError`."""
+        await self._store.delete_many(keys)
 
     async def delete(self) -> None:
         """Deletes the table with all its objects. Raises `StoreError`."""
@@ -210,7 +228,7 @@ class LakeTable:
             data = await write_manifest(entries, snapshot_id, base.schema)
             path = await self._put("metadata", f"{snapshot_id:x}-m0.avro", data)
             manifests.insert(0, listed(path, len(data), entries, snapshot_id, sequence))
-        if change.removed:
+        if change.removed and not change.erases:
             name = f"{snapshot_id:x}-m1.avro"
             data = await write_manifest(change.removed, snapshot_id, base.schema, deleted=True)
             await self._put("metadata", name, await write_manifest([], snapshot_id, base.schema))
@@ -233,6 +251,7 @@ class LakeTable:
             gaps=change.gaps,
             rest=change.rest,
             kinds=change.kinds,
+            erases=change.erases,
         )
         return base.then(snapshot, self._runtime.clock.agreed_ms(), self.snapshot_age_ms)
 
@@ -334,6 +353,8 @@ class LakeTable:
 
 def _operation(change: TableChange) -> str:
     """Returns Iceberg's name. Readers that follow changes skip a `replace`, because it has the same rows."""
+    if change.erases:
+        return "overwrite"
     if not change.removed:
         return "append"
     if change.start != change.end:

@@ -241,6 +241,7 @@ class NodeTables:
 
 def _wanted(topic: TopicImage, config: TopicConfig) -> _WantedTable:
     retention = config.sprawl_table_retention_ms
+    erase_lag = config.sprawl_table_erase_lag_ms
     settings = WriterSettings(
         TableMode(config.sprawl_table_mode),
         config.sprawl_table_target_lag_ms / 1000,
@@ -251,5 +252,6 @@ def _wanted(topic: TopicImage, config: TopicConfig) -> _WantedTable:
         config.unclean_leader_election_enable,
         config.sprawl_table_history_expire_max__snapshot__age__ms,
         wait_ms=0,
+        erase_lag_seconds=None if erase_lag < 0 else erase_lag / 1000,
     )
     return _WantedTable(topic.name, topic.id, settings, config.sprawl_table_delete)

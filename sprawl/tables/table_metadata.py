@@ -24,6 +24,8 @@ KINDS: Final = "sprawl.kinds"
 FITTED: Final = "sprawl.fitted"
 """Property with the sequence number of the last snapshot. Versions that renewed no columns did not set it: if it is too
 small, later files may have numbers in `rest`."""
+SWEEPS: Final = "sprawl.sweeps"
+"""Property that counts the deletions of young files. A writer commits no file that it stored before the last one."""
 _COUNTED_FIELDS: Final = 100
 SNAPSHOT_AGE: Final = "history.expire.max-snapshot-age-ms"
 """Iceberg's property for the age at which snapshots leave."""
@@ -72,6 +74,8 @@ class TableSnapshot:
     """Change of the number of values in `rest`, by field."""
     kinds: str = ""
     """The stored `FieldKinds` of all rows; empty if they stay."""
+    erases: bool = False
+    """All earlier snapshots leave."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,6 +160,15 @@ class TableVersion:
         """Returns the sequence number up to which files have renewed columns."""
         return int(self.content["properties"].get(FITTED, 0))
 
+    @property
+    def sweeps(self) -> int:
+        return int(self.content["properties"].get(SWEEPS, 0))
+
+    def before_sweep(self) -> TableVersion:
+        """Returns the next version, with the same snapshots."""
+        properties = {**self.content["properties"], SWEEPS: str(self.sweeps + 1)}
+        return TableVersion(self.number + 1, {**self.content, "properties": properties})
+
     def common_position(self, partition: int, epoch: int, end: int) -> Position | None:
         """Returns the last known position in a log whose records of the leader epoch `epoch` end at `end`.
 
@@ -181,7 +194,7 @@ class TableVersion:
 
         Readers refuse times that go back. So snapshots of a clock that was ahead get the present time.
         """
-        snapshots = until(now_ms, self.content["snapshots"])
+        snapshots = [] if snapshot.erases else until(now_ms, self.content["snapshots"])
         added: dict[str, Any] = {
             "snapshot-id": snapshot.id,
             "sequence-number": self.sequence + 1,

@@ -35,6 +35,7 @@ from sprawl.tables.conversion import (
     pack,
     unpack,
 )
+from sprawl.tables.erasure import TableErasure
 from sprawl.tables.fatal_records import ConverterEndedError, FatalRecords
 from sprawl.tables.known_schemas import SchemaVersions
 from sprawl.tables.lake_table import TableChange
@@ -97,6 +98,8 @@ class WriterSettings:
     """Number of small files that become one."""
     wait_ms: int = 500
     """Time that a leader may hold a fetch without records. 0: the writer waits itself."""
+    erase_lag_seconds: float | None = None
+    """Time in which a tombstone in the table removes the rows of its key from all files; None: never."""
 
 
 @dataclass(slots=True)
@@ -137,6 +140,8 @@ class TableWriter:
         self._clean_at = runtime.clock.monotonic() + _CLEAN_EVERY
         self._backoff = Backoff(first=0.5, longest=30.0, healthy=60.0)
         self._files = TableFiles(self._ask)
+        erase_lag = settings.erase_lag_seconds
+        self._erasure = None if erase_lag is None else TableErasure(self._ask, runtime.clock, erase_lag)
         self._schedule = CommitSchedule[asyncio.Future[None]](settings.lag_seconds)
         self._lost: LostRecords | None = None
         """Set until the table has no rows of these records."""
@@ -218,6 +223,9 @@ class TableWriter:
                 base = await self._files.merge(topic, committed, self._settings.merged_files) or committed
                 if await self._has_found_fatal():
                     return False
+            base = await self._erase(topic, base, now, is_last=all_read)
+            if base is None:
+                return False
             if now >= self._clean_at:
                 base = await self._clean(topic, base)
                 self._clean_at = now + _CLEAN_EVERY
@@ -416,6 +424,14 @@ class TableWriter:
             reason = f"{lost}. The table has the records before offset {position.offset}, and continues there"
             log.warning("table of %s: %s", self._reader.topic, reason)
             self._note_event("table", self._reader.topic, reason)
+
+    async def _erase(self, topic: TopicTable, base: TableVersion, now: float, *, is_last: bool) -> TableVersion | None:
+        """Erases rows if that is due, and before retention removes tombstones. Returns None as `_commit`."""
+        precedes_retention = self._settings.retention_ms >= 0 and now >= self._clean_at
+        if self._erasure is None or not (now >= self._erasure.due_at or is_last or precedes_retention):
+            return base
+        version = await self._erasure.run(topic, is_last=is_last)
+        return version if version is not None and version.positions == base.positions else None
 
     async def _clean(self, topic: TopicTable, base: TableVersion) -> TableVersion:
         """Removes rows that are too old, and objects that no snapshot needs."""

@@ -30,12 +30,16 @@ class TopicTable:
     def __init__(self, rows: LakeTable, invalid: LakeTable) -> None:
         self.rows = rows
         self.invalid = invalid
+        self._sweeps: int | None = None
+        """Number of sweeps before this writer stored any file, and its own. None before its first look."""
 
     async def settled(self) -> TableVersion:
         """Returns the newest version, after its invalid records have got to their table. Raises `StoreError`."""
         while True:
             newest = await self.rows.newest()
             assert newest is not None, "it was created when it was opened"
+            if self._sweeps is None:
+                self._sweeps = newest.sweeps
             if INVALID not in newest.summary or await self._add_invalid(newest):
                 return newest
 
@@ -47,13 +51,32 @@ class TopicTable:
         return await _created(self.invalid, INVALID_RECORDS, {})
 
     async def change(self, change: TableChange) -> TableVersion | None:
-        """Returns the new version; None if another writer has changed the rows in question. Raises `StoreError`."""
+        """Returns the new version; None if another writer has changed the rows in question, or may have deleted the
+        new files. Raises `StoreError`."""
         while (base := await self.settled()).positions == change.start and await self._has(base, change.removed):
+            if base.sweeps != self._sweeps:
+                return None
             if (version := await self.rows.add(base, change)) is not None:
                 if change.invalid:
                     await self._add_invalid(version)
                 return version
         return None
+
+    async def sweep(self) -> bool:
+        """Deletes all data files that no snapshot names. Returns False if another writer was quicker.
+
+        Another writer may be about to commit some of the files. So both tables get a version first that stops it.
+        Raises `StoreError`.
+        """
+        rows, invalid = await self.settled(), await self.newest_invalid()
+        keys = await self.rows.unused_files(rows) + await self.invalid.unused_files(invalid)
+        if not keys:
+            return True
+        if not (await self.rows.announce_sweep(rows) and await self.invalid.announce_sweep(invalid)):
+            return False
+        self._sweeps = rows.sweeps + 1
+        await self.rows.delete_files(keys)
+        return True
 
     async def delete(self) -> None:
         """Raises `StoreError`."""

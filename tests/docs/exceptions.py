@@ -55,6 +55,7 @@ ON_THE_TOURS_BROKER = (
     "docs/how-to/tables.md",
     "docs/how-to/consumer-behind.md",
     "docs/undo.md",
+    "docs/erasure.md",
     "docs/http-api.md",
 )
 IN_TURN = (

@@ -63,6 +63,16 @@ def table_run(
             show_default="never",
         ),
     ] = None,
+    erase_lag: Annotated[
+        float | None,
+        typer.Option(
+            "--erase-lag",
+            help="Seconds in which a tombstone removes the rows of its key from all files, and all older snapshots.",
+            metavar="SECONDS",
+            min=60,
+            show_default="never",
+        ),
+    ] = None,
     registry: RegistryOption = None,
     once: Annotated[bool, typer.Option("--once", help="End when the table has all present records.")] = False,
     bootstrap: Bootstrap = LOCAL,
@@ -98,6 +108,7 @@ def table_run(
         retention_ms=-1 if retention is None else int(retention * 3_600_000),
         drops_invalid=drop_invalid,
         deletes_lost=drop_lost,
+        erase_lag_seconds=erase_lag,
     )
     done = run(
         target(bootstrap, timeout),

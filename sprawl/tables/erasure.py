@@ -1,0 +1,112 @@
+"""Removes the rows of keys with a tombstone from all files of a topic's table.
+
+`erase` writes files again without these rows, and commits a snapshot without any earlier ones. `sweep` later deletes
+the files that no snapshot names, so that running queries can end. The tombstones leave together with their rows.
+So the table itself shows the remaining work, and the next writer completes it after a crash.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from typing import Final
+
+from sprawl.runtime import Clock
+from sprawl.tables.conversion import (
+    EraseRows,
+    Files,
+    FinishMerge,
+    ForgetTombstones,
+    NoteTombstones,
+    SeenFile,
+    TakenRecords,
+)
+from sprawl.tables.lake_table import LakeTable, TableChange
+from sprawl.tables.table_files import AskConverter, TableFiles
+from sprawl.tables.table_metadata import TableVersion
+from sprawl.tables.topic_table import TopicTable
+
+log = logging.getLogger("sprawl.lake.erasure")  # beside the released names
+
+_RUNS_PER_LAG: Final = 3
+"""One run erases, and the next one sweeps. The last third of the time is for the work itself."""
+
+
+class TableErasure:
+    """All methods raise `StoreError`, and `OSError` if the converter's process ended. They return None if another
+    writer was quicker."""
+
+    def __init__(self, ask: AskConverter, clock: Clock, lag_seconds: float) -> None:
+        self._ask = ask
+        self._files = TableFiles(ask)
+        self._clock = clock
+        self._interval = lag_seconds / _RUNS_PER_LAG
+        self._without_tombstones: set[str] = set()
+        """Paths of files that need no second look."""
+        self._needs_sweep = True
+        """True at first, because the writer before may have died."""
+        self.due_at = -math.inf
+
+    async def run(self, topic: TopicTable, *, is_last: bool) -> TableVersion | None:
+        """Returns the newest version. `is_last`: no later run will sweep."""
+        began = self._clock.monotonic()
+        if not await self._sweep(topic):
+            return None
+        while True:
+            base = await topic.settled()
+            if not await self._note_tombstones(topic.rows, base):
+                break
+            self._needs_sweep = True
+            if not await self._erase(topic, base):
+                return None
+        if is_last and not await self._sweep(topic):
+            return None
+        self.due_at = began + self._interval
+        return await topic.settled()
+
+    async def _sweep(self, topic: TopicTable) -> bool:
+        self._needs_sweep = self._needs_sweep and not await topic.sweep()
+        return not self._needs_sweep
+
+    async def _note_tombstones(self, table: LakeTable, base: TableVersion) -> bool:
+        """Gives the converter as many tombstones as it can hold. Returns False if the table has none."""
+        await self._ask(ForgetTombstones(), TakenRecords)
+        files = [entry.file for entry in await table.files(base)]
+        self._without_tombstones &= {file.path for file in files}
+        has_tombstones = False
+        for file in files:
+            if file.path not in self._without_tombstones:
+                noted = await self._ask(NoteTombstones(await table.read(file)), TakenRecords)
+                if not noted.rows:
+                    self._without_tombstones.add(file.path)
+                    continue
+                has_tombstones = True
+                if noted.is_full:
+                    break
+        return has_tombstones
+
+    async def _erase(self, topic: TopicTable, base: TableVersion) -> bool:
+        """Begins with the invalid records, because the tombstones leave with the other rows."""
+        invalid = await topic.newest_invalid()
+        if invalid.snapshot is not None:
+            change = await self._without_erased(topic.invalid, invalid)
+            await topic.invalid.newest()  # a commit must follow a look within minutes
+            if await topic.invalid.add(invalid, change) is None:
+                return False
+        version = await topic.change(await self._without_erased(topic.rows, base))
+        if version is not None:
+            log.info("table at %s: %d rows erased by tombstones", topic.rows.location, base.rows - version.rows)
+        return version is not None
+
+    async def _without_erased(self, table: LakeTable, base: TableVersion) -> TableChange:
+        schema = base.table_schema
+        removed, added = [], []
+        for entry in await table.files(base):
+            seen = await self._ask(EraseRows(schema.columns, schema.last_id, await table.read(entry.file)), SeenFile)
+            if not seen.is_current:
+                removed.append(entry)
+                kept = await self._files.store(table, (await self._ask(FinishMerge(), Files)).rows)
+                added += kept
+                if entry.file.path in self._without_tombstones:
+                    self._without_tombstones.update(file.path for file in kept)
+        return TableChange(base.positions, base.positions, schema, added, removed=removed, erases=True)
