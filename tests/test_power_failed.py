@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.node.node import _BOOT_ID, _power_failed
+from sprawl.node.node import _BOOT_ID, power_failed
 from tools.simulated_runtime import Simulation
 
 
@@ -15,4 +15,4 @@ def test_a_machine_that_was_down_is_known_by_its_boot_id(noted: str | None, fail
         state = runtime.open_state("/node.sqlite")
         if noted is not None:
             state[_BOOT_ID] = runtime.boot_id if noted == "now" else noted
-        assert _power_failed(state, runtime) is failed
+        assert power_failed(state, runtime) is failed

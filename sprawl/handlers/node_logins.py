@@ -6,7 +6,7 @@ each SaslAuthenticate request.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from sprawl.runtime import Runtime
@@ -22,10 +22,13 @@ from sprawl.security.peers import (
     PeerServerHandshake,
 )
 from sprawl.wire.dispatch import RequestContext
+from sprawl.wire.given_up import GIVEN_UP, GivenUpNodes, PeerGivenUp
 from sprawl.wire.node_encryption import NodeEncryption
 
 if TYPE_CHECKING:
     from sprawl.gossip.pushpull import IncomingPushPull
+
+Admit = Callable[[PeerIdentity], Awaitable[AuthenticatedClient]]
 
 
 class NodeLogins:
@@ -37,6 +40,7 @@ class NodeLogins:
         listener: str,
         encryption: NodeEncryption | None = None,
         push_pull: Callable[[str], IncomingPushPull | None] = lambda _: None,
+        given_up: GivenUpNodes | None = None,
     ) -> None:
         """`listener` is the name of the listener that other nodes connect to. Without `encryption`, they do so in plain
         text. `push_pull` begins a push-pull with a node at this host; it returns None while this node does not
@@ -47,6 +51,7 @@ class NodeLogins:
         self._runtime = runtime
         self._listener = listener
         self._push_pull = push_pull
+        self._given_up = given_up
 
     def enabled_on(self, listener: str) -> list[str]:
         """Returns nothing, because clients cannot use these mechanisms."""
@@ -60,14 +65,25 @@ class NodeLogins:
             certificate_hash = await self._encrypted(connection) if mechanism == TLS_MECHANISM else b""
             nonce, can_encrypt = self._runtime.token_bytes(NONCE_BYTES), self._encryption is not None
             return PeerExchange(
-                PeerServerHandshake(self._me, self._secret, nonce, certificate_hash, can_encrypt=can_encrypt)
+                PeerServerHandshake(self._me, self._secret, nonce, certificate_hash, can_encrypt=can_encrypt),
+                self._admit,
             )
         if mechanism == GOSSIP_MECHANISM:
             push_pull = self._push_pull(connection.client_host)
             if push_pull is None:
                 raise MechanismNotReady("this node does not gossip yet")
-            return GossipExchange(push_pull)
+            return GossipExchange(push_pull, self._admit)
         return None
+
+    async def _admit(self, peer: PeerIdentity) -> AuthenticatedClient:
+        """Raises `LoginRefused` for a node that the cluster has given up."""
+        if self._given_up is not None:
+            await self._given_up.known.wait()
+            try:
+                self._given_up.check(peer)
+            except PeerGivenUp as refused:
+                raise LoginRefused(str(refused), GIVEN_UP) from refused
+        return AuthenticatedClient(Principal("Node", str(peer.node_id)), peer)
 
     async def _encrypted(self, connection: RequestContext) -> bytes:
         """Lets TLS begin behind the answer if it has not yet. Returns the hash of this node's certificate."""
@@ -85,7 +101,8 @@ class NodeLogins:
 
 
 class PeerExchange:
-    def __init__(self, handshake: PeerServerHandshake) -> None:
+    def __init__(self, handshake: PeerServerHandshake, admit: Admit) -> None:
+        self._admit = admit
         self._handshake = handshake
 
     async def reply(self, message: bytes) -> SaslReply:
@@ -93,13 +110,14 @@ class PeerExchange:
         try:
             if not self._handshake.begun:
                 return SaslReply(self._handshake.challenge(message))
-            return SaslReply(b"", _node(self._handshake.accept(message)))
+            return SaslReply(b"", await self._admit(self._handshake.accept(message)))
         except PeerRefused as refused:
             raise LoginRefused(str(refused)) from refused
 
 
 class GossipExchange:
-    def __init__(self, push_pull: IncomingPushPull) -> None:
+    def __init__(self, push_pull: IncomingPushPull, admit: Admit) -> None:
+        self._admit = admit
         self._push_pull = push_pull
 
     async def reply(self, message: bytes) -> SaslReply:
@@ -109,8 +127,4 @@ class GossipExchange:
         except PeerRefused as refused:
             raise LoginRefused(str(refused)) from refused
         client = self._push_pull.client
-        return SaslReply(answer, None if client is None else _node(client), over=False)
-
-
-def _node(peer: PeerIdentity) -> AuthenticatedClient:
-    return AuthenticatedClient(Principal("Node", str(peer.node_id)), peer)
+        return SaslReply(answer, None if client is None else await self._admit(client), over=False)

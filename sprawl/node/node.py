@@ -32,7 +32,7 @@ from sprawl.node.initial_users import initial_users
 from sprawl.node.listeners import Listeners
 from sprawl.node.load import LoadMeter, ProcessCounts
 from sprawl.node.membership import Membership
-from sprawl.node.peer_addresses import know_peers, meet_seeds
+from sprawl.node.peer_addresses import call_absent_brokers, know_peers, meet_seeds
 from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
 from sprawl.quorum.addresses import AddressBook, speaks_tls
 from sprawl.quorum.bootstrap import Bootstrap
@@ -44,6 +44,7 @@ from sprawl.quorum.quorum import MetadataQuorum, QuorumDependencies
 from sprawl.quorum.records import MetadataRecord
 from sprawl.quorum.replica import SnapshotPolicy
 from sprawl.quorum.settings import ClusterSettings
+from sprawl.quorum.survivors import given_up_directories
 from sprawl.quorum.voters import Address, state_in
 from sprawl.reporting.metrics import Registry
 from sprawl.runtime import Runtime, SmallState
@@ -57,6 +58,7 @@ from sprawl.security.scram import TokenPasswords
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl.storage.write_ahead import LAP_BYTES
 from sprawl.wire.dispatch import Dispatcher, Handler, Interceptor, RequestContext, answer_of
+from sprawl.wire.given_up import GivenUpNodes
 from sprawl.wire.node_encryption import NodeEncryption
 from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.api import ApiKey
@@ -72,8 +74,15 @@ log = logging.getLogger(__name__)
 
 _BOOT_ID = "boot_id"
 _CLOCK = "clock"
+GIVEN_UP_KEY = "given_up_by"
+"""Name in the state of a node that its cluster has given up. The value is the id of the node that said so."""
+_GIVEN_UP = (
+    "node {} has given up this node with `sprawl recover-quorum`, and the cluster went on without it. Move the data "
+    "directory away, and join with an empty one. `sprawl-admin topic import` reads the records of the old directory"
+)
 _NO_CONTROLLER = (
-    "waiting for the controller: start voters until a majority runs, or repair the network between them and this node"
+    "waiting for the controller: start voters until a majority runs, or repair the network between them and this "
+    "node. If most voters are lost for good, stop this node and run `sprawl recover-quorum`"
 )
 _NO_STORE = "waiting for the object store (sprawl.tier.url), which has the metadata of this broker"
 
@@ -190,6 +199,10 @@ class BrokerNode:
         encryption: NodeEncryption | None = None
         if runtime.network.encrypts:
             encryption = NodeEncryption(lambda: self._listeners.tls_for_nodes, self._speaks_tls)
+        given_up = GivenUpNodes(
+            lambda: () if self._quorum is None else given_up_directories(self._quorum.image),
+            lambda peer: self._stop_for_good(state, peer),
+        )
         node_logins = NodeLogins(
             me,
             secret,
@@ -197,6 +210,7 @@ class BrokerNode:
             config.endpoints[0].name,
             encryption,
             lambda host: None if self.membership is None else self.membership.push_pull(host),
+            given_up,
         )
         client_logins = ClientLogins(config.logins, runtime)
         counts = self.metrics.counters(
@@ -211,7 +225,7 @@ class BrokerNode:
         await self._listeners.open()
         seeds = [Address(seed.host, seed.port) for seed in config.seeds]
         addresses = AddressBook(identity.node_id, [seed for seed in seeds if seed != self._listeners.address])
-        peers = PeerConnections(runtime, me, secret, addresses.of, encryption)
+        peers = PeerConnections(runtime, me, secret, addresses.of, encryption, given_up)
         self._undo.push_async_callback(peers.close)
 
         runtime.clock.await_comparison(state.get(_CLOCK))
@@ -228,15 +242,17 @@ class BrokerNode:
             runtime,
             config.data_dir,
             storage,
-            power_failed=_power_failed(state, runtime),
+            power_failed=power_failed(state, runtime),
             frames=self._frames,
             keep_in_store=None if stored is None else stored.keep_log,
         )
         await logs.start()
         self._undo.push_async_callback(logs.close)
         self._run(_completed(logs.failed), "the watch of the logs")
+        if GIVEN_UP_KEY in state:  # only now, because an import needs the records of the write-ahead log in segments
+            raise OSError(_GIVEN_UP.format(state[GIVEN_UP_KEY]))
 
-        quorum = await self._start_quorum(identity, me, state, logs, peers, addresses)
+        quorum = await self._start_quorum(identity, me, state, logs, peers, addresses, given_up.known)
         services = self._services = Services(
             identity,
             config,
@@ -290,6 +306,7 @@ class BrokerNode:
         self._undo.push_async_callback(membership.stop)
         self._run(membership.run(), "membership")
         self._run(membership.compare_clocks(), "clocks")
+        self._run(call_absent_brokers(peers, quorum), "calls to absent brokers")
         self.start_step = waiting
         await services.records.lifecycle.until_active()
         await services.records.partitions.served(quorum.image.offset)
@@ -377,6 +394,12 @@ class BrokerNode:
         self._run(_completed(deferred.failed), "the watch of the node's state")
         return identity, deferred
 
+    def _stop_for_good(self, state: SmallState, peer: PeerIdentity) -> None:
+        """Keeps this node from forming a second cluster with other lost nodes, now and after any later start."""
+        if not self._failure.done():
+            self._failure.set_result(_GIVEN_UP.format(peer.node_id))
+            state[GIVEN_UP_KEY] = peer.node_id
+
     def _speaks_tls(self, host: str, port: int) -> bool:
         """Returns True if the listener for nodes at an address speaks TLS. An unknown one is like the own."""
         brokers = () if self._quorum is None else self._quorum.image.brokers.values()
@@ -398,6 +421,7 @@ class BrokerNode:
         logs: LogManager,
         peers: PeerConnections,
         addresses: AddressBook,
+        metadata_read: asyncio.Event,
     ) -> MetadataQuorum:
         config, runtime = self._config, self._runtime
 
@@ -411,6 +435,7 @@ class BrokerNode:
         joining = False
         self._is_new = metadata_log.end_offset == 0 and not state_in(state).begun
         if addresses.seeds and self._is_new:
+            metadata_read.set()
             bootstrap = Bootstrap(me, addresses.seeds, peers)
             self._routes.update(bootstrap_routes(bootstrap))
             self.start_step = (
@@ -435,6 +460,7 @@ class BrokerNode:
         know_peers(addresses, quorum, state)
         self._quorum = quorum
         await quorum.start()
+        metadata_read.set()
         self._undo.push_async_callback(quorum.stop)
         self._run(quorum.failed(), "the watch of the metadata")
         return quorum
@@ -522,7 +548,7 @@ def _remember_clock(state: SmallState, runtime: Runtime) -> None:
         state[_CLOCK] = memory
 
 
-def _power_failed(state: SmallState, runtime: Runtime) -> bool | None:
+def power_failed(state: SmallState, runtime: Runtime) -> bool | None:
     """Returns True if the machine may have been down since all logs were last recovered; None if the system does not
     tell."""
     return state.get(_BOOT_ID) != runtime.boot_id if runtime.boot_id else None

@@ -16,6 +16,7 @@ from sprawl.wire.peers import PeerConnections
 
 _PEERS: Final = "peers"
 _SEED_SECONDS: Final = 1.0
+_ABSENT_SECONDS: Final = 30.0
 
 
 def know_peers(addresses: AddressBook, quorum: MetadataQuorum, state: SmallState) -> None:
@@ -54,3 +55,17 @@ async def meet_seeds(peers: PeerConnections, addresses: AddressBook) -> None:
         for seed in addresses.seeds:
             with contextlib.suppress(ClientError):
                 addresses.met((await peers.identity_at(seed.host, seed.port)).node_id, seed)
+
+
+async def call_absent_brokers(peers: PeerConnections, quorum: MetadataQuorum) -> None:
+    """Connects to brokers that stay fenced, until it is cancelled. They may have become a cluster of their own
+    (`wire/given_up.py`), and nothing else asks a broker that has lost its replicas and its vote."""
+    absent: set[int] = set()
+    while True:
+        await sleep(_ABSENT_SECONDS)
+        fenced = {broker.id: peer_address(broker) for broker in quorum.image.brokers.values() if broker.fenced}
+        for node_id, address in fenced.items():
+            if node_id in absent and node_id != quorum.node_id and address is not None:
+                with contextlib.suppress(ClientError):
+                    await peers.identity_at(address.host, address.port)
+        absent = set(fenced)

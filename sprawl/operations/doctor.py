@@ -31,6 +31,7 @@ _SKEW_MS: Final = 5_000
 _FULL: Final = 0.05
 _FILLING: Final = 0.15
 _NAMED_MOST: Final = 5
+_NO_CONTROLLER: Final = -1
 
 
 class Level(enum.StrEnum):
@@ -213,7 +214,10 @@ def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
     judged = {*facts.skipped, *(each.check for each in found)}
     found += [Finding(check, Level.OK, "-", "nothing found") for check in CHECKS if check not in judged]
     order = list(Level)
-    return sorted(found, key=lambda each: (order.index(each.level), CHECKS.index(each.check), each.subject))
+    found.sort(key=lambda each: (order.index(each.level), CHECKS.index(each.check), each.subject))
+    if facts.controller == _NO_CONTROLLER:  # no other step works without one
+        found.sort(key=lambda each: each.check != "controller")
+    return found
 
 
 def _unknown(facts: Facts, check: str, why: str) -> Finding:
@@ -226,21 +230,27 @@ def _unknown(facts: Facts, check: str, why: str) -> Finding:
     return Finding(check, Level.UNKNOWN, "-", why, remedy, PAGES["unknown"])
 
 
-def _waiting(led: int) -> str:
+def _waiting(facts: Facts, led: int) -> str:
     if not led:
         return "It leads no partitions, so clients need not wait"
     subject = "a partition" if led == 1 else f"{led} partitions"
-    return f"Clients cannot write or read {subject} until it answers, or until another broker leads in some seconds"
+    waiting = f"Clients cannot write or read {subject} until it answers"
+    if facts.controller is None:
+        return f"{waiting}, or until a controller elects another leader"
+    if _lacks_majority(facts) or facts.controller == _NO_CONTROLLER:
+        return f"{waiting}: no other leader can be elected without a controller"
+    return f"{waiting}, or until another broker leads in some seconds"
 
 
 def _brokers(facts: Facts) -> Iterator[Finding]:
+    session = "" if facts.controller == _NO_CONTROLLER else ", but has not lost its session yet"
     for broker in facts.silent:
         led = sum(each.leader == broker for each in facts.placed)
         yield Finding(
             "brokers",
             Level.CRITICAL,
             str(broker),
-            f"does not answer, but has not lost its session yet. {_waiting(led)}",
+            f"does not answer{session}. {_waiting(facts, led)}",
             f"{WAKE}broker {broker}: end its process if it hangs and start it again, or repair its network",
             PAGES["silent"],
         )
@@ -356,12 +366,9 @@ def _controller(facts: Facts) -> Iterator[Finding]:
     if facts.controller is None:
         return
     everyone = ", ".join(str(voter.node) for voter in facts.voters) or "-"
-    if facts.controller < 0:
-        told = "no controller: metadata cannot change"
-        remedy = "start voters until a majority runs, each with its data directory"
-        if len(facts.voters) == 1:
-            remedy = f"start broker {everyone}. If it runs, check its disk or, without one, its object store"
-        yield Finding("controller", Level.CRITICAL, everyone, told, remedy, PAGES["majority"])
+    if facts.controller == _NO_CONTROLLER:
+        yield _no_controller(facts, everyone)
+        return
     current = [voter for voter in facts.voters if voter.behind_ms is None or voter.behind_ms <= _CURRENT_MS]
     needed = len(facts.voters) // 2 + 1
     behind = [voter.node for voter in facts.voters if voter not in current]
@@ -381,6 +388,38 @@ def _controller(facts: Facts) -> Iterator[Finding]:
         remedy = "wait a minute, because the cluster adds voters; if it does not"
         too_few = Finding("controller", Level.WARNING, everyone, told, remedy, PAGES["controller"])
         yield too_few.then_run("sprawl-admin quorum describe")
+
+
+def _away_voters(facts: Facts) -> list[int]:
+    """A fenced voter whose port is open may be starting, and votes then."""
+    away = {*facts.silent, *facts.fenced}.difference(facts.hung)
+    return [voter.node for voter in facts.voters if voter.node in away]
+
+
+def _lacks_majority(facts: Facts) -> bool:
+    return 0 < len(facts.voters) <= 2 * len(_away_voters(facts))
+
+
+def _no_controller(facts: Facts, voters: str) -> Finding:
+    told = "no controller: no leader can be elected, and metadata cannot change"
+    away = _away_voters(facts)
+    if len(facts.voters) == 1 and not away:
+        remedy = f"start broker {voters}. If it runs, check its disk or, without one, its object store"
+        return Finding("controller", Level.CRITICAL, voters, told, remedy, PAGES["majority"])
+    if _lacks_majority(facts):
+        told = f"{told}. A majority of the voters does not answer: {_brokers_named(away)}"
+    remedy = (
+        "start voters until a majority runs, each with its data directory, or repair the network between them. If "
+        "their disks are lost for good, stop the surviving nodes, and see the plan on their machine"
+    )
+    finding = Finding("controller", Level.CRITICAL, voters, told, remedy, PAGES["majority"])
+    return finding.then_run(f"sprawl recover-quorum --data-dir {shlex.quote(_surviving_directory(facts))}")
+
+
+def _surviving_directory(facts: Facts) -> str:
+    """Returns the data directory of a machine that answers; a placeholder if none tells it."""
+    paths = (disk.path.removesuffix(f"/node-{broker}") for broker, disks in facts.disks.items() for disk in disks)
+    return next(paths, "DATA_DIR")
 
 
 def _machines(facts: Facts) -> Iterator[Finding]:

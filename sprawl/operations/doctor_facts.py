@@ -16,7 +16,7 @@ from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import topic_settings
 from sprawl.operations.disks import disks_of
 from sprawl.operations.doctor import CHECKS, NOT_QUICK, Facts, Finding, Level, VoterLag, diagnose, is_well, judge_stop
-from sprawl.operations.errors import DENIED, ClusterRefusedError
+from sprawl.operations.errors import DENIED, UNREACHABLE, ClusterRefusedError
 from sprawl.operations.features import list_features
 from sprawl.operations.group_lags import GroupLagSummary, group_lags
 from sprawl.operations.groups import DEAD, EMPTY, marker_ends
@@ -24,7 +24,7 @@ from sprawl.operations.layout import Placed, layout
 from sprawl.operations.listings import list_brokers, start_command
 from sprawl.operations.machines import NoSuchPlaceError, machines_of, members_of
 from sprawl.operations.outages import DISKLESS
-from sprawl.operations.quorum import quorum_state
+from sprawl.operations.quorum import last_known_voters, quorum_state
 from sprawl.routing.topic_client import Leader, fetch_of
 from sprawl.security.acl import AclEntry
 from sprawl_protocol.errors import ErrorCode
@@ -119,7 +119,7 @@ async def facts_of(
     active = tuple(each["id"] for each in brokers if each["state"] == "active")
     silent = tuple(await cluster.silent(active))
     fenced = tuple(each["id"] for each in brokers if each["state"] != "active")
-    controller, voters, skew = await told("controller", _quorum(cluster), (None, (), None))
+    controller, voters, skew = await told("controller", _quorum(cluster, {*silent, *fenced}), (None, (), None))
     if skew is None:
         unknown["clocks"] = "the controller does not tell its time"
     alerts = await told("alerts", cluster.alerts(), ())
@@ -209,9 +209,19 @@ async def _start_command(cluster: ClusterQueries, broker: int) -> str:
     return ""
 
 
-async def _quorum(cluster: ClusterQueries) -> tuple[int | None, tuple[VoterLag, ...], int | None]:
+async def _quorum(cluster: ClusterQueries, away: set[int]) -> tuple[int | None, tuple[VoterLag, ...], int | None]:
+    """Returns the controller, the voters, and the skew of the controller's clock. `away`: fenced and silent brokers."""
     before = cluster.now_ms()
-    found, _ = await quorum_state(cluster)
+    try:
+        found, _ = await quorum_state(cluster)
+    except ClusterRefusedError as problem:
+        found_none = problem.code is ErrorCode.REQUEST_TIMED_OUT
+        if not found_none and problem.exit_code != UNREACHABLE:
+            raise
+        known = await last_known_voters(cluster)
+        if not found_none and not 0 < len(known) <= 2 * len(away.intersection(known)):
+            raise
+        return -1, tuple(VoterLag(node, None) for node in known), None
     after = cluster.now_ms()
     # The leader has always caught up just now: that is what its clock says.
     now = next(

@@ -11,6 +11,8 @@ from sprawl_protocol.identifiers import text_of, uuid_of
 from sprawl_protocol.messages import (
     AddRaftVoterRequest,
     AddRaftVoterResponse,
+    DescribeClusterRequest,
+    DescribeClusterResponse,
     DescribeQuorumRequest,
     DescribeQuorumRequestTopicData,
     DescribeQuorumResponse,
@@ -24,6 +26,8 @@ from sprawl_protocol.messages import (
 
 _TOPIC: Final = "__cluster_metadata"
 _PEER_LISTENER: Final = "PEER"
+_CONTROLLERS: Final = 2
+"""DescribeCluster's number for the endpoints of controllers."""
 
 
 async def quorum_state(cluster: ClusterQueries) -> tuple[DescribeQuorumResponsePartitionData, Sequence[Node]]:
@@ -34,6 +38,13 @@ async def quorum_state(cluster: ClusterQueries) -> tuple[DescribeQuorumResponseP
     (state,) = answer.topics[0].partitions
     must_succeed("quorum", state)
     return state, answer.nodes
+
+
+async def last_known_voters(cluster: ClusterQueries) -> list[int]:
+    """Asks any node, which needs no controller for that. Returns nothing if this listener does not tell the voters."""
+    request = DescribeClusterRequest(endpoint_type=_CONTROLLERS, include_fenced_brokers=True)
+    answer = await cluster.ask(request, DescribeClusterResponse)
+    return sorted(broker.broker_id for broker in answer.brokers)
 
 
 async def describe_quorum(cluster: ClusterQueries) -> dict[str, Any]:

@@ -74,7 +74,10 @@ def no_controller(readings: Readings) -> Iterator[ActiveCondition]:
     silent = readings.without_controller
     if silent is not None and silent > _NO_CONTROLLER_SECONDS:
         told = f"this node has reached no controller for {duration_text(silent)} and learns of no new leaders or topics"
-        remedy = "start voters until a majority runs, or repair the network between them and this node"
+        remedy = (
+            "start voters until a majority runs, or repair the network between them and this node. If most voters are "
+            "lost for good, use `sprawl recover-quorum`"
+        )
         if readings.quorum_voters == 1:
             remedy = "start the only voter. If it is this node, check its disk or, without one, its object store"
         text = f"{told}: {remedy}"

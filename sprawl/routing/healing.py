@@ -10,6 +10,7 @@ Pure: an image and `now` (seconds) in, actions with their reasons out. `healing_
 - Replicas that share a machine or a rack without need are spread whenever a node joins or returns, and by each new
   controller. They were placed while other machines were missing, or had stepped aside for a slow disk.
 - Internal topics get as many replicas as there are nodes for, and two of three must be in sync (`own_topics.py`).
+- Topics that lost replicas with a majority of the voters get them again as nodes join (`quorum/survivors.py`).
 
 Nothing else moves replicas, so manual placements stay until then. Only a few partitions move at a time. The ring
 chooses the target nodes (`placement/dht.py`). If their disks are full or slow, other nodes get the replicas.
@@ -20,6 +21,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Final
 from uuid import UUID
 
@@ -28,7 +30,10 @@ from sprawl.quorum.addresses import own_weight
 from sprawl.quorum.brokers import RAMP, RAMP_STEP_PERCENT
 from sprawl.quorum.elections import Reassignment
 from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage, Move, PartitionImage, TopicImage
+from sprawl.quorum.leadership import all_partitions
+from sprawl.quorum.records import NO_LEADER
 from sprawl.quorum.slow_disks import stepped_aside
+from sprawl.quorum.survivors import former_replicas, recovered_nodes
 from sprawl.quorum.topic_changes import placeable
 from sprawl.routing.own_topics import MIN_IN_SYNC, OWN_REPLICAS, best_homes, fit_replicas, min_in_sync
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -62,7 +67,14 @@ class SetMinInSync:
     value: str | None
 
 
-HealingAction = MovePartition | SetRamp | SetMinInSync
+@dataclass(frozen=True, slots=True)
+class ForgetFormerReplicas:
+    """Ends the growth of a topic that has as many replicas as before a recovery, or is deleted."""
+
+    topic_id: UUID
+
+
+HealingAction = MovePartition | SetRamp | SetMinInSync | ForgetFormerReplicas
 
 
 def weight_of(image: MetadataImage, broker_id: int, default: float = 1.0) -> float:
@@ -136,6 +148,8 @@ class Healing:
             return []
         if own := self._own_topics(image, gone)[: self._at_once - moving]:
             return list(own)
+        if regrowth := list(islice(self._regrowth(image, gone, full), self._at_once - moving)):
+            return regrowth
         leaving = gone | {broker for broker in image.brokers if self._weight_in(image, broker) == 0}
         leaving |= {
             replica for partition in partitions.values() for replica in partition.replicas
@@ -143,7 +157,7 @@ class Healing:
         ramping = {broker for broker in image.brokers if RAMP in image.config(ConfigKind.BROKER, str(broker))} - leaving
         crowded = self._crowded(image, still, leaving, moving=moving > 0)
         if not leaving and not ramping and not crowded:
-            if not moving and not self._away:
+            if not moving and not self._away and not full:
                 self._settled = image
             return []
         whole = all(len(partition.isr) == len(partition.replicas) for partition in still.values())
@@ -180,6 +194,34 @@ class Healing:
         return [
             _move(image, move) for move in fit_replicas(own, self._candidates(image, gone), active, self._own_replicas)
         ]
+
+    def _regrowth(self, image: MetadataImage, gone: set[int], full: Collection[int]) -> Iterator[HealingAction]:
+        """Adds no second replica to the machine that survived, because that would only fill its disk."""
+        wanted = former_replicas(image)
+        if not wanted:
+            return
+        candidates, recovered = self._candidates(image, gone), recovered_nodes(image)
+        unfit = {*full, *stepped_aside(image)}
+        fit = [
+            node for node in candidates if node.weight > 0 and image.brokers[node.id].active and node.id not in unfit
+        ]
+        newcomers = [node for node in fit if node.id not in recovered]
+        held = Counter(node for _, partition in all_partitions(image) for node in partition.replicas)
+        for topic_id, count in wanted.items():
+            topic = image.topics_by_id.get(topic_id)
+            if topic is None or all(len(Move.of(partition).original) >= count for partition in topic.partitions):
+                yield ForgetFormerReplicas(topic_id)
+                continue
+            for partition in topic.partitions:
+                old = partition.replicas
+                if Move.of(partition).under_way or partition.leader == NO_LEADER:
+                    continue
+                present = [node for node in candidates if node.id in old]
+                if coming := best_homes(
+                    fit if recovered.isdisjoint(old) else newcomers, present, count - len(old), held
+                ):
+                    reason = f"had {count} replicas before the quorum was recovered"
+                    yield MovePartition(Reassignment(topic.name, partition.index, old + coming), old, reason)
 
     def _crowded(
         self, image: MetadataImage, still: Mapping[tuple[UUID, int], PartitionImage], leaving: set[int], *, moving: bool

@@ -16,9 +16,10 @@ from typing import Final
 from sprawl.quorum.brokers import RAMP
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.quorum.survivors import forget_former_replicas
 from sprawl.routing.common_topic import TopicDependencies
 from sprawl.routing.events import EventLog
-from sprawl.routing.healing import Healing, HealingAction, MovePartition, SetMinInSync, SetRamp
+from sprawl.routing.healing import ForgetFormerReplicas, Healing, HealingAction, MovePartition, SetMinInSync, SetRamp
 from sprawl.routing.own_topics import MIN_IN_SYNC
 from sprawl.runtime import Runtime
 from sprawl.wire.client import ClientError
@@ -109,6 +110,8 @@ class HealingService:
                     await self._move(action)
                 case SetRamp():
                     await self._ramp(action)
+                case ForgetFormerReplicas():
+                    await self._quorum.propose([forget_former_replicas(action.topic_id)])
                 case SetMinInSync():
                     await self._controller.set_config(ConfigKind.TOPIC, action.topic, MIN_IN_SYNC, action.value)
                     log.info("%s: min.insync.replicas set to %s", action.topic, action.value or "the broker's default")

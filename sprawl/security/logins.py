@@ -19,6 +19,7 @@ from sprawl.runtime.pauses import pause_after
 from sprawl.security.access import Principal
 from sprawl.security.peers import PeerIdentity
 from sprawl_protocol.api import ApiKey
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import ApiVersionsRequest
 
 FREE_FAILURES: Final = 10
@@ -32,6 +33,10 @@ WRONG_CREDENTIALS: Final = "Login refused: wrong user name or password."
 
 class LoginRefused(Exception):
     """The client has not proved its identity. The text is sent to it, so it never tells whether a user exists."""
+
+    def __init__(self, reason: str, code: ErrorCode = ErrorCode.SASL_AUTHENTICATION_FAILED) -> None:
+        super().__init__(reason)
+        self.code = code
 
 
 class MechanismNotReady(Exception):

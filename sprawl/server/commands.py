@@ -279,6 +279,42 @@ def accept_loss(
         typer.echo("The loss is accepted: start the node." if yes else "No record was given up yet: add --yes.")
 
 
+@app.command("recover-quorum")
+def recover_quorum(
+    data_dir: DataDir = None,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Change the files; without it, only show the plan.")] = False,
+    keep: Annotated[
+        str, typer.Option(help="Surviving nodes of other machines. They keep their records.", metavar="ID[,...]")
+    ] = "",
+    accept_loss: Annotated[
+        bool, typer.Option("--accept-loss", help="Go on even if the cluster may delete records in the cloud tier.")
+    ] = False,
+    secret_file: Annotated[
+        Path | None, typer.Option(help="The cluster's secret, to check that no lost node runs.", metavar="FILE")
+    ] = None,
+    config: ConfigFile = None,
+    set_: SetOption = None,
+) -> None:
+    """Make the nodes of this machine the cluster, after a majority of the voters is lost for good.
+
+    Stop the nodes first. All other nodes are given up, and can return only with empty directories.
+
+    Example: `sprawl recover-quorum --data-dir /var/lib/sprawl --yes`
+    """
+    from sprawl.node.quorum_recovery import RecoveryRefusedError
+    from sprawl.server.recover_quorum import recover_quorum as run
+    from sprawl_protocol.errors import ApiError
+
+    kept = [node.strip() for node in keep.split(",") if node.strip()]
+    if not all(node.isdecimal() for node in kept):
+        fail(f"--keep {keep}: must be ids of nodes, such as 101,102.", USAGE)
+    settings = _load(config, set_, data_dir=_text(data_dir), secret_file=_text(secret_file)).config
+    try:
+        run(settings, set(map(int, kept)), typer.echo, execute=yes, accept_loss=accept_loss)
+    except (RecoveryRefusedError, ConfigError, OSError, ApiError) as problem:
+        fail(str(problem), FAILED)
+
+
 @app.command()
 def status(
     address: Annotated[

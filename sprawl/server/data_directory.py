@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
@@ -34,6 +34,8 @@ from sprawl.runtime.real import RealRuntime, run
 
 if TYPE_CHECKING:
     from sprawl.storage.salvage import LogLoss
+
+_NODE_DIRECTORY: Final = r"node-([0-9]+)"
 
 
 def prepare(
@@ -107,7 +109,7 @@ def has_single_node(config: BrokerConfig) -> bool:
 
 def with_ids_of_directories(config: BrokerConfig) -> BrokerConfig:
     """Gives several nodes the block of ids that their directories have, unless `node.id` is set. Raises `OSError`."""
-    ids = _ids_below(config, RealRuntime())
+    ids = _ids_below(config.data_dir, RealRuntime())
     return with_first_id(config, first_of_block(min(ids))) if ids else config
 
 
@@ -116,13 +118,12 @@ def must_join(config: BrokerConfig) -> bool:
     runtime = RealRuntime()
     if not config.seeds or not runtime.files.exists(config.secret_file):
         return False
-    directories = [directory_of(config.data_dir, node_id) for node_id in _ids_below(config, runtime)]
-    return not any(has_state(runtime, directory) for directory in (config.data_dir, *directories))
+    return not has_state(runtime, config.data_dir) and not _directories_below(config.data_dir, runtime)
 
 
-def _ids_below(config: BrokerConfig, runtime: Runtime) -> list[int]:
-    names = runtime.files.list(config.data_dir) if runtime.files.exists(config.data_dir) else []
-    return [int(match[1]) for name in names if (match := re.fullmatch(r"node-([0-9]+)", name))]
+def _ids_below(parent: str, runtime: Runtime) -> list[int]:
+    names = runtime.files.list(parent) if runtime.files.exists(parent) else []
+    return [int(match[1]) for name in names if (match := re.fullmatch(_NODE_DIRECTORY, name))]
 
 
 def check_startable(config: BrokerConfig) -> None:
@@ -148,11 +149,35 @@ def accept_losses(config: BrokerConfig, *, dry_run: bool) -> list[LogLoss]:
     runtime = RealRuntime()
     if not has_state(runtime, config.data_dir):
         raise ConfigError("log.dirs", config.data_dir, "has no node's data. With --nodes, name the directory of one.")
-    if (owner := Path(config.data_dir).stat().st_uid) != os.geteuid():
-        reason = f"belongs to user {owner}. Run the command as this user, so that the node can open the new files."
-        raise ConfigError("log.dirs", config.data_dir, reason)
+    _check_owner(config.data_dir)
     with _locked(config, runtime), closing(runtime):
         return run(salvage_logs(runtime, config.data_dir, dry_run=dry_run))
+
+
+def directories_of_machine(config: BrokerConfig) -> list[str]:
+    """Returns the directories of all nodes of this machine. Raises `ConfigError`, `OSError`."""
+    runtime, top = RealRuntime(), config.data_dir
+    if has_state(runtime, top):
+        directories, path = [top], Path(top).resolve()
+        if re.fullmatch(_NODE_DIRECTORY, path.name) and len(_directories_below(str(path.parent), runtime)) > 1:
+            reason = f"is one of several nodes. Name {path.parent}, and move the directories of lost nodes out of it."
+            raise ConfigError("log.dirs", top, reason)
+    elif not (directories := _directories_below(top, runtime)):
+        raise ConfigError("log.dirs", top, "has no node's data. Name the directory that `sprawl start` had.")
+    for directory in directories:
+        _check_owner(directory)
+    return directories
+
+
+def _directories_below(parent: str, runtime: Runtime) -> list[str]:
+    directories = (directory_of(parent, node_id) for node_id in sorted(_ids_below(parent, runtime)))
+    return [directory for directory in directories if has_state(runtime, directory)]
+
+
+def _check_owner(directory: str) -> None:
+    if (owner := Path(directory).stat().st_uid) != os.geteuid():
+        reason = f"belongs to user {owner}. Run the command as this user, so that the node can open the new files."
+        raise ConfigError("log.dirs", directory, reason)
 
 
 def read_secret(path: str) -> bytes:
@@ -163,10 +188,19 @@ def read_secret(path: str) -> bytes:
 
 
 @contextmanager
-def _locked(config: BrokerConfig, runtime: Runtime) -> Iterator[None]:
-    """Creates and locks the directory. Files made in it are accessible to their owner only."""
+def private_files() -> Iterator[None]:
+    """Makes new files accessible to their owner only."""
     before = os.umask(0o077)
     try:
+        yield
+    finally:
+        os.umask(before)
+
+
+@contextmanager
+def _locked(config: BrokerConfig, runtime: Runtime) -> Iterator[None]:
+    """Creates and locks the directory. Files made in it are accessible to their owner only."""
+    with private_files():
         runtime.files.make_dirs(config.data_dir)
         try:
             release = runtime.files.lock(f"{config.data_dir}/{LOCK_FILE}")
@@ -176,8 +210,6 @@ def _locked(config: BrokerConfig, runtime: Runtime) -> Iterator[None]:
             yield
         finally:
             release()
-    finally:
-        os.umask(before)
 
 
 def _missing_secret(config: BrokerConfig, runtime: Runtime, secret: bytes | None) -> bytes | None:

@@ -58,7 +58,7 @@ def join(config: BrokerConfig, nodes: int | None) -> BrokerConfig:
 
 async def ask_seeds(config: BrokerConfig, runtime: Runtime, secret: bytes, nodes: int) -> tuple[str, int]:
     """Returns the cluster's id and the id of the first node. Raises `ConfigError`."""
-    peers = PeerConnections(runtime, _NEWCOMER, secret, lambda _: None, _encryption(config, runtime))
+    peers = newcomer_connections(config, runtime, secret)
     deadline = runtime.clock.monotonic() + _PATIENCE
     problems: dict[Seed, str] = {}
     try:
@@ -76,6 +76,11 @@ async def ask_seeds(config: BrokerConfig, runtime: Runtime, secret: bytes, nodes
     finally:
         await peers.close()
     raise _not_joined(config, f"no answer for {_PATIENCE:g} s: {'; '.join(problems.values())}")
+
+
+def newcomer_connections(config: BrokerConfig, runtime: Runtime, secret: bytes) -> PeerConnections:
+    """Returns connections to nodes for a process that is no node itself. Raises `ConfigError`."""
+    return PeerConnections(runtime, _NEWCOMER, secret, lambda _: None, _encryption(config, runtime))
 
 
 async def _ask(config: BrokerConfig, peers: PeerConnections, seed: Seed, nodes: int) -> tuple[str, int]:

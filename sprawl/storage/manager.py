@@ -649,9 +649,11 @@ class LogManager:
 
 
 @asynccontextmanager
-async def logs_to_restore(runtime: Runtime, directory: str) -> AsyncIterator[LogManager]:
+async def logs_to_restore(
+    runtime: Runtime, directory: str, *, power_failed: bool | None = False
+) -> AsyncIterator[LogManager]:
     """Opens the data directory of a node that does not run yet, to write its logs."""
-    logs = LogManager(runtime, directory, StorageSettings(64 * 1024 * 1024, 0, 2**31, 2**31))
+    logs = LogManager(runtime, directory, StorageSettings(64 * 1024 * 1024, 0, 2**31, 2**31), power_failed=power_failed)
     await logs.start()
     try:
         yield logs

@@ -22,6 +22,7 @@ from sprawl.quorum.image import TIER_TOPIC, PartitionImage, TopicIdPartition, To
 from sprawl.routing.common_topic import NodeLane, TopicDependencies
 from sprawl.routing.topic_client import LATEST, TopicClient
 from sprawl.runtime.tasks import cancel_all
+from sprawl.storage.log import Log
 from sprawl.tiers.catalog import Catalog
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.records import TierRecord
@@ -49,6 +50,7 @@ _PAUSE: Final = 0.5
 _AFTER_A_BUG: Final = 5.0
 _READING: Final = "tier reading"
 _READING_AGAIN: Final = "tier reading 2"
+_OFFLINE_READ_BYTES: Final = 1024 * 1024
 
 
 class TierTopic:
@@ -288,6 +290,30 @@ def partition_of(topic: TopicImage, topic_id: UUID, partition: int) -> int:
 def home_of(topic_id: UUID, partition: int, partitions: int = PARTITIONS) -> int:
     """The same, before the topic exists."""
     return crc32c(topic_id.bytes + partition.to_bytes(4, "big")) % partitions
+
+
+async def catalogs_in(replica: Log) -> dict[TopicIdPartition, Catalog]:
+    """Reads a partition of the tier's topic from the disk of a stopped node. Raises `ApiError`, `ValueError`."""
+    catalogs, offset = Catalogs(), replica.log_start_offset
+    catching_up = CatchingUp(offset) if offset else None
+    while offset < replica.log_end_offset:
+        read = await replica.reader.read(offset, _OFFLINE_READ_BYTES, replica.log_end_offset)
+        batches = b"".join(read.buffers)
+        for record in (record for position, _ in headers(batches) for record in records_of(batches, position)):
+            if record.offset < offset or record.value is None:
+                continue
+            value = bytes(record.value)
+            if record.key != SNAPSHOT and catching_up is None:
+                catalogs.apply(TierRecord.parse(value))
+            elif record.key != SNAPSHOT and catching_up is not None:
+                catching_up.note(record.offset, TierRecord.parse(value))
+            elif catching_up is not None and (caught := catching_up.take(SnapshotPart.parse(value))) is not None:
+                catching_up = None
+                catalogs.begin_anew((), caught.catalogs)
+                for later in caught.records:
+                    catalogs.apply(later)
+        offset = read.next_offset
+    return {key: catalogs[key] for key in catalogs.keys()}  # noqa: SIM118
 
 
 @dataclass(frozen=True, slots=True)

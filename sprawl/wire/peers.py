@@ -27,6 +27,7 @@ from sprawl.security.peers import (
     PeerRefused,
 )
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError, NotListeningError, TimedOutError
+from sprawl.wire.given_up import GIVEN_UP, GivenUpNodes
 from sprawl.wire.node_encryption import NodeEncryption
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
@@ -68,6 +69,7 @@ class PeerConnections:
         secret: bytes,
         address_of: Callable[[int], Address | None],
         encryption: NodeEncryption | None = None,
+        given_up: GivenUpNodes | None = None,
     ) -> None:
         """`address_of` returns the present address of a node, if it is known. Without `encryption`, connections are
         plain."""
@@ -76,6 +78,7 @@ class PeerConnections:
         self._secret = secret
         self._address_of = address_of
         self._encryption = encryption
+        self._given_up = given_up
         self._lanes: dict[tuple[int | Address, str], _Lane] = {}
         self._closed = False
 
@@ -197,6 +200,10 @@ class PeerConnections:
             raise PeerRefused(_readable(challenge.error_message))
         verdict = await _say(client, handshake.answer(challenge.auth_bytes))
         peer = handshake.server()
+        if self._given_up is not None:
+            self._given_up.check(peer)  # first, so that two machines which gave up each other do not both stop
+            if verdict.error_code == GIVEN_UP:
+                self._given_up.refused_by(peer)
         if verdict.error_code:
             raise PeerRefused(_readable(verdict.error_message))
         if node_id is not None and peer.node_id != node_id:

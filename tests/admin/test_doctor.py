@@ -62,6 +62,17 @@ def found(facts: Facts, most_lag: int = 100) -> list[Finding]:
     return [each for each in diagnose(facts, most_lag=most_lag) if each.level is not Level.OK]
 
 
+def test_lost_majority_comes_first_and_no_leader_is_promised() -> None:
+    voters = tuple(VoterLag(node, None) for node in (1, 2, 3))
+    disks = {3: (replace(WELL.disks[1][0], path="/var/lib/my sprawl/node-3"),)}
+    first, *others = diagnose(replace(WELL, controller=-1, voters=voters, silent=(1, 2), disks=disks))
+    assert (first.check, first.level) == ("controller", Level.CRITICAL)
+    assert "A majority of the voters does not answer: brokers 1, 2" in first.message
+    assert first.command == "sprawl recover-quorum --data-dir '/var/lib/my sprawl'"
+    assert any("no other leader can be elected" in finding.message for finding in others)
+    assert not any("in some seconds" in finding.message for finding in others)
+
+
 def test_a_healthy_cluster_has_every_check_passed() -> None:
     findings = diagnose(WELL, most_lag=100)
     assert [(each.check, each.level) for each in findings] == [(check, Level.OK) for check in CHECKS]

@@ -99,7 +99,7 @@ BEFORE = {
     ("docs/alerts.md", ""): [_CLUSTER, "sprawl-admin topic create orders --replicas 3"],
     ("docs/operations.md", ""): [
         *_a_stopped_kafka("orders"),
-        "cp -r /var/lib/kafka/data old-node",
+        "cp -r /var/lib/kafka/data survivor",
         _CLUSTER,
         "sprawl-admin topic create orders --replicas 3",
         _BILLING,

@@ -1,0 +1,77 @@
+"""Two of three machines are lost under load. An operator follows docs/operations.md."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+from confluent_kafka import Consumer, TopicPartition
+
+from compat_tests.cluster.journeys import create_topic
+from compat_tests.cluster.load import Load, in_sync
+from compat_tests.cluster.nodes import SPRAWL, Cluster
+from compat_tests.waiting import until
+
+
+def run(program: str, *arguments: object) -> tuple[int, str]:
+    command = [str(SPRAWL.with_name(program)), *map(str, arguments)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
+    return done.returncode, done.stdout + done.stderr
+
+
+def test_last_machine_becomes_the_cluster(tmp_path: Path, new_name: Callable[[], str]) -> None:
+    topic = new_name()
+    with Cluster(tmp_path) as cluster:
+        first, second, last = cluster.nodes
+        command = ("recover-quorum", "--data-dir", last.data_directory)
+        create_topic(cluster.bootstrap, topic, 3, {"min.insync.replicas": "2"})
+        group = {"bootstrap.servers": last.bootstrap, "group.id": "billing"}
+        consumer = Consumer(group)
+        consumer.commit(offsets=[TopicPartition(topic, 0, 1)], asynchronous=False)
+        consumer.close()
+        assert run("sprawl-admin", "-b", last.bootstrap, "cluster", "doctor", "--wait")[0] == 0
+
+        with Load(cluster.bootstrap, topic, 3) as load:
+            load.flows()
+            first.kill()
+            second.kill()
+            _, findings = run("sprawl-admin", "-b", last.bootstrap, "cluster", "doctor", "-o", "json")
+            worst = json.JSONDecoder().raw_decode(findings)[0][0]
+            assert worst["command"] == f"sprawl {' '.join(map(str, command))}"
+            assert "in some seconds" not in findings
+            assert "a running node is using" in run("sprawl", *command, "--yes")[1]
+            last.stop()
+            code, plan = run("sprawl", *command)
+            assert code == 0, plan
+            assert "no surviving replica was in sync: none" in plan
+            assert "given up for good: 1, 2" in plan
+            assert "The survivors are the cluster now" in run("sprawl", *command, "--yes")[1]
+            assert "Nothing to recover" in run("sprawl", *command, "--yes")[1]
+            last.start()
+            load.flows()
+
+            first.start(wait=False)
+            assert first.ended() == 1
+            assert "node 3 has given up this node" in first.said()
+            for node in (first, second):
+                node.wipe()
+                node.format(cluster.cluster_id, cluster.secret)
+                node.start(wait=False)
+            until("three replicas in sync", lambda: in_sync(last.bootstrap, topic, 3), 90, pause=0.2)
+        assert load.check() > 0
+        consumer = Consumer(group)
+        assert consumer.committed([TopicPartition(topic, 0)], 60)[0].offset == 1
+        consumer.close()
+
+
+def test_nodes_that_still_run_are_not_given_up(tmp_path: Path) -> None:
+    with Cluster(tmp_path) as cluster:
+        last = cluster.node(3)
+        assert run("sprawl-admin", "-b", last.bootstrap, "cluster", "doctor", "--strict", "--wait")[0] == 0
+        last.stop()
+        code, refusal = run("sprawl", "recover-quorum", "--data-dir", last.data_directory, "--yes")
+        assert code == 1
+        assert "these nodes still run: 1, 2" in refusal
+        last.start()
