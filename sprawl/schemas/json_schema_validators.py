@@ -9,7 +9,7 @@ import json
 import math
 from collections.abc import Hashable, Iterator, Mapping
 from fractions import Fraction
-from functools import cache
+from functools import cache, partial
 from typing import Any, Final
 
 from jsonschema import FormatChecker, validators
@@ -31,7 +31,19 @@ _DRAFTS: Final[Mapping[str, Any]] = {
     "draft-03": validators.Draft3Validator,
 }
 """By a part of `$schema`, in the order in which they are tried."""
-_RECENT_KEYWORDS: Final = ("$defs", "prefixItems", "unevaluatedProperties", "dependentRequired", "dependentSchemas")
+_RECENT_DRAFTS: Final = (validators.Draft202012Validator, validators.Draft201909Validator)
+_RECENT_KEYWORDS: Final = (
+    "$defs",
+    "prefixItems",
+    "unevaluatedProperties",
+    "unevaluatedItems",
+    "dependentRequired",
+    "dependentSchemas",
+    "minContains",
+    "maxContains",
+)
+_DRAFT_7: Final = validators.Draft7Validator.VALIDATORS
+_INCLUSIVE: Final = {"exclusiveMinimum": "minimum", "exclusiveMaximum": "maximum"}
 _ANNOTATIONS: Final = frozenset({"title", "description", "examples", "$comment", "deprecated", "readOnly", "writeOnly"})
 _PATTERNS_ONLY: Final = FormatChecker(())
 _PATTERNS_ONLY.checks("regex", SchemaError)(lambda text: not isinstance(text, str) or bool(pattern_matcher(text)))
@@ -50,7 +62,8 @@ def json_validator(text: str, references: Mapping[str, str]) -> Any:
         return others[max(names, key=lambda name: (address.endswith(name.lstrip("./")), len(name)))]
 
     known: Registry[Any] = Registry(retrieve=referred).with_resources(others.items())  # type: ignore[call-arg]
-    return _extended(draft)(_resource(text, draft).contents, registry=known)
+    may_be_older = any(_named_draft(source) not in _RECENT_DRAFTS for source in (text, *references.values()))
+    return _extended(draft, may_be_older)(_resource(text, draft).contents, registry=known)
 
 
 def _resource(text: str, draft: Any) -> Resource[Any]:
@@ -63,7 +76,8 @@ def _fitting_draft(text: str) -> Any:
     try:
         schema = json.loads(text, object_hook=_without_dialect)
         mistakes = []
-        for draft in dict.fromkeys((_likely_draft(text), *_DRAFTS.values())):
+        likely = _likely_draft(text)
+        for draft in dict.fromkeys((likely, *(_RECENT_DRAFTS if likely in _RECENT_DRAFTS else ()), *_DRAFTS.values())):
             checker = draft(draft.META_SCHEMA, format_checker=_PATTERNS_ONLY)
             mistake = next(filter(_matters, checker.iter_errors(schema)), None)
             if mistake is None:
@@ -77,12 +91,17 @@ def _fitting_draft(text: str) -> Any:
     raise SchemaError(f"the JSON schema cannot be used: #/{place}: {mistakes[0].cause or mistakes[0].message}")
 
 
-def _likely_draft(text: str) -> Any:
-    """Pydantic writes the newest draft, and names none."""
+def _named_draft(text: str) -> Any:
+    """Returns None if `$schema` names none."""
     schema = json.loads(text)
     named = str(schema.get("$schema", "")) if isinstance(schema, dict) else ""
+    return next((draft for name, draft in _DRAFTS.items() if name in named), None)
+
+
+def _likely_draft(text: str) -> Any:
+    """Pydantic writes the newest draft, and names none."""
     usual = "2020-12" if any(f'"{keyword}"' in text for keyword in _RECENT_KEYWORDS) else "draft-07"
-    return _DRAFTS[next((name for name in _DRAFTS if name in named), usual)]
+    return _named_draft(text) or _DRAFTS[usual]
 
 
 def _cause(mistake: ValidationError) -> ValidationError:
@@ -109,7 +128,8 @@ def _without_dialect(part: dict[str, Any]) -> dict[str, Any]:
 
 
 @cache
-def _extended(draft: Any) -> Any:
+def _extended(draft: Any, may_be_older: bool) -> Any:
+    """`may_be_older`: the schema or a reference names no recent draft, so the keywords of draft 7 count, too."""
     library_additional = draft.VALIDATORS["additionalProperties"]
 
     def check_rest(validator: Any, allowed: Any, value: Any, taken: set[str]) -> Iterator[ValidationError]:
@@ -125,7 +145,7 @@ def _extended(draft: Any) -> Any:
             others = {keyword: part for keyword, part in schema.items() if keyword != "unevaluatedProperties"}
             yield from check_rest(validator, allowed, value, _evaluated_properties(validator, value, others))
 
-    keywords = {
+    keywords: dict[str, Any] = {
         "additionalProperties": additional,
         "format": _format,
         "multipleOf": _multiple_of,
@@ -134,7 +154,30 @@ def _extended(draft: Any) -> Any:
         "unevaluatedProperties": unevaluated,
         "uniqueItems": _unique_items,
     }
-    return validators.extend(draft, {name: check for name, check in keywords.items() if name in draft.VALIDATORS})
+    keywords |= {name: partial(_exclusive, name, draft.VALIDATORS.get(name)) for name in _INCLUSIVE}
+    checks: dict[str, Any] = {name: check for name, check in keywords.items() if name in draft.VALIDATORS}
+    if may_be_older and draft in _RECENT_DRAFTS:
+        checks["dependencies"] = _DRAFT_7["dependencies"]
+        checks["items"] = partial(_items, draft.VALIDATORS["items"])
+        checks["additionalItems"] = _additional_items
+    return validators.extend(draft, checks)
+
+
+def _exclusive(name: str, check: Any, validator: Any, bound: Any, value: Any, schema: Any) -> Iterator[ValidationError]:
+    """Also takes the booleans of draft 4, because no older draft looks into `$defs` for them."""
+    if isinstance(bound, bool):
+        bound = schema.get(_INCLUSIVE[name]) if bound else None
+    if bound is not None:
+        yield from check(validator, bound, value, schema)
+
+
+def _items(check: Any, validator: Any, items: Any, value: Any, schema: Any) -> Iterator[ValidationError]:
+    yield from (_DRAFT_7["items"] if isinstance(items, list) else check)(validator, items, value, schema)
+
+
+def _additional_items(validator: Any, allowed: Any, value: Any, schema: Any) -> Iterator[ValidationError]:
+    if isinstance(schema.get("items"), list):
+        yield from _DRAFT_7["additionalItems"](validator, allowed, value, schema)
 
 
 def _named_properties(value: Mapping[str, Any], schema: Any) -> set[str]:
@@ -155,7 +198,8 @@ def _evaluated_properties(validator: Any, value: Mapping[str, Any], schema: Any)
         target = validator._resolver.lookup(schema[keyword])  # the library has no public way
         names |= _evaluated_properties(validator.evolve(_resolver=target.resolver), value, target.contents)
     parts = [part for keyword in ("allOf", "anyOf", "oneOf") for part in schema.get(keyword, ())]
-    parts += [part for name, part in schema.get("dependentSchemas", {}).items() if name in value]
+    for keyword in schema.keys() & validator.VALIDATORS.keys() & {"dependentSchemas", "dependencies"}:
+        parts += [part for name, part in schema[keyword].items() if name in value and not isinstance(part, list)]
     if "if" in schema:
         branch = "then" if validator.evolve(schema=schema["if"]).is_valid(value) else "else"
         parts += [schema["if"], schema.get(branch, True)]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 
 import pytest
 
@@ -11,6 +12,7 @@ from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.exact_json import write_json
 from sprawl.schemas.framing import Framed
 from sprawl.schemas.json_schema import JsonSchemaCodec
+from sprawl.schemas.json_schema_patterns import pattern_matcher
 
 
 def test_numbers_keep_all_digits() -> None:
@@ -90,11 +92,21 @@ def fits(schema: dict, value: object, **references: dict) -> bool:
         (r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$", "19.99", "19.99\n"),
         (r"(?<!\$)\b\d{e}[^]$", "a 1{e}\n", "$1{e}\n"),
         (r"^(?!x)\Qa.b\E$", "a.b", "a-b"),
+        (r"^[A-Za-z\s]+$", "Ada\xa0L\v\ufeff", "Ada\x85L"),
+        (r"^\S+$", "a\x1cb", "a\xa0b"),
+        (r"^[\W\D][^\S]$", "ë\u3000", "ëa"),
+        (r"^a.b$", "a\x85b", "a\rb"),
+        (r"^(?s:a.)b.$", "a\nb\ud83d", "a\nb\u2028"),
+        (r"(?m)^b$", "a\nb\nc", "ab\n"),
+        (r"^[[:alpha:]]$", "e", "ë"),
+        (r"^a|[]b]", "a", "b"),
+        (r"\B", "ab", "aéa"),
     ],
 )
 def test_patterns_mean_what_they_mean_in_javascript(pattern: str, right: str, wrong: str) -> None:
-    assert fits({"pattern": pattern}, right)
-    assert not fits({"pattern": pattern}, wrong)
+    for for_engine in pattern, f"(?!(?!)){pattern}":
+        assert fits({"pattern": for_engine}, right)
+        assert not fits({"pattern": for_engine}, wrong)
     names = {"patternProperties": {pattern: {}}, "additionalProperties": False}
     assert fits(names, {right: 1})
     assert not fits(names, {wrong: 1})
@@ -120,6 +132,38 @@ def test_patterns_mean_what_they_mean_in_javascript(pattern: str, right: str, wr
 def test_formats_are_checked(name: str, right: list[str], wrong: list[str]) -> None:
     assert [text for text in (*right, *wrong) if fits({"format": name}, text)] == right
     assert fits({"format": name}, 5), "a format describes only texts"
+
+
+def test_both_engines_agree() -> None:
+    rng = random.Random(1)
+    tokens = [
+        *r"\s \S \w \W \d \D \b . ^ $ a é [\s-a] [^\S\d] [\W] [^\D] [^] [] \p{L} \u00a0 (a|\s)+ .* (?i:É)".split()
+    ]
+    for _ in range(300):
+        pattern = "".join(rng.choices(tokens, k=rng.randint(1, 3)))
+        linear, backtracking = pattern_matcher(pattern), pattern_matcher(f"(?!(?!)){pattern}")
+        for _ in range(30):
+            text = "".join(rng.choices("a1_-é٣ \n\r\v\x1c\x85\xa0\u2028\ufeff😀", k=rng.randint(0, 3)))
+            assert linear(text) == backtracking(text), (pattern, text)
+
+
+@pytest.mark.parametrize(
+    ("schema", "right", "wrong"),
+    [
+        ({"dependencies": {"card": ["code"]}}, {"card": 1, "code": 2}, {"card": 1}),
+        ({"dependencies": {"card": {"required": ["code"]}}}, {}, {"card": 1}),
+        ({"items": [{"type": "integer"}], "additionalItems": False}, [1], [1, 2]),
+        ({"items": [{}], "dependentRequired": {"a": ["b"]}}, {}, {"a": 1}),
+        ({"minimum": 5, "exclusiveMinimum": True}, 6, 5),
+        ({"maximum": 5, "exclusiveMaximum": False}, 5, 6),
+        ({"contains": {"const": 1}, "minContains": 2}, [1, 1], [1]),
+    ],
+)
+def test_defs_switch_no_keyword_off(schema: dict, right: object, wrong: object) -> None:
+    forms = [schema, {**schema, "$defs": {}}, {"$defs": {"it": schema}, "$ref": "#/$defs/it"}]
+    for form in (*forms, {"$defs": {}, "$ref": "it.json"}):
+        assert fits(form, right, **{"it.json": schema}), form
+        assert not fits(form, wrong, **{"it.json": schema}), form
 
 
 RECENT = {"$schema": "https://json-schema.org/draft/2020-12/schema"}
