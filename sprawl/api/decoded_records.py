@@ -23,6 +23,7 @@ from sprawl.schemas.exact_json import write_json
 from sprawl.schemas.framing import SchemaName
 from sprawl.schemas.registry import schema_path, subject_path
 from sprawl.schemas.settings import RegistrySettings, registry_settings
+from sprawl.schemas.topic_subjects import TopicPart
 from sprawl.security.access import Operation, Requester, topic
 from sprawl_protocol.records import Record
 
@@ -87,13 +88,16 @@ class RequestReaders:
     def _may_alter(self, caller: Caller, name: str) -> bool:
         return self._services.metadata.authorizer.authorize(caller, Operation.ALTER, topic(name), quiet=True)
 
-    async def admits(self, user: Requester, schema: str, subject: str) -> bool:
+    async def admits(self, user: Requester, schema: str, place: TopicPart) -> bool:
         """Returns False if the user may not describe a schema of this cluster, which is named as in `encode`.
 
-        `subject`: see `SchemaRegistry.by_id`. Raises `ApiError`, `ClientError`."""
+        Raises `ApiError`, `ClientError`, `RegistryError`."""
+        if self._own is None:
+            return True
         named = SchemaName.parse(schema).schema
-        target = subject_path(named) if isinstance(named, str) else schema_path(named, subject)
-        return self._own is None or await self._own.admits(user, target)
+        if isinstance(named, str):
+            return await self._own.admits(user, subject_path(named))
+        return await self._own.admits(user, schema_path(named, await self.schemas.compiled.scope(named, place)))
 
 
 class DecodedTexts:

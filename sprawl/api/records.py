@@ -26,10 +26,10 @@ from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import size_of
 from sprawl.reading.left_out import LeftOut
 from sprawl.reading.reader import RecordReader
-from sprawl.reading.subjects import subject_of
 from sprawl.schemas.errors import RegistryError, SchemaError
 from sprawl.schemas.exact_json import COMPACT, bytes_of_json, bytes_to_json, exact_number, write_json
 from sprawl.schemas.framing import RecordPart
+from sprawl.schemas.topic_subjects import TopicPart
 from sprawl.security.access import Operation, topic
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
@@ -171,7 +171,13 @@ class RecordRoutes(HttpRoutes):
         for part, schema in dict.fromkeys(
             (part, content["schema"]) for part, content in parts if names_schema(content)
         ):
-            if not await self._cluster.readers.admits(call.caller, schema, subject_of(call.path["topic"], part)):
+            try:
+                is_admitted = await self._cluster.readers.admits(
+                    call.caller, schema, TopicPart(call.path["topic"], part)
+                )
+            except RegistryError as problem:
+                raise Problem(503, str(problem), Retry_After="1") from None
+            if not is_admitted:
                 message = f"{call.caller.principal} may not describe a subject that has schema {schema}"
                 raise Problem(403, message, "TOPIC_AUTHORIZATION_FAILED")
 

@@ -20,9 +20,9 @@ from sprawl.operations.partitions import set_replicas
 from sprawl.operations.tiered import LATEST_TIERED
 from sprawl.operations.topics import NewTopic, add_partitions, create_topic, delete_topics
 from sprawl.quorum.image import ConfigKind
-from sprawl.reading.subjects import subject_of
 from sprawl.runtime.turns import in_turns
 from sprawl.schemas.schema_fields import messages_of
+from sprawl.schemas.topic_subjects import TopicPart
 from sprawl.tiers.segment_locations import Tier
 
 TOPIC = obj(
@@ -304,6 +304,7 @@ FIELD = obj(
 TOPIC_SCHEMA = obj(
     {
         "part": text(enum=["key", "value"]),
+        "subject": text(),
         "schema": text("Id in the registry."),
         "format": text(enum=["AVRO", "JSON", "PROTOBUF"]),
         "fields": array(FIELD, "Fields of the first level; none if the schema is no record."),
@@ -317,20 +318,26 @@ TOPIC_SCHEMA = obj(
 class TopicSchemaRoutes(HttpRoutes):
     @route("GET", "/v1/topics/{topic}/schemas", array(TOPIC_SCHEMA), problems=(404,))
     async def list_topic_schemas(self, call: ApiCall) -> list[dict[str, Any]]:
-        """The newest schemas of the subjects `TOPIC-key` and `TOPIC-value`, as far as the registry has them."""
+        """The newest schemas of the topic's subjects, usually `TOPIC-key` and `TOPIC-value`."""
         name = call.path["topic"]
         self._cluster.visible.one(call.caller, name)  # raises a problem if the caller may not see the topic
         schemas = []
         for part in ("key", "value"):
-            newest = await self._cluster.readers.schemas.newest(subject_of(name, part))
-            if newest is None or newest[0].id is None:
+            place = TopicPart(name, part)
+            newest = await self._cluster.readers.schemas.newest(place)
+            if newest is None:
                 continue
-            schema = newest[0]
+            subject, schema, references = newest
+            is_visible = subject == place.subject() or await self._cluster.readers.admits(call.caller, subject, place)
+            if schema.id is None or not is_visible:
+                continue
             messages = [
                 {"name": message, "fields": [asdict(field) for field in fields]}
-                for message, fields in (await self._cluster.runtime.in_thread(partial(messages_of, *newest))).items()
+                for message, fields in (
+                    await self._cluster.runtime.in_thread(partial(messages_of, schema, references))
+                ).items()
             ]
             first = messages[0]["fields"] if messages else []
-            about = {"part": part, "schema": str(schema.id), "format": schema.kind, "fields": first}
+            about = {"part": part, "subject": subject, "schema": str(schema.id), "format": schema.kind, "fields": first}
             schemas.append(about | {"messages": messages if schema.kind == "PROTOBUF" else []})
         return schemas

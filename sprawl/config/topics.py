@@ -311,7 +311,7 @@ class TopicConfig(_Derives):
         STRING,
         "off",
         "Makes the topic an Apache Iceberg table, too. Values are read by their schema or as JSON (`auto`), as JSON "
-        "only, by the schema that they name, by the newest one of the subject `<topic>-value`, or stay bytes "
+        "only, by the schema that they name, by the newest one of the topic's subject, or stay bytes "
         "(`key_value`).",
         one_of("off", "auto", "json", "value_schema_id_prefix", "value_schema_latest", "key_value"),
     )
@@ -371,6 +371,10 @@ class TopicConfig(_Derives):
         return "compact" in self.cleanup_policy
 
     @cached_property
+    def value_strategy(self) -> SubjectStrategy:
+        return SubjectStrategy.of(self.confluent_value_subject_name_strategy, self.redpanda_value_subject_name_strategy)
+
+    @cached_property
     def schema_rules(self) -> tuple[SchemaRule, ...]:
         """Empty if the topic takes records of any schema."""
         content = self.sprawl_schema_content_validation
@@ -379,8 +383,7 @@ class TopicConfig(_Derives):
             names = self.confluent_key_subject_name_strategy, self.redpanda_key_subject_name_strategy
             rules.append(SchemaRule("key", SubjectStrategy.of(*names), content))
         if self.confluent_value_schema_validation or self.redpanda_value_schema_id_validation or content:
-            names = self.confluent_value_subject_name_strategy, self.redpanda_value_subject_name_strategy
-            rules.append(SchemaRule("value", SubjectStrategy.of(*names), content))
+            rules.append(SchemaRule("value", self.value_strategy, content))
         return tuple(rules)
 
     @cached_property

@@ -11,7 +11,6 @@ from typing import Any, Final
 from sprawl.operations.record_lines import Content, LineError, RecordLine
 from sprawl.reading.budget import ANY_SIZE
 from sprawl.reading.reader import RecordReader
-from sprawl.reading.subjects import subject_of
 from sprawl.runtime import Runtime
 from sprawl.schemas.compiled import CompiledSchemas, Decoded, SchemaEncoder
 from sprawl.schemas.errors import NotFramed, RegistryError, SchemaError
@@ -20,6 +19,7 @@ from sprawl.schemas.framing import RecordPart, SchemaName
 from sprawl.schemas.registry import RegistryAddress, Schema, SchemaRegistry
 from sprawl.schemas.schema_fields import SchemaField, messages_of
 from sprawl.schemas.settings import RegistrySettings
+from sprawl.schemas.topic_subjects import TopicPart
 from sprawl_protocol.records import Record
 
 NEWEST: Final = "topic"
@@ -34,8 +34,7 @@ class RecordSchemas:
     ) -> None:
         """`timeout`: seconds to wait for the registry. `named`: the user has named it, and expects schemas."""
         self._named = named
-        self._registry = SchemaRegistry(registry, runtime, timeout)
-        self.compiled = CompiledSchemas(self._registry, runtime)
+        self.compiled = CompiledSchemas(SchemaRegistry(registry, runtime, timeout), runtime)
         self._runtime = runtime
         self._encoder = SchemaEncoder(self.compiled, runtime)
 
@@ -43,25 +42,29 @@ class RecordSchemas:
         """Returns the reader of a command, which has no limits."""
         return RecordReader(topic, self.compiled, in_thread=self._runtime.in_thread, largest=ANY_SIZE)
 
-    async def newest(self, subject: str) -> tuple[Schema, dict[str, str]] | None:
-        """Returns the schema and those that it refers to, or None if the registry does not have or tell them."""
+    async def newest(self, place: TopicPart) -> tuple[str, Schema, dict[str, str]] | None:
+        """Returns the subject, its schema and those that it refers to; None if the registry does not tell them."""
         with suppress(SchemaError):
-            registered = await self._registry.by_subject(subject)
-            return registered, await self.compiled.references(registered)
+            subject, schema = await self.compiled.latest(place)
+            return subject, schema, await self.compiled.references(schema)
         return None
+
+    async def _resolved(self, name: SchemaName, place: TopicPart) -> SchemaName:
+        """Replaces `topic` by the topic's subject. Raises `RegistryError`."""
+        return replace(name, schema=(await self.compiled.latest(place))[0]) if name.schema == NEWEST else name
 
     async def fields(self, topic: str, name: SchemaName | None) -> Sequence[SchemaField]:
         """Returns the fields of a value by the named schema. Without a name, the topic's newest JSON Schema counts.
 
         Returns none if the schema cannot be had. Encoding by a named schema then fails with the reason.
         """
-        subject = subject_of(topic, RecordPart.VALUE)
-        wanted = subject if name is None else name.schema
+        place = TopicPart(topic, RecordPart.VALUE)
+        wanted = place if name is None or name.schema == NEWEST else name.schema
         with suppress(SchemaError):
-            if isinstance(wanted, str):
-                schema = await self._registry.by_subject(wanted)
+            if isinstance(wanted, str | TopicPart):
+                _, schema = await self.compiled.latest(wanted)
             else:
-                schema = await self._registry.by_id(wanted, subject)
+                schema, _ = await self.compiled.source(wanted, place)
             if name is None and schema.kind != "JSON":
                 return ()
             message = "" if name is None else name.message
@@ -95,6 +98,8 @@ class RecordSchemas:
             data = line.key if part is RecordPart.KEY else line.value
             if name is None or (data is None and not (content is not None and content.schema)):
                 continue
+            if name is chosen.get(part):
+                name = await self._resolved(name, TopicPart(topic, part))
             encoded = await self._encode(topic, part, _readings(content, data or b""), name)
             own = {header_name for header_name, _ in encoded.headers}
             headers = (*(header for header in line.headers if header[0] not in own), *encoded.headers)
@@ -113,12 +118,6 @@ class RecordSchemas:
                 problem = problem or SchemaError(f"the {part} does not fit schema {name}: {refusal}")
         assert problem is not None, "there is a value"
         raise problem
-
-
-def schema_of(text: str, topic: str, part: RecordPart) -> SchemaName:
-    """Reads the option that names a schema: an id, a subject, or `topic`, with the name of a message behind `#`."""
-    name = SchemaName.parse(text)
-    return replace(name, schema=subject_of(topic, part)) if name.schema == NEWEST else name
 
 
 async def encoded(

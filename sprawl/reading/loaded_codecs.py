@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from sprawl.reading.subjects import schema_topic, subject_of
+from sprawl.reading.subjects import schema_topic
 from sprawl.schemas.compiled import Decoded, SchemaCodec
 from sprawl.schemas.errors import RegistryError, SchemaError, UnknownSchema
 from sprawl.schemas.framing import RecordPart, SchemaId, SchemaName, headers_of, unframe
+from sprawl.schemas.topic_subjects import TopicPart
 from sprawl_protocol.records import Record
 
 _MOST_FAILURES: Final = 100
@@ -18,7 +19,7 @@ _MOST_FAILURES: Final = 100
 
 
 class SchemaNeeded(Exception):
-    def __init__(self, schema: SchemaId, subject: str) -> None:
+    def __init__(self, schema: SchemaId, subject: TopicPart) -> None:
         super().__init__(f"the codec of schema {schema} is not loaded")
         self.schema = schema
         self.subject = subject
@@ -27,11 +28,11 @@ class SchemaNeeded(Exception):
 class LoadedCodecs:
     def __init__(self, topic: str) -> None:
         self._topic = topic
-        self._codecs: dict[tuple[str, SchemaId], SchemaCodec | SchemaError] = {}
-        """By subject, too, because each context of a registry has its own ids."""
+        self._codecs: dict[tuple[TopicPart, SchemaId], SchemaCodec | SchemaError] = {}
+        """By topic and part, too, because each context of a registry has its own ids."""
         self._failures: list[SchemaError] = []
 
-    def add(self, subject: str, schema: SchemaId, codec: SchemaCodec | SchemaError) -> None:
+    def add(self, subject: TopicPart, schema: SchemaId, codec: SchemaCodec | SchemaError) -> None:
         """Takes a codec, or the reason why the schema has none."""
         self._codecs[subject, schema] = codec
         if isinstance(codec, SchemaError):
@@ -39,7 +40,7 @@ class LoadedCodecs:
 
     def codec(self, part: RecordPart, schema: SchemaId, record: Record | None = None) -> SchemaCodec:
         """`record` may be a dead letter with the subjects of another topic. Raises `SchemaNeeded`, `SchemaError`."""
-        subject = subject_of(self._topic if record is None else schema_topic(self._topic, record), part)
+        subject = TopicPart(self._topic if record is None else schema_topic(self._topic, record), part)
         codec = self._codecs.get((subject, schema))
         if codec is None and len(self._failures) >= _MOST_FAILURES:
             kind = UnknownSchema if isinstance(self._failures[-1], UnknownSchema) else RegistryError

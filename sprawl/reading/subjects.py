@@ -1,16 +1,10 @@
-"""Names the subject that has a record's schema, and the topics that a dead letter was copied from.
-
-A record names its schema by an id or a GUID (`sprawl/schemas/framing.py`), under each strategy. Decoding needs a
-subject only because each context of a registry has its own ids.
-"""
+"""Names the topics that a dead letter was copied from, because their subjects have its schemas."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Final
 from uuid import UUID
 
-from sprawl.config.validation import SubjectStrategy
 from sprawl.schemas.framing import SchemaId
 from sprawl_protocol.records import Record
 
@@ -18,21 +12,6 @@ ORIGIN_HEADERS: Final = frozenset(
     {"__dlq.errors.topic", "__connect.errors.topic", "__streams.errors.topic", "kafka_dlt-original-topic"}
 )
 """Headers that name the topic from which a record was copied."""
-
-
-def subject_of(topic: str, part: str, strategy: SubjectStrategy = SubjectStrategy.TOPIC, record_name: str = "") -> str:
-    match strategy:
-        case SubjectStrategy.TOPIC:
-            return f"{topic}-{part}"
-        case SubjectStrategy.RECORD:
-            return record_name
-        case SubjectStrategy.TOPIC_RECORD:
-            return f"{topic}-{record_name}"
-
-
-def likeliest_subject(topic: str, subjects: Iterable[str]) -> str:
-    """Chooses among the subjects of one schema: those that are named after the topic come first. Empty: none."""
-    return min(subjects, key=lambda subject: (not subject.startswith(f"{topic}-"), subject), default="")
 
 
 def origins_of(record: Record) -> list[str]:

@@ -6,14 +6,17 @@ The codec of a schema is made once, with the schemas that it refers to.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol
+from uuid import UUID
 
 from sprawl.runtime import Runtime
-from sprawl.schemas.errors import RegistryError, SchemaError, needs_extra
+from sprawl.schemas.errors import RegistryError, SchemaError, UnknownSchema, needs_extra
 from sprawl.schemas.framing import Framed, Header, RecordPart, SchemaId, SchemaName, frame
 from sprawl.schemas.registry import Schema, SchemaRegistry
+from sprawl.schemas.topic_subjects import TopicPart, TopicSubjects
 
 _KEPT: Final = 1000
 _MOST_REFERENCES: Final = 1000
@@ -41,10 +44,11 @@ class CompiledSchemas:
     def __init__(self, registry: SchemaRegistry, runtime: Runtime) -> None:
         self._registry = registry
         self._runtime = runtime
-        self._codecs: dict[tuple[SchemaId, str], SchemaCodec | SchemaError] = {}
+        self.subjects: Final = TopicSubjects(registry.find)
+        self._codecs: dict[tuple[SchemaId, TopicPart | str], SchemaCodec | SchemaError] = {}
 
-    async def codec(self, schema: SchemaId, subject: str) -> SchemaCodec:
-        """`subject`: see `SchemaRegistry.by_id`. Raises `SchemaError`, `RegistryError`."""
+    async def codec(self, schema: SchemaId, subject: TopicPart | str) -> SchemaCodec:
+        """`subject` tells in which context an id counts. Raises `SchemaError`, `RegistryError`."""
         named = schema, subject
         if named not in self._codecs:
             found, references = await self.source(schema, subject)
@@ -56,23 +60,37 @@ class CompiledSchemas:
             raise SchemaError(str(codec))
         return codec
 
-    async def source(self, schema: SchemaId, subject: str) -> tuple[Schema, dict[str, str]]:
+    async def source(self, schema: SchemaId, subject: TopicPart | str) -> tuple[Schema, dict[str, str]]:
         """Returns a schema, and those that it refers to, by name. Raises `SchemaError`, `RegistryError`."""
-        found = await self._registry.by_id(schema, subject)
+        scope = subject if isinstance(subject, str) else await self.scope(schema, subject)
+        found = await self._registry.by_id(schema, scope)
         return found, await self.references(found)
 
-    async def newest(self, subject: str, *, at_present: bool = False) -> int:
-        """Returns the id of a subject's newest schema, or of that some seconds ago. Raises `RegistryError`."""
-        found = await self._registry.by_subject(subject, at_present=at_present)
-        if found.id is None:
-            raise RegistryError(
-                f"subject {subject}: the registry does not tell the id of its newest schema; name the id"
-            )
-        return found.id
+    async def scope(self, schema: SchemaId, place: TopicPart) -> str:
+        """Returns the subject of a topic in whose context an id counts. Raises `RegistryError`."""
+        *first, last = [place.subject()] if isinstance(schema, UUID) else await self.subjects.own(place)
+        for subject in first:
+            with suppress(UnknownSchema):
+                await self._registry.by_id(schema, subject)
+                return subject
+        return last
 
-    async def subjects(self, schema: int, subject: str) -> list[str]:
-        """Returns the subjects that have a schema. Raises `RegistryError`."""
-        return await self._registry.subjects(schema, subject)
+    async def latest(self, subject: TopicPart | str, *, at_present: bool = False) -> tuple[str, Schema]:
+        """Returns the name of a subject and its newest schema, or that of some seconds ago. Raises `RegistryError`."""
+        *first, last = (
+            [subject] if isinstance(subject, str) else await self.subjects.own(subject, at_present=at_present)
+        )
+        for name in first:
+            with suppress(UnknownSchema):
+                return name, await self._registry.by_subject(name, at_present=at_present)
+        return last, await self._registry.by_subject(last, at_present=at_present)
+
+    async def newest(self, subject: TopicPart | str, *, at_present: bool = False) -> int:
+        """Returns the id of the `latest` schema. Raises `RegistryError`."""
+        name, found = await self.latest(subject, at_present=at_present)
+        if found.id is None:
+            raise RegistryError(f"subject {name}: the registry does not tell the id of its newest schema; name the id")
+        return found.id
 
     async def references(self, schema: Schema) -> dict[str, str]:
         """Returns schemas by the name that others have for them. Those without references come first. Raises
@@ -130,7 +148,7 @@ class SchemaEncoder:
 
     async def encode(self, topic: str, part: RecordPart, value: Any, name: SchemaName) -> Encoded:
         """Raises `RegistryError` if the schema cannot be had, `SchemaError` if the value does not fit it."""
-        subject = name.schema if isinstance(name.schema, str) else f"{topic}-{part}"
+        subject = name.schema if isinstance(name.schema, str) else TopicPart(topic, part)
         schema = await self._schemas.newest(subject) if isinstance(name.schema, str) else name.schema
         codec = await self._schemas.codec(schema, subject)
         try:

@@ -30,13 +30,13 @@ _AGAIN_AFTER: Final = 30.0
 """Seconds until a question that failed is asked again, and for which the newest version of a schema is kept."""
 _SOON: Final = 2.0
 """Seconds until a registry is asked again that could not answer for a moment."""
-_PASSING: Final = 429
 _KEPT: Final = 10_000
-_VERSIONS: Final = "/versions?subject="
 _TYPES: Final = "/schemas/types"
 """A path that every registry has."""
 _NOT_EVERYWHERE: Final = ("/schemas/guids/", "/config/")
 """Paths that some registries lack."""
+_ASSOCIATIONS: Final = "/associations/"
+"""Most registries and many proxies lack this path. If the registry is away, the question for the schema shows it."""
 _MOST_BYTES: Final = 16 * 1024 * 1024
 _REFUSED: Final = {
     401: "refuses the login: check basic.auth.user.info or bearer.auth.token",
@@ -63,6 +63,8 @@ class Schema:
     """None: the registry was asked by id, and does not repeat it."""
     version: int | None = None
     """None: the registry was not asked by subject."""
+    guid: str = ""
+    """Empty if the registry tells none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +101,7 @@ class RegistryUrl:
     async def get(self, target: str) -> HttpAnswer:
         """Returns status 404 only if it is the registry's. A proxy sends it too, while the registry is away."""
         answer = await self.ask("GET", target)
-        if answer.status != 404:
+        if answer.status != 404 or target.startswith(_ASSOCIATIONS):
             return answer
         code = _error_code(answer)
         if code.startswith("404") and code != "404":
@@ -113,6 +115,11 @@ class RegistryUrl:
         url = self._url._replace(path=self._url.path.rstrip("/") + path, query=query)
         headers, tls = self._settings.headers, self._settings.tls
         return await http_request(self._network, method, url, body, most_bytes=_MOST_BYTES, headers=headers, tls=tls)
+
+
+def is_passing(status: int) -> bool:
+    """Returns True for the HTTP status of a registry that is overloaded, or has an error of its own."""
+    return status == 429 or (status >= 500 and status != 501)
 
 
 def _error_code(answer: HttpAnswer) -> str:
@@ -165,30 +172,34 @@ class SchemaRegistry:
 
         Raises `RegistryError`; so does `by_subject`.
         """
-        return _schema(await self._ask(schema_path(schema, subject), f"schema {schema}", math.inf))
+        return await self._ask(schema_path(schema, subject), f"schema {schema}", math.inf)
 
     async def by_subject(self, subject: str, version: int | None = None, *, at_present: bool = False) -> Schema:
         """Returns the newest version unless one is named. It may be some seconds old, except with `at_present`."""
         path = subject_path(subject, version)
         kept = math.inf if version else _AGAIN_AFTER
-        return _schema(await self._ask(path, f"subject {subject}", kept, at_present=at_present))
+        return await self._ask(path, f"subject {subject}", kept, at_present=at_present)
 
-    async def subjects(self, schema: int, subject: str) -> list[str]:
-        """Returns the subjects that have a schema. `subject`: see `by_id`."""
-        try:
-            return subjects_in(await self._ask(versions_path(schema, subject), f"schema {schema}", _AGAIN_AFTER))
-        except UnknownSchema:
-            return []
+    async def find(self, path: str, *, is_optional: bool = False, at_present: bool = False) -> Any:
+        """A `FindInRegistry`, whose answers may be some seconds old."""
+        answer = await self._answer(path, path.partition("?")[0], _AGAIN_AFTER, at_present=at_present)
+        if answer.problem and not answer.is_unknown and (answer is self._silent or not is_optional):
+            raise RegistryError(answer.problem)
+        return None if answer.problem else answer.found
 
-    async def _ask(self, path: str, what: str, kept: float, *, at_present: bool = False) -> Any:
+    async def _ask(self, path: str, what: str, kept: float, *, at_present: bool = False) -> Schema:
+        answer = await self._answer(path, what, kept, at_present=at_present)
+        if answer.problem:
+            raise (UnknownSchema if answer.is_unknown else RegistryError)(answer.problem)
+        return _schema(answer.found)
+
+    async def _answer(self, path: str, what: str, kept: float, *, at_present: bool) -> _CachedAnswer:
         async with self._asking:
             now = self._runtime.clock.monotonic()
             answer = self._answers.get(path)
             if answer is None or at_present or now >= answer.until:
                 answer = self._silent if now < self._silent.until else await self._fetch(path, what, kept)
-        if answer.problem:
-            raise (UnknownSchema if answer.is_unknown else RegistryError)(answer.problem)
-        return answer.found
+            return answer
 
     async def _fetch(self, path: str, what: str, kept: float) -> _CachedAnswer:
         problems = []
@@ -200,8 +211,8 @@ class SchemaRegistry:
             except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
                 problems.append(f"schema registry {address.name} {_reason(problem)}")
                 continue
-            answer = self._read(found, f"schema registry {address.name}", what, kept, is_list=_VERSIONS in path)
-            if found.status == _PASSING or found.status >= 500:
+            answer = self._read(found, f"schema registry {address.name}", what, kept, is_schema=_REFERENCES in path)
+            if is_passing(found.status):
                 problems.append(answer.problem)
                 again_after = _SOON
                 continue
@@ -212,14 +223,15 @@ class SchemaRegistry:
         self._silent = _CachedAnswer(self._runtime.clock.monotonic() + again_after, {}, "; ".join(problems))
         return self._silent
 
-    def _read(self, answer: HttpAnswer, registry: str, what: str, kept: float, *, is_list: bool) -> _CachedAnswer:
+    def _read(self, answer: HttpAnswer, registry: str, what: str, kept: float, *, is_schema: bool) -> _CachedAnswer:
         now = self._runtime.clock.monotonic()
         if answer.status != 200:
             reason = _REFUSED.get(answer.status, f"answers with HTTP status {answer.status}")
             return _CachedAnswer(now + _AGAIN_AFTER, {}, f"{what}: {registry} {reason}", answer.status == 404)
         try:
             found = json.loads(answer.body)
-            (subjects_in if is_list else _schema)(found)
+            if is_schema:
+                _schema(found)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
             return _CachedAnswer(
                 now + _AGAIN_AFTER, {}, f"{what}: {registry} answers with no schema; is the address right?"
@@ -239,7 +251,7 @@ def schema_path(schema: SchemaId, subject: str) -> str:
 
 def versions_path(schema: int, subject: str) -> str:
     """Returns where a registry lists the subjects and versions of a schema. Karapace has no list of subjects alone."""
-    return f"/schemas/ids/{schema}{_VERSIONS}{quote(subject, safe='')}"
+    return f"/schemas/ids/{schema}/versions?subject={quote(subject, safe='')}"
 
 
 def subjects_in(versions: Any) -> list[str]:
@@ -265,7 +277,8 @@ def _schema(found: Mapping[str, Any]) -> Schema:
     number = found.get("id")
     version = found.get("version")
     kind = found.get("schemaType") or "AVRO"
-    return Schema(kind, str(found["schema"]), references, number and int(number), version and int(version))
+    guid = str(found.get("guid") or "")
+    return Schema(kind, str(found["schema"]), references, number and int(number), version and int(version), guid)
 
 
 def _reason(problem: Exception) -> str:

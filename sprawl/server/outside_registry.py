@@ -18,7 +18,7 @@ from sprawl.registry.refusals import RegistryRefusal, no_schema
 from sprawl.registry.subject_access import SubjectAccess
 from sprawl.runtime import Runtime
 from sprawl.schemas.errors import RegistryError
-from sprawl.schemas.registry import RegistryUrl, ask_first, first_answer, subjects_in
+from sprawl.schemas.registry import RegistryUrl, ask_first, first_answer, is_passing, subjects_in
 from sprawl.schemas.settings import registry_settings
 from sprawl.security.access import Authorizer, Operation, Requester
 
@@ -42,6 +42,7 @@ _RULES: Final = tuple(
 their part of the list. Each path is whole, because the other registry may act on any path that begins like one."""
 _LISTS: Final = ("/subjects", "/schemas")
 _BY_ID: Final = re.compile("/schemas/ids/[0-9]+")
+_ASSOCIATIONS: Final = re.compile(r"/associations/resources/-/(?!\.+$)([\w.-]+)")
 
 
 class OutsideRegistry:
@@ -61,6 +62,9 @@ class OutsideRegistry:
                 subjects = await self._subjects_of(path, query)
                 if not any(access.allows(Operation.DESCRIBE, subject) for subject in subjects):
                     access.require(Operation.DESCRIBE, next(iter(subjects), ""))
+            elif method == "GET" and (associations := _ASSOCIATIONS.fullmatch(path)):
+                access.require(Operation.DESCRIBE, f"{unquote(associations[1])}-value")
+                return {"status": 200, "body": await self._associations(f"{path}?{query}")}
             else:
                 _require(access, method, path)
                 if method == "PUT" and _sets_alias(request.get("body", "")):
@@ -84,6 +88,16 @@ class OutsideRegistry:
             return subjects_in(versions)
         except RegistryError as problem:
             raise RegistryRefusal(50003, f"HTTP status {status}: {problem}") from None
+
+    async def _associations(self, target: str) -> str:
+        """A registry that does not tell associations has none. Raises `RegistryRefusal`."""
+        try:
+            answer = await first_answer(self._addresses, lambda address: address.get(target))
+        except RegistryError as problem:
+            raise RegistryRefusal(50003, str(problem)) from None
+        if is_passing(answer.status):
+            raise RegistryRefusal(50003, f"the other schema registry answers with HTTP status {answer.status}")
+        return answer.body.decode(errors="replace") if answer.status == 200 else "[]"
 
     async def _ask(self, method: str, target: str, body: str = "") -> tuple[int, Any]:
         try:

@@ -118,14 +118,15 @@ class MaskNeeds:
 
     topics: Sequence[str] = ()
     """Topics whose rights are not known."""
-    schema: tuple[str, str] = ("", "")
-    """A subject, and the name of a schema."""
+    schema: tuple[str, str, str] = ("", "", "")
+    """A topic, `key` or `value`, and the name of a schema."""
 
 
 @dataclass(frozen=True, slots=True)
 class MaskFacts:
     may_alter: Mapping[str, bool] = field(default_factory=dict)
-    subject: str = ""
+    place: tuple[str, str] = ("", "")
+    """The topic and the part that have the schema."""
     schema: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `KnownSchema`."""
 

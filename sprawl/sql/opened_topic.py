@@ -19,6 +19,7 @@ from sprawl.reading.subjects import origins_of, schema_id_of
 from sprawl.schemas.compiled import SchemaCodec, compiled
 from sprawl.schemas.errors import RegistryError, SchemaError, UnknownSchema
 from sprawl.schemas.registry import Schema
+from sprawl.schemas.topic_subjects import TopicPart
 from sprawl.sql.locked_database import LockedDatabase
 from sprawl.sql.masked_records import MaskedRecords
 from sprawl.sql.messages import MaskFacts, MaskTopic, OpenTopic, RowFacts, has_latest
@@ -81,7 +82,7 @@ class OpenedTopic:
             self._mask.learn(dict(facts.may_alter))
         if facts.schema:
             known = conversion.KnownSchema(**facts.schema)
-            self._codecs.add(facts.subject, schema_id_of(known.name), _codec_of(known))
+            self._codecs.add(TopicPart(*facts.place), schema_id_of(known.name), _codec_of(known))
 
     def answer(self, message: conversion.Message) -> conversion.Message:
         """Raises `SchemaNeeded`, `OriginNeeded`."""

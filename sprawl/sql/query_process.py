@@ -59,7 +59,7 @@ class QueryProcess:
             seconds = request.seconds if isinstance(request, RunQuery) else 0
             return b"".join(pack(self._answer(request)))
         except SchemaNeeded as needed:
-            return b"".join(pack(MaskNeeds(schema=(needed.subject, str(needed.schema)))))
+            return b"".join(pack(MaskNeeds(schema=(*needed.subject, str(needed.schema)))))
         except OriginNeeded as needed:
             return b"".join(pack(MaskNeeds(sorted(needed.origins))))
         except (duckdb.Error, MemoryError) as problem:

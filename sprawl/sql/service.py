@@ -110,15 +110,15 @@ async def run_query(
         wanted = WantedRecords(names) if others else WantedRecords(names, first.since_ms, first.keys)
         is_latest = all(use.is_latest for use in uses[topic])
         limit = sources.most_records or (_ANY_NUMBER if is_latest else _RECORDS)  # an old record may be a key's newest
-        report = await TopicReading(sources, process, access, topic, limit).read(settings[topic], wanted)
+        report = await TopicReading(sources, process, access, topic, settings[topic], limit).read(wanted)
         is_joined = len(uses) > 1 and not any(use.is_latest for use in uses[topic])
         report.has_old_versions = is_joined and settings[topic].compacts
         reports.append(report)
         if wanted.since_ms is not None or wanted.keys:
             is_bounded = True
             if samples:
-                sample = TopicReading(sources, process, access, topic, min(limit, _SAMPLE_RECORDS))
-                await sample.read(settings[topic], WantedRecords())
+                sample = TopicReading(sources, process, access, topic, settings[topic], min(limit, _SAMPLE_RECORDS))
+                await sample.read(WantedRecords())
     try:
         run = RunQuery(_QUERY_SECONDS, most_rows, _ANSWER_BYTES)
         return await process.ask(run, QueryRows, _QUERY_SECONDS + _GRACE), reports

@@ -16,12 +16,12 @@ from sprawl.config.tables import column_types
 from sprawl.config.topics import TopicConfig
 from sprawl.operations.key_search import usual_partitions
 from sprawl.reading.quota import ReadQuota
-from sprawl.reading.subjects import subject_of
 from sprawl.reading.topic_mask import TopicMask
 from sprawl.runtime import Clock
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.schemas.errors import RegistryError, SchemaError
 from sprawl.schemas.framing import RecordPart, unframe
+from sprawl.schemas.topic_subjects import TopicPart
 from sprawl.sql.conversation import Conversation
 from sprawl.sql.messages import (
     AddFile,
@@ -104,7 +104,13 @@ class WantedRecords:
 
 class TopicReading:
     def __init__(
-        self, sources: QuerySources, process: Conversation, access: TopicAccess, topic: str, most_records: int
+        self,
+        sources: QuerySources,
+        process: Conversation,
+        access: TopicAccess,
+        topic: str,
+        config: TopicConfig,
+        most_records: int,
     ) -> None:
         self._most_records = most_records
         self._sources = sources
@@ -112,12 +118,13 @@ class TopicReading:
         self._clock = sources.clock
         self._access = access
         self._topic = topic
+        self._config = config
         self._masks = access.masks()
         cluster = sources.cluster
         is_metered = sources.quota is not None and sources.quota.is_limited
         find_in_file = None if self._masks or is_metered else cluster.find_in_file
         self._records = TopicRecords(cluster, topic, sources.clock.wall_ms(), find_in_file, sources.quota)
-        self._versions = SchemaVersions(sources.schemas, topic)
+        self._versions = SchemaVersions(sources.schemas, topic, config.value_strategy)
         self._telling_schemas = asyncio.Lock()
         self._report = QueriedTopic(topic)
         self._invalid_in_table = 0
@@ -126,12 +133,12 @@ class TopicReading:
         self._schema: int | None = None
         """Id of the schema that all values have; None if each names its own."""
 
-    async def read(self, config: TopicConfig, wanted: WantedRecords) -> QueriedTopic:
+    async def read(self, wanted: WantedRecords) -> QueriedTopic:
         """Raises `QueryError`, `ApiError`, `RegistryError`."""
         records = self._records
         if wanted.keys and has_latest(wanted.names) and await self._have_schemas(wanted.keys):
             wanted = replace(wanted, keys=())  # the newest record of a key may have other bytes
-        await records.open(await self._open(config, wanted), wanted.since_ms)
+        await records.open(await self._open(self._config, wanted), wanted.since_ms)
         if wanted.keys:
             await self._read_keys(wanted.keys)
         else:
@@ -180,13 +187,13 @@ class TopicReading:
         for key in keys:
             with suppress(SchemaError):
                 schema = unframe(RecordPart.KEY, bytes.fromhex(key), ()).schema
-                await self._sources.schemas.source(schema, subject_of(self._topic, RecordPart.KEY))
+                await self._sources.schemas.source(schema, TopicPart(self._topic, RecordPart.KEY))
                 return True
         return await self._has_key_subject()
 
     async def _has_key_subject(self) -> bool:
         try:
-            await self._sources.schemas.newest(subject_of(self._topic, RecordPart.KEY), at_present=True)
+            await self._sources.schemas.newest(TopicPart(self._topic, RecordPart.KEY), at_present=True)
         except RegistryError:  # no key schema is known
             return False
         return True
@@ -209,9 +216,7 @@ class TopicReading:
         if self._masks:
             await self._process.ask(MaskTopic(self._topic, self._masks, {self._topic: may_alter}), Done)
         if mode == TableMode.VALUE_SCHEMA_LATEST:
-            self._schema = await self._sources.schemas.newest(
-                subject_of(self._topic, RecordPart.VALUE), at_present=True
-            )
+            self._schema = await self._sources.schemas.newest(TopicPart(self._topic, RecordPart.VALUE), at_present=True)
         return positions or {}
 
     async def _open_table(
@@ -312,15 +317,15 @@ class TopicReading:
 
         Raises `RegistryError` if it `needs_schemas`."""
         while isinstance(answer := await self._process.say(message), MaskNeeds):
-            subject, name = answer.schema
+            origin, part, name = answer.schema
             facts = MaskFacts({topic: self._access.may_alter(topic) for topic in answer.topics})
             if name:
                 try:
-                    schema = await known_schema(self._sources.schemas, name, subject)
+                    schema = await known_schema(self._sources.schemas, name, TopicPart(origin, part))
                 except RegistryError as problem:
                     if needs_schemas:
                         raise
                     schema = KnownSchema(name, problem=str(problem))
-                facts = MaskFacts(subject=subject, schema=asdict(schema))
+                facts = MaskFacts(place=(origin, part), schema=asdict(schema))
             await self._process.ask(facts, Done)
         return answer

@@ -30,7 +30,7 @@ class TableMode(enum.StrEnum):
     VALUE_SCHEMA_ID_PREFIX = "value_schema_id_prefix"
     """Values that name no schema are invalid."""
     VALUE_SCHEMA_LATEST = "value_schema_latest"
-    """Values name no schema, and have the newest one of the subject `<topic>-value`."""
+    """Values name no schema, and have the newest one of the topic's subject."""
     KEY_VALUE = "key_value"
     """All values are bytes in `kafka.value`."""
 

@@ -253,5 +253,6 @@ def _wanted(topic: TopicImage, config: TopicConfig) -> _WantedTable:
         config.sprawl_table_history_expire_max__snapshot__age__ms,
         wait_ms=0,
         erase_lag_seconds=None if erase_lag < 0 else erase_lag / 1000,
+        strategy=config.value_strategy,
     )
     return _WantedTable(topic.name, topic.id, settings, config.sprawl_table_delete)

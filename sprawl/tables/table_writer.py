@@ -15,13 +15,14 @@ from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
 from sprawl.config.tables import column_types
+from sprawl.config.validation import SubjectStrategy
 from sprawl.objects.errors import StoreError
-from sprawl.reading.subjects import subject_of
 from sprawl.runtime import Buffer, Runtime
 from sprawl.runtime.pauses import Backoff, set_within
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.schemas.errors import RegistryError
 from sprawl.schemas.framing import RecordPart
+from sprawl.schemas.topic_subjects import TopicPart
 from sprawl.tables.commit_schedule import CommitSchedule, UnwrittenBatch, has_reached
 from sprawl.tables.conversion import (
     BeginTable,
@@ -100,6 +101,8 @@ class WriterSettings:
     """Time that a leader may hold a fetch without records. 0: the writer waits itself."""
     erase_lag_seconds: float | None = None
     """Time in which a tombstone in the table removes the rows of its key from all files; None: never."""
+    strategy: SubjectStrategy = SubjectStrategy.TOPIC
+    """Decides between subjects that have the same schema."""
 
 
 @dataclass(slots=True)
@@ -159,8 +162,8 @@ class TableWriter:
         """Time since which a record waits for the table; None if none waits."""
 
     @property
-    def _subject(self) -> str:
-        return subject_of(self._reader.topic, RecordPart.VALUE)
+    def _subject(self) -> TopicPart:
+        return TopicPart(self._reader.topic, RecordPart.VALUE)
 
     @property
     def target_seconds(self) -> float:
@@ -266,7 +269,7 @@ class TableWriter:
         )
         await self._ask(begin, TakenRecords)
         if self._schemas is not None:
-            self._versions = SchemaVersions(self._schemas, self._reader.topic)
+            self._versions = SchemaVersions(self._schemas, self._reader.topic, self._settings.strategy)
             await self._tell_schemas(await self._versions.of_table(schema.columns))
         change = await self._files.without_lost(topic.invalid, invalid, base.positions)
         if change is not None and await topic.invalid.add(invalid, change) is None:

@@ -8,11 +8,11 @@ from typing import Final, NamedTuple
 
 from sprawl.config.validation import SchemaRule, SubjectStrategy
 from sprawl.reading.left_out import LeftOut
-from sprawl.reading.subjects import subject_of
 from sprawl.schemas.compiled import SchemaCodec
 from sprawl.schemas.decoded_size import TooManyValues
 from sprawl.schemas.errors import NotFramed, SchemaError, SlowPattern
 from sprawl.schemas.framing import Framed, RecordPart, SchemaId, headers_of, unframe
+from sprawl.schemas.topic_subjects import TopicPart
 from sprawl.validation.refusals import MISFIT
 from sprawl_protocol.records import Record
 
@@ -29,8 +29,12 @@ class SchemaUse(NamedTuple):
     schema: SchemaId | None
     """None: plain JSON, for which the subject's newest schema counts."""
 
+    @property
+    def place(self) -> TopicPart:
+        return TopicPart(self.topic, self.rule.part)
+
     def subject(self, record_name: str = "<record name>") -> str:
-        return subject_of(self.topic, self.rule.part, self.rule.strategy, record_name)
+        return self.place.subject(self.rule.strategy, record_name)
 
 
 @dataclass(frozen=True, slots=True)

@@ -108,7 +108,7 @@ async def test_a_key_is_found_beyond_the_limit_of_records(tmp_path: Path) -> Non
 
 async def test_text_compared_with_encoded_keys_gets_a_warning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def newest(_, subject, at_present=False):
-        if subject != "encoded-key":
+        if subject != ("encoded", "key"):
             raise UnknownSchema(subject)
         return 1
 

@@ -12,6 +12,7 @@ from sprawl.reading.field_mask import HIDDEN, FieldMask
 from sprawl.reading.loaded_codecs import LoadedCodecs, SchemaNeeded
 from sprawl.schemas.avro import AvroCodec
 from sprawl.schemas.errors import UnknownSchema
+from sprawl.schemas.topic_subjects import TopicPart
 from sprawl_protocol.records import Record
 
 CARD = {
@@ -24,7 +25,7 @@ CARD = {
 def codecs(*known: AvroCodec | None) -> LoadedCodecs:
     loaded = LoadedCodecs("customers")
     for codec in known:
-        loaded.add("customers-value", 7, codec or UnknownSchema("schema 7"))
+        loaded.add(TopicPart("customers", "value"), 7, codec or UnknownSchema("schema 7"))
     return loaded
 
 

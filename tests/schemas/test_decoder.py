@@ -67,7 +67,7 @@ def test_a_schema_and_its_references_are_fetched_once() -> None:
         assert (again.data, again.headers) == (b"\0\0\0\0\x07\x06Ulm", ())
 
     play(registry, story)
-    assert len(registry.asked) == 2
+    assert len(registry.asked) == 3, "the topic's associations, the schema, and its reference"
 
 
 def test_a_registry_learns_the_subject_and_the_program() -> None:
@@ -78,7 +78,7 @@ def test_a_registry_learns_the_subject_and_the_program() -> None:
         assert found.value == {"id": 1}
 
     play(registry := SimulatedRegistry(ANSWERS), story)
-    assert registry.asked[0].startswith("GET /schemas/ids/8?subject=orders-value&")
+    assert registry.asked[1].startswith("GET /schemas/ids/8?subject=orders-value&")
     assert "User-Agent: sprawl/" in registry.asked[0]
 
 
@@ -165,7 +165,7 @@ def test_a_schema_that_cannot_be_had_is_asked_for_once(schema: int, words: str) 
                 await codecs.decoder.decode("orders", RecordPart.VALUE, b"\0" + schema.to_bytes(4) + b"x")
 
     play(registry, story)
-    assert len(registry.asked) == 1
+    assert len(registry.asked) == 2, "the topic's associations, and the schema"
 
 
 def test_a_silent_registry_costs_one_wait_and_is_asked_again_later() -> None:
@@ -196,7 +196,7 @@ def test_a_registry_that_is_overloaded_is_asked_again_soon() -> None:
                 RegistryError, match=r"/a answers with HTTP status 503; .*/b answers with HTTP status 429"
             ):
                 await codecs.decoder.decode("orders", RecordPart.VALUE, b"\0\0\0\0\x08{}")
-        assert len(registry.asked) == 2
+        assert len(registry.asked) == 3, "the topic's associations, and the schema at each address"
         registry.answers["/b/schemas/ids/8"] = ANSWERS["/schemas/ids/8"]
         await asyncio.sleep(3)
         assert (await codecs.decoder.decode("orders", RecordPart.VALUE, b"\0\0\0\0\x08{}")).value == {}

@@ -21,6 +21,7 @@ ANSWERS: dict[str, Any] = {
     "/schemas/ids/1/versions": [{"subject": "orders-value", "version": 1}],
     "/schemas/ids/1/versions?subject=:.pay:": [{"subject": ":.pay:salaries-value", "version": 1}],
     "/schemas/ids/2": SCHEMA,
+    "/associations/resources/-/orders?associationType=value": [{"subject": "purchases"}],
     "/schemas/ids/2/versions": [{"subject": "salaries-value", "version": 1}],
 }
 
@@ -50,7 +51,11 @@ async def test_users_see_the_schemas_of_their_topics_only() -> None:
         assert await ask("GET", "/subjects/orders-value/versions/1") == (200, SCHEMA)
         assert await ask("GET", "/schemas/ids/1") == (200, SCHEMA)
         assert (await ask("GET", "/schemas/ids/3"))[1]["error_code"] == 40403
+        associations = "/associations/resources/-/orders?associationType="
+        assert await ask("GET", f"{associations}value") == (200, [{"subject": "purchases"}])
+        assert await ask("GET", f"{associations}key") == (200, [])
         for method, target in (
+            ("GET", "/associations/resources/-/salaries"),
             ("GET", "/subjects/salaries-value/versions/1"),
             ("GET", "/schemas/ids/2"),
             ("GET", "/schemas/ids/1?subject=:.pay:"),

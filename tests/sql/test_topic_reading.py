@@ -15,7 +15,6 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
 from sprawl.runtime import Buffer
 from sprawl.runtime.real import RealRuntime
-from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.sql import topic_reading
 from sprawl.sql.conversation import Conversation
 from sprawl.sql.query_process import QueryProcess
@@ -27,7 +26,7 @@ from sprawl.tables.table_store import TableDirectory, location
 from sprawl.tables.topic_table import Lake, TopicTable
 from tests.sql.topics import TimedTopic
 from tests.tables.test_schema_values import framed
-from tests.tables.writing import SchemasHere, written
+from tests.tables.writing import schemas_here, written
 
 
 class WorkerHere:
@@ -86,7 +85,7 @@ async def answer(
         store = TableDirectory(str(lake), runtime)
         return await Lake(store, location(store.url), runtime).open(name, UUID(int=7))
 
-    registry = cast(CompiledSchemas, SchemasHere(schemas or {}))
+    registry = schemas_here(schemas or {}, runtime)
     tables = cast(Any, SimpleNamespace(table=table))
     sources = QuerySources(cast(Any, topic), runtime.clock, registry, tables, records, file_bytes)
     try:

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
+from urllib.parse import unquote, urlsplit
 
-from sprawl.runtime import Buffer
+from sprawl.runtime import Buffer, Runtime
+from sprawl.runtime.http_get import HttpAnswer
 from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.compiled import CompiledSchemas
-from sprawl.schemas.errors import UnknownSchema
-from sprawl.schemas.registry import Schema
+from sprawl.schemas.registry import SchemaRegistry
 from sprawl.tables.conversion import KnownSchema, TableMode
 from sprawl.tables.converter import Converters
 from sprawl.tables.table_store import TableDirectory, location
@@ -33,29 +35,35 @@ class ConverterHere:
         await self.ask(topic)
 
 
-class SchemasHere:
-    """Schemas by id, without a registry."""
+class RegistryHere:
+    """A registry with schemas by id, which all belong to `orders-value`."""
+
+    name = "of the test"
 
     def __init__(self, schemas: Mapping[str, KnownSchema]) -> None:
         self._schemas = schemas
 
-    async def source(self, schema: Any, subject: str) -> tuple[Schema, dict[str, str]]:
-        assert subject == "orders-value", "the same id may be another schema in another context"
-        found = self._schemas.get(str(schema))
-        if found is None:
-            raise UnknownSchema(f"schema {schema}: the registry does not have it")
-        return Schema(found.kind, found.text, (), None), found.references
+    async def get(self, target: str) -> HttpAnswer:
+        match unquote(urlsplit(target).path).split("/")[1:]:
+            case ["schemas", _, name] if name in self._schemas:
+                assert "subject=orders-" in target, "the same id may be another schema in another context"
+                schema = self._schemas[name]
+                references = [
+                    {"name": other, "subject": text, "version": 1} for other, text in schema.references.items()
+                ]
+                return self._found({"schemaType": schema.kind, "schema": schema.text, "references": references})
+            case ["subjects", "orders-value", "versions", "latest"] if self._schemas:
+                return self._found({"schema": "", "id": max(map(int, self._schemas))})
+            case ["subjects", *text, "versions", "1"]:
+                return self._found({"schema": "/".join(text)})
+        return HttpAnswer(404, b"")
 
-    async def subjects(self, schema: int, subject: str) -> list[str]:
-        return []
+    def _found(self, answer: Any) -> HttpAnswer:
+        return HttpAnswer(200, json.dumps(answer).encode())
 
-    async def newest(self, subject: str, *, at_present: bool) -> int:
-        if subject == "orders-key":
-            raise UnknownSchema(f"subject {subject}: the registry does not have it")
-        assert (subject, at_present) == ("orders-value", True), "records may be newer than a schema of some seconds ago"
-        if not self._schemas:
-            raise UnknownSchema(f"subject {subject}: the registry does not have it")
-        return max(map(int, self._schemas))
+
+def schemas_here(schemas: Mapping[str, KnownSchema], runtime: Runtime) -> CompiledSchemas:
+    return CompiledSchemas(SchemaRegistry(RegistryHere(schemas), runtime), runtime)
 
 
 async def written(
@@ -76,7 +84,7 @@ async def written(
     topic.partitions[0].append(values)
     store = TableDirectory(str(lake), runtime)
     reader = TopicReader(topic, "orders")
-    registry = None if schemas is None else cast(CompiledSchemas, SchemasHere(schemas))
+    registry = None if schemas is None else schemas_here(schemas, runtime)
     settings = WriterSettings(
         mode, group="tables", columns=columns, drops_invalid=drops_invalid, deletes_lost=deletes_lost
     )

@@ -36,13 +36,13 @@ from sprawl.operations.record_lines import (
     write_line,
 )
 from sprawl.operations.record_reading import Reader, StartPosition, begins
-from sprawl.operations.record_schemas import RecordSchemas, encoded, schema_of
+from sprawl.operations.record_schemas import RecordSchemas, encoded
 from sprawl.operations.record_writing import NoPartitionError, Writer, Written
 from sprawl.operations.table_records import TableRecords
 from sprawl.operations.topic_registry import schemas_of
 from sprawl.reading.record_fields import FieldsOfRecord
 from sprawl.runtime.real import RealRuntime
-from sprawl.schemas.framing import Header, RecordPart
+from sprawl.schemas.framing import Header, RecordPart, SchemaName
 from sprawl.schemas.record_filter import FilterError, RecordFilter
 from sprawl_protocol.compression import Codec
 
@@ -115,7 +115,7 @@ def topic_produce(
         typer.Option(
             "--value-schema",
             "--schema-id",
-            help="Encode JSON values with this schema: an id, a subject, or `topic` for the newest of TOPIC-value.",
+            help="Encode JSON values with this schema: an id, a subject, or `topic` for the newest of its subject.",
             metavar="SCHEMA[#MESSAGE]",
         ),
     ] = None,
@@ -149,7 +149,7 @@ def topic_produce(
     tally = _ProducedRecords(topic, sys.maxsize if count is None else count)
 
     async def work(session: Session) -> None:
-        chosen = {part: schema_of(name, topic, part) for part, name in schema_names.items() if name}
+        chosen = {part: SchemaName.parse(name) for part, name in schema_names.items() if name}
         may_have_schemas = registry_settings is not None or shape in (InputFormat.JSON, InputFormat.CSV) or bool(chosen)
         schemas = await schemas_for(registry_settings, session, timeout) if may_have_schemas else None
         fields: Sequence[SchemaField] = ()

@@ -22,9 +22,8 @@ from sprawl.operations.layout import layout
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition
 from sprawl.operations.record_lines import Content, RecordLine, one_line
 from sprawl.operations.record_reading import Reader, StartPosition, begins
-from sprawl.operations.record_schemas import schema_of
 from sprawl.operations.record_writing import Writer
-from sprawl.schemas.framing import RecordPart
+from sprawl.schemas.framing import RecordPart, SchemaName
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
@@ -345,9 +344,7 @@ async def _plan(access: ClusterAccess, topic: str, answers: Mapping[str, str]) -
     if access.schemas is not None:
         named = {part: answers[f"{part} schema"] for part in RecordPart if answers[f"{part} schema"]}
         words += [word for part, text in named.items() for word in (f"--{part}-schema", text)]
-        line = await access.schemas.encode(
-            topic, line, {part: schema_of(text, topic, part) for part, text in named.items()}
-        )
+        line = await access.schemas.encode(topic, line, {part: SchemaName.parse(text) for part, text in named.items()})
     return Plan(
         f"Write this record into {topic}?",
         [

@@ -229,7 +229,7 @@ function Summary({ topic }) {
       ${item("Partitions", count(topic.partitions))}${item("Replicas", count(topic.replicas))}
       ${item("Records", count(activity?.records))}${item("Size on disk", bytes(activity?.bytes))}
       ${topic.marks && item("Retention", link(path`#/topics/${topic.name}/settings`, retentionOf(topic)))}
-      ${schemas.map(({ part, format }) => item(part === "key" ? "Key schema" : "Schema", link(path`#/schemas/${`${topic.name}-${part}`}`, FORMATS[format])))}
+      ${schemas.map(({ part, subject, format }) => item(part === "key" ? "Key schema" : "Schema", link(path`#/schemas/${subject}`, FORMATS[format])))}
       ${topic.delivers_to && item("Delivers to", link(path`#/topics/${topic.delivers_to}`, topic.delivers_to))}
     </dl>
   </div>`;
