@@ -13,15 +13,19 @@ from sprawl.config.topics import TopicConfig
 from sprawl.objects.store import ObjectStore, Policy
 from sprawl.quorum.features import REGISTERED, SUPPORTED, check_topic_settings
 from sprawl.quorum.image import BrokerImage
+from sprawl.runtime.real import RealRuntime
 from sprawl.tables import tombstones
 from sprawl.tables.conversion import DataFile, TableMode
 from sprawl.tables.converter_process import ConverterProcess
 from sprawl.tables.lake_table import TableChange
 from sprawl.tables.table_metadata import Position
+from sprawl.tables.table_store import TableDirectory, location
 from sprawl.tables.table_writer import TableWriter, WriterSettings
 from sprawl.tables.topic_reader import TopicReader
 from sprawl.tables.topic_table import Lake
 from sprawl_protocol.errors import ApiError
+from tests.tables.readers import by_duckdb, by_pyiceberg
+from tests.tables.writing import ConverterHere
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulate.tables import SimulatedTopic, rows_of
 from tools.simulated_runtime import Simulation
@@ -154,6 +158,20 @@ def test_writers_that_die_and_race_erase_the_right_rows(seed, monkeypatch):
         assert world.in_files() == await world.in_tables() == sorted(row for rows in kept.values() for row in rows)
 
     tell(story, seed)
+
+
+async def test_other_engines_read_a_table_after_an_erasure(tmp_path):
+    runtime = RealRuntime()
+    topic, store = SimulatedTopic(1, runtime), TableDirectory(str(tmp_path), runtime)
+    topic.healthy = True
+    topic.partitions[0].append([b'{"n": 1}'], key=b"ada")
+    for key, value, numbers in ((b"bob", b'{"n": 2}', [1, 2]), (b"ada", None, [2]), (b"bob", None, [])):
+        topic.partitions[0].append([value], key=key)
+        lake = Lake(store, location(store.url), runtime)
+        await TableWriter(TopicReader(topic, "orders"), lake, ConverterHere(), runtime, ERASING).run(once=True)
+        table = tmp_path / "topics/orders"
+        assert [row["n"] for row in by_duckdb(table)] == [row["n"] for row in by_pyiceberg(table)[0]] == numbers
+    runtime.close()
 
 
 def test_setting_is_refused_where_it_would_erase_nothing():
