@@ -76,7 +76,9 @@ MODULES: Final = """
     sprawl_protocol.contents
     sprawl_protocol.framing
     sprawl_protocol.produced
+    sprawl_protocol.produced_compression
     sprawl_protocol.repeated
+    sprawl_protocol.work_limit
 """.split()  # noqa: SIM905
 """The modules that every batch passes, and those that inherit from their classes.
 

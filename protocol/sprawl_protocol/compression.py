@@ -18,6 +18,7 @@ import io
 import mmap
 import struct
 import threading  # noqa: TID251 - for a lock; nothing here starts a thread
+import zlib
 from collections.abc import Callable
 from enum import IntEnum
 from functools import cache
@@ -46,11 +47,13 @@ _one_large: Final = threading.Lock()
 """Held while data are decompressed into a mapped room, so that bombs in several threads do not add up."""
 _MOST_BY_GZIP: Final = 1032
 """Gzip shrinks nothing to less than one part in so many."""
+_GZIP_MAGIC: Final = b"\x1f\x8b\x08"
+_GZIP_HEADER_SIZE: Final = 10
 _NO_ROOM: Final = "failed to write whole buffer"
 """Error of cramjam if the data are fine but the output buffer is too short."""
 
-_XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
-_XERIAL_HEADER: Final = _XERIAL_MAGIC + struct.pack(">ii", 1, 1)
+XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
+XERIAL_HEADER: Final = XERIAL_MAGIC + struct.pack(">ii", 1, 1)
 _XERIAL_BLOCK: Final = 32 * 1024
 _XERIAL_LENGTH: Final = struct.Struct(">i")
 
@@ -129,8 +132,7 @@ def _decompressed(codec: Codec, data: Buffer, limit: int, guess: int) -> Buffer:
         case Codec.NONE:
             return data
         case Codec.GZIP:
-            work = _codecs().gzip.decompress_into
-            guess = _size_told(memoryview(data))
+            return _decompress_gzip(memoryview(data), limit)
         case Codec.SNAPPY:
             return _decompress_snappy(memoryview(data), limit)
         case Codec.LZ4:
@@ -169,6 +171,39 @@ class DecompressedStream:
         if self._size > self._limit:
             raise _too_large(self._codec, self._data, self._limit)
         return b"".join(pieces)
+
+
+def _decompress_gzip(view: memoryview, limit: int) -> Buffer:
+    """Ignores bytes behind the last member, as Java does."""
+    work = _codecs().gzip.decompress_into
+    try:
+        return _decompress_into(work, Codec.GZIP, view, limit, _size_told(view))
+    except TooLargeError:
+        raise
+    except ProtocolError:
+        end = _end_of_gzip_members(view, limit)
+        if end in (0, len(view)):
+            raise
+    return _decompress_into(work, Codec.GZIP, view[:end], limit, _size_told(view[:end]))
+
+
+def _end_of_gzip_members(view: memoryview, limit: int) -> int:
+    """Returns 0 if a member is damaged. Raises `TooLargeError`."""
+    at = size = 0
+    while len(view) - at >= _GZIP_HEADER_SIZE and bytes(view[at : at + len(_GZIP_MAGIC)]) == _GZIP_MAGIC:
+        member = zlib.decompressobj(zlib.MAX_WBITS + 16)
+        while not member.eof:
+            piece = view[at : at + _PIECE // _MOST_BY_GZIP]
+            if not piece:
+                return 0
+            try:
+                size += len(member.decompress(piece))
+            except zlib.error:
+                return 0
+            if size > limit:
+                raise _too_large(Codec.GZIP, view, limit)
+            at += len(piece) - len(member.unused_data)
+    return at
 
 
 def _size_told(view: memoryview) -> int:
@@ -234,7 +269,7 @@ def _attempt(work: Callable[[Any, Any], int], codec: Codec, data: Buffer, out: b
 
 
 def _compress_snappy(view: memoryview) -> bytearray:
-    out = bytearray(_XERIAL_HEADER)
+    out = bytearray(XERIAL_HEADER)
     for start in range(0, len(view), _XERIAL_BLOCK):
         block = _codecs().snappy.compress_raw(view[start : start + _XERIAL_BLOCK])
         out += _XERIAL_LENGTH.pack(len(block))
@@ -243,12 +278,12 @@ def _compress_snappy(view: memoryview) -> bytearray:
 
 
 def _decompress_snappy(view: memoryview, limit: int) -> Buffer:
-    if bytes(view[: len(_XERIAL_MAGIC)]) != _XERIAL_MAGIC:
+    if bytes(view[: len(XERIAL_MAGIC)]) != XERIAL_MAGIC:
         return _snappy_block(view, 0, limit)
-    if len(view) < len(_XERIAL_HEADER):
+    if len(view) < len(XERIAL_HEADER):
         raise ProtocolError(f"snappy data of {len(view)} bytes end within their header")
     out = bytearray()
-    pos = len(_XERIAL_HEADER)
+    pos = len(XERIAL_HEADER)
     while pos < len(view):
         if len(view) - pos < _XERIAL_LENGTH.size:
             raise ProtocolError("snappy data end within a block's length")

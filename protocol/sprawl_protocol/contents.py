@@ -3,8 +3,8 @@
 Takes the decompressed content and the number of records in the header, and returns `Contents`. Raises
 `ProtocolError` unless the content is exactly that many well-formed records.
 
-A loop reads up to a few hundred records, 0.5 us each. More are read as columns of
-numbers (`contents_in_columns.py`), which takes a quarter of that time.
+The compiled build reads all records in a loop. The interpreter reads many records faster as columns of numbers
+(`contents_in_columns.py`).
 """
 
 from __future__ import annotations
@@ -13,17 +13,27 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.primitives import STEPS_AT_ONCE, Buffer, let_other_threads_run
+from sprawl_protocol.primitives import let_other_threads_run
+from sprawl_protocol.work_limit import WorkLimit
 
 if TYPE_CHECKING:
+    from mypy_extensions import i64
+
     from sprawl_protocol.contents_in_columns import Column
 
 LEAST_RECORD: Final = 7
 """Bytes of a record with nothing in it."""
 FEW_RECORDS: Final = 300
-"""The loop is faster than columns for up to so many records, and takes 0.15 ms for them."""
-_COPIED: Final = 1024 * 1024
-"""Bytes of content that the loop copies, because that makes reading faster. Copying more would block other threads."""
+"""The interpreter reads more records than these as columns."""
+_IS_COMPILED: Final = not __file__.endswith((".py", ".pyc"))
+_STEP_NS: Final = 50 if _IS_COMPILED else 1500
+"""Time for one record, or for one of its headers."""
+_COLUMNS_NS: Final = 500_000_000
+"""Time for importing numpy."""
+_WINDOW: Final = 16 * 1024
+_INT_BYTES: Final = 5
+_LONG_BYTES: Final = 10
+"""Java's consumer reads no longer varints, also if they begin with zeros."""
 
 
 class Contents:
@@ -53,110 +63,151 @@ class Contents:
         return zip(_listed(self.times), _listed(self.offsets), strict=True)
 
 
-def read_contents(content: Buffer, count: int, *, gaps: bool = False) -> Contents:
-    """Offsets must be 0, 1, 2, ... as in what producers send, unless `gaps`: compaction leaves some."""
+def read_contents(
+    content: memoryview, count: int, *, gaps: bool = False, with_times: bool = True, limit: WorkLimit | None = None
+) -> Contents:
+    """Offsets must be 0, 1, 2, ... as in what producers send, unless `gaps`: compaction leaves some.
+
+    Without `with_times`, the result may lack `times`, `offsets`, and all of `keyless` but the first. Raises
+    `TooMuchWorkError` at the `limit`.
+    """
     if not 0 < count * LEAST_RECORD <= len(content):
         raise ProtocolError(f"{count} records in {len(content)} bytes")
-    if count > FEW_RECORDS:
-        try:
-            from sprawl_protocol.contents_in_columns import read_in_columns
-        except ImportError:
-            return read_in_a_loop(content, count, gaps=gaps)  # numpy is not installed
-        columns = read_in_columns(content, count, gaps=gaps)
-        if columns is not None:
-            times, keyless, offsets = columns
-            return Contents(times, int(times.min()), int(times.max()), keyless, offsets)
-    return read_in_a_loop(content, count, gaps=gaps)
+    if limit is None:
+        limit = WorkLimit()
+    if count > FEW_RECORDS and not _IS_COMPILED:
+        limit.spend(_COLUMNS_NS)
+        if (contents := _in_columns(content, count, gaps)) is not None:
+            return contents
+    return read_in_a_loop(content, count, limit, gaps=gaps, with_times=with_times)
 
 
-def read_in_a_loop(data: Buffer, count: int, *, gaps: bool = False) -> Contents:
-    """The loop is long because a call costs as much as two of its varints: those of one or two bytes are read in place.
+def _in_columns(content: memoryview, count: int, gaps: bool) -> Contents | None:
+    try:
+        from sprawl_protocol.contents_in_columns import read_in_columns
+    except ImportError:
+        return None  # numpy is not installed
+    columns = read_in_columns(content, count, gaps=gaps)
+    if columns is None:
+        return None
+    times, keyless, offsets = columns
+    return Contents(times, int(times.min()), int(times.max()), keyless, offsets)
 
-    No field is compared with the record's end, since one that is too long makes the fields end elsewhere.
+
+class _VarintReader:
+    """Reads varints from a copied window of the content, because `bytes` are read much faster than a memoryview.
+
+    Large values are skipped, and not copied. `i64` is a machine integer in the compiled build.
+    Raises `IndexError` at the end of the content.
     """
-    content = bytes(data) if len(data) <= _COPIED else memoryview(data)
-    total = len(content)
+
+    __slots__ = ("_content", "_safe_until", "_start", "_window", "at")
+
+    def __init__(self, content: memoryview) -> None:
+        self._content = content
+        self._window: bytes = (content if len(content) <= _WINDOW else content[:_WINDOW]).tobytes()
+        self._start: i64 = 0
+        """Position of the window in the content."""
+        self._safe_until: i64 = _WINDOW - _LONG_BYTES
+        """Last position at which a varint cannot leave a full window."""
+        self.at: i64 = 0
+        """Position of the next varint in the content. It only grows."""
+
+    def read(self, most_bytes: i64) -> i64:
+        at = self.at
+        if at > self._safe_until:
+            self._move_window()
+        value: i64 = self._window[at - self._start]
+        at += 1
+        if value > 0x7F:
+            byte: i64 = self._window[at - self._start]
+            if byte > 0x7F:
+                return self._read_long(most_bytes)
+            value += (byte - 1) << 7  # the 1 takes away the mark of the first byte
+            at += 1
+        self.at = at
+        return (value >> 1) ^ -(value & 1)
+
+    def _read_long(self, most_bytes: i64) -> i64:
+        value, end = read_varint(self._window, self.at - self._start)
+        if self._start + end - self.at > most_bytes:
+            raise ProtocolError(f"a varint of more than {most_bytes} bytes")
+        self.at = self._start + end
+        return value
+
+    def _move_window(self) -> None:
+        let_other_threads_run()
+        self._start = self.at
+        self._safe_until = self.at + _WINDOW - _LONG_BYTES
+        self._window = self._content[self.at : self.at + _WINDOW].tobytes()
+
+
+def read_in_a_loop(content: memoryview, count: i64, limit: WorkLimit, *, gaps: bool, with_times: bool) -> Contents:
+    """No field is compared with the record's end, because a field that is too long makes the fields end elsewhere."""
+    limit.spend(count * _STEP_NS)
+    reader = _VarintReader(content)
+    total: i64 = len(content)
     times: list[int] = []
     keyless: list[int] = []
     offsets: list[int] = []
-    at = 0
-    index = 0
+    oldest: i64 = 0
+    newest: i64 = 0
+    index: i64 = 0
     try:
         for index in range(count):
-            if index and not index % STEPS_AT_ONCE:
-                let_other_threads_run()
-            byte = content[at]
-            at += 1
-            if byte > 0x7F:
-                more = content[at]
-                at += 1
-                if more < 0x80:
-                    byte += (more - 1) << 7
-                else:
-                    byte, at = _long_varint(content, at - 2)
-            end = at + (byte >> 1)
-            if byte & 1 or end > total:
+            size = reader.read(_INT_BYTES)
+            end = reader.at + size
+            if size < 0 or end > total:
                 raise ProtocolError(f"record {index} is longer than the batch")
-            at += 1  # attributes, which have no meaning
-            byte = content[at]
-            at += 1
-            if byte > 0x7F:
-                more = content[at]
-                at += 1
-                if more < 0x80:
-                    byte += (more - 1) << 7
-                else:
-                    byte, at = _long_varint(content, at - 2)
-            times.append((byte >> 1) ^ -(byte & 1))
-            byte = content[at]
-            at += 1
-            if byte > 0x7F:
-                more = content[at]
-                at += 1
-                if more < 0x80:
-                    byte += (more - 1) << 7
-                else:
-                    byte, at = _long_varint(content, at - 2)
-            if gaps:
-                offsets.append((byte >> 1) ^ -(byte & 1))
-            elif byte != index + index:
-                raise ProtocolError(f"record {index} has offset delta {(byte >> 1) ^ -(byte & 1)}")
-            byte = content[at]
-            at += 1
-            if byte > 0x7F:
-                more = content[at]
-                at += 1
-                if more < 0x80:
-                    byte += (more - 1) << 7
-                else:
-                    byte, at = _long_varint(content, at - 2)
-            if not byte & 1:
-                at += byte >> 1
-            elif byte == 1:
-                keyless.append(index)
-            else:
+            reader.at += 1  # attributes, which have no meaning
+            time = reader.read(_LONG_BYTES)
+            if time < oldest or not index:
+                oldest = time
+            if time > newest or not index:
+                newest = time
+            offset = reader.read(_INT_BYTES)
+            if offset != index and not gaps:
+                raise ProtocolError(f"record {index} has offset delta {offset}")
+            if with_times:
+                times.append(time)
+                offsets.append(offset)
+            size = reader.read(_INT_BYTES)
+            if size >= 0:
+                reader.at += size
+            elif size != -1:
                 raise ProtocolError(f"record {index} has a key of negative length")
-            byte = content[at]
-            at += 1
-            if byte > 0x7F:
-                more = content[at]
-                at += 1
-                if more < 0x80:
-                    byte += (more - 1) << 7
-                else:
-                    byte, at = _long_varint(content, at - 2)
-            if not byte & 1:
-                at += byte >> 1
-            elif byte != 1:
+            elif with_times or not keyless:
+                keyless.append(index)
+            size = reader.read(_INT_BYTES)
+            if size >= 0:
+                reader.at += size
+            elif size != -1:
                 raise ProtocolError(f"record {index} has a value of negative length")
-            at = _past_record_headers(content, at, end) if content[at] else at + 1
-            if at != end:
-                raise ProtocolError(f"record {index} ends {end - at:+d} bytes from where its fields do")
+            if header_count := reader.read(_INT_BYTES):
+                _skip_record_headers(reader, header_count, end, limit)
+            if reader.at != end:
+                raise ProtocolError(f"record {index} ends {end - reader.at:+d} bytes from where its fields do")
     except IndexError:
         raise ProtocolError(f"the batch ends within record {index}") from None
-    if at != total:
-        raise ProtocolError(f"{total - at} bytes follow the last record")
-    return Contents(times, min(times), max(times), keyless, offsets if gaps else range(count))
+    if reader.at != total:
+        raise ProtocolError(f"{total - reader.at} bytes follow the last record")
+    return Contents(times, oldest, newest, keyless, offsets)
+
+
+def _skip_record_headers(reader: _VarintReader, count: i64, end: i64, limit: WorkLimit) -> None:
+    if not 0 <= count <= end - reader.at:
+        raise ProtocolError(f"{count} record headers where {end - reader.at} bytes are left")
+    limit.spend(count * _STEP_NS)
+    for _ in range(count):
+        size = reader.read(_INT_BYTES)
+        if size < 0:
+            raise ProtocolError("a record header without a name")
+        reader.at += size
+        size = reader.read(_INT_BYTES)
+        if size >= 0:
+            reader.at += size
+        elif size != -1:
+            raise ProtocolError(f"a record header's value of {size} bytes")
 
 
 def _listed(column: Sequence[int] | Column) -> Sequence[int]:
@@ -185,37 +236,3 @@ def read_varint(content: memoryview | bytes, at: int) -> tuple[int, int]:
         if value >= 1 << 64:
             raise ProtocolError("a varint of more than 64 bits")
     return (value >> 1) ^ -(value & 1), at
-
-
-def _long_varint(content: bytes | memoryview, at: int) -> tuple[int, int]:
-    """A varint as it stands there, not yet zigzagged back."""
-    value, at = read_varint(content, at)
-    return (value << 1) ^ (value >> 63), at
-
-
-def _past_record_headers(content: bytes | memoryview, at: int, end: int) -> int:
-    """Nearly all numbers here are positive and take one byte, so that neither of the bits in 0x81 is set."""
-    byte = content[at]
-    count, at = read_varint(content, at) if byte & 0x81 else (byte >> 1, at + 1)
-    if not 0 <= count <= end - at:
-        raise ProtocolError(f"{count} record headers where {end - at} bytes are left")
-    for index in range(count):
-        if index and not index % STEPS_AT_ONCE:
-            let_other_threads_run()
-        byte = content[at]
-        if byte & 0x81:
-            size, at = read_varint(content, at)
-            if size < 0:
-                raise ProtocolError("a record header without a name")
-            at += size
-        else:
-            at += 1 + (byte >> 1)
-        byte = content[at]
-        if byte & 0x81:
-            size, at = read_varint(content, at)
-            if size < -1:
-                raise ProtocolError(f"a record header's value of {size} bytes")
-            at += max(size, 0)
-        else:
-            at += 1 + (byte >> 1)
-    return at

@@ -1,4 +1,4 @@
-"""Kafka's error codes, and the two exceptions that carry what went wrong.
+"""Kafka's error codes, and the exceptions that carry what went wrong.
 
 `ApiError` is a refusal with a code, to be sent to a client. `ProtocolError` is what a decoder raises, and the only
 thing it raises, for bytes that are not what they claim to be. Numbers and names are Kafka 4.4's
@@ -14,6 +14,10 @@ from typing import Final
 
 class ProtocolError(Exception):
     """The bytes are not a valid message, frame or record batch."""
+
+
+class TooMuchWorkError(Exception):
+    """A check would exceed its `WorkLimit`. The caller repeats the check in a thread."""
 
 
 _MESSAGE_MOST: Final = 8000

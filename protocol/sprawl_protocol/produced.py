@@ -3,14 +3,11 @@
 `read_produced` reads the header and verifies the checksum. It takes 1.2 us for any batch, plus the checksum. Errors
 have Kafka's codes (`ProduceRequest.validateRecords`, `LogValidator`).
 
-`check_records` reads the records in one pass. It checks that they are well-formed, match the header's count and obey
-the topic's settings, and finds their largest timestamp. Then it corrects the header, and recompresses the batch if
-the topic's `compression.type` requires that. Its time grows with the number of records and the decompressed size.
-Kafka always does all of it; `must_look_inside` tells when a broker needs it.
+`check_records` decompresses the records, and reads them in one pass. It checks that they are well-formed, match the
+header's count and obey the topic's settings, and finds their largest timestamp. Then it corrects the header. It
+compresses the records again if the topic's `compression.type` requires that, or if some clients could not read them.
 
-Sprawl accepts a base offset other than 0, which Kafka refuses, because it is overwritten. Sprawl refuses bytes
-behind the batch, which Kafka cuts off silently, unknown attributes, and offsets inside the batch other than 0, 1, 2,
-...
+docs/differences.md lists the batches that Kafka judges in another way.
 """
 
 from __future__ import annotations
@@ -38,9 +35,17 @@ from sprawl_protocol.batches import (
 )
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, TooLargeError, compress
 from sprawl_protocol.contents import LEAST_RECORD, Contents, read_contents, read_varint
-from sprawl_protocol.errors import MOST_NAMED_RECORDS, ApiError, ErrorCode, ProtocolError, RecordsRefused
+from sprawl_protocol.errors import (
+    MOST_NAMED_RECORDS,
+    ApiError,
+    ErrorCode,
+    ProtocolError,
+    RecordsRefused,
+    TooMuchWorkError,
+)
 from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, STEPS_AT_ONCE, Buffer, let_other_threads_run
-from sprawl_protocol.records import content_of
+from sprawl_protocol.produced_compression import decompress_produced
+from sprawl_protocol.work_limit import WorkLimit
 
 IMPORT: Final = "sprawl.import"
 """The transactional id of a request whose batches say themselves at which offsets they are to be: what
@@ -63,13 +68,16 @@ _CODECS: Final[Mapping[str, Codec | None]] = {
 }
 """Codecs by `compression.type`. None keeps the producer's choice."""
 
-_NO_LIMIT: Final = INT64_MAX
-_ANY_RECORD: Final = 2_147_483_639
-"""The default of `max.decompressed.message.bytes`, which limits nothing."""
 _SIZE_BYTES: Final = 5
 """Most bytes of the size in front of a record."""
-_UNASKED: Final = 4 * 1024 * 1024
-"""Decompressed size up to which a batch is compared with its header although no setting needs that."""
+_DECOMPRESS_NS: Final = (0, 4, 1, 1, 2)
+"""Time for each decompressed byte, by the codec's number."""
+_COMPRESSED_NS: Final = 8
+"""Time for each compressed byte, at the most."""
+_COMPRESS_NS: Final = 60
+"""Time for compressing a byte with the slowest codec."""
+_NAMING_NS: Final = 2000
+"""Time for a record in a second pass, which names the records that break a rule."""
 _NO_KEY: Final = "the record has no key, and compaction (cleanup.policy) would drop it: give every record a key"
 
 
@@ -171,57 +179,50 @@ def _refuse_attributes(header: BatchHeader) -> NoReturn:
     raise ApiError(ErrorCode.INVALID_RECORD, f"batch attributes {attributes:#06x} have bits with no meaning here")
 
 
-def changes_codec(header: BatchHeader, rules: TopicRules) -> bool:
-    codec = _CODECS[rules.compression_type]
-    return codec is not None and codec != header.codec_number
-
-
-def must_look_inside(header: BatchHeader, rules: TopicRules, now_ms: int) -> bool:
-    """Returns True if the topic's settings concern each record, or if the header's timestamps may be wrong."""
-    return (
-        rules.compacts
-        or changes_codec(header, rules)
-        or (header.codec_number != Codec.NONE and rules.max_decompressed_message_bytes < _ANY_RECORD)
-        or (
-            not rules.log_append_time
-            and (
-                rules.message_timestamp_before_max_ms < _NO_LIMIT
-                or not header.base_timestamp <= header.max_timestamp <= now_ms + rules.message_timestamp_after_max_ms
-            )
-        )
-    )
-
-
 def check_records(
-    buf: memoryview, header: BatchHeader, rules: TopicRules, now_ms: int, content: memoryview | None = None
-) -> tuple[memoryview, BatchHeader]:
-    """The batch as it is to be stored: `buf` itself, in which the header is corrected, or another one.
+    buf: memoryview, header: BatchHeader, rules: TopicRules, now_ms: int, limit: WorkLimit
+) -> tuple[memoryview, BatchHeader, memoryview]:
+    """Returns the batch as it is to be stored, its header, and its decompressed records.
 
-    `content`: its records, if they are decompressed already. Raises `ApiError`.
+    The batch is `buf` itself, with a corrected header, or another one. Raises `ApiError`, `TooMuchWorkError`.
     """
-    must = True
-    most_of_all_records = header.record_count * (_SIZE_BYTES + rules.max_decompressed_message_bytes)
+    content, is_portable = buf[HEADER_SIZE:], True
     try:
-        if content is None:
-            must = must_look_inside(header, rules, now_ms)
-            content = content_of(buf, 0, header, min(MAX_DECOMPRESSED, most_of_all_records) if must else _UNASKED)
-        found = read_contents(content, header.record_count)
-    except TooLargeError as error:
-        if not must:
-            return buf, header
-        if most_of_all_records <= MAX_DECOMPRESSED:
-            raise _too_large_record("a record", rules) from None
-        raise ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{error}: send smaller batches") from None
+        if header.codec_number:
+            content, is_portable = _decompress(content, header, rules, limit)
+        found = read_contents(content, header.record_count, with_times=False, limit=limit)
     except ProtocolError as error:
         raise ApiError(ErrorCode.INVALID_RECORD, f"the batch's content is not valid: {error}") from None
     if header.codec_number and len(content) > rules.max_decompressed_message_bytes:
+        limit.spend(header.record_count * _NAMING_NS)
         _check_record_sizes(content, header.record_count, rules)
-    newest = _check_contents(found, header, rules, now_ms)
-    if rules.compression_type != "producer" and changes_codec(header, rules):
-        return _with_codec(_CODECS[rules.compression_type] or Codec.NONE, content, header, rules, newest)
-    if newest != header.max_timestamp:
+    newest = _check_contents(found, content, header, rules, now_ms, limit)
+    codec = _CODECS[rules.compression_type]
+    if not is_portable or (codec is not None and codec != header.codec_number):
+        limit.spend(len(content) * _COMPRESS_NS)
+        buf, header = _with_codec(header.compression if codec is None else codec, content, header, rules, newest)
+    elif newest != header.max_timestamp:
         stamp_max_timestamp(buf, 0, header, newest)
-    return buf, header
+    return buf, header, content
+
+
+def _decompress(data: memoryview, header: BatchHeader, rules: TopicRules, limit: WorkLimit) -> tuple[memoryview, bool]:
+    """Returns as `decompress_produced`. Raises `ApiError`, `ProtocolError`, `TooMuchWorkError`."""
+    limit.spend(len(data) * _COMPRESSED_NS)
+    byte_ns = _DECOMPRESS_NS[header.codec_number]
+    most_of_all_records = header.record_count * (_SIZE_BYTES + rules.max_decompressed_message_bytes)
+    allowed = min(MAX_DECOMPRESSED, most_of_all_records)
+    affordable = limit.left // byte_ns
+    try:
+        content, is_portable = decompress_produced(header.compression, data, min(allowed, affordable), limit)
+    except TooLargeError as error:
+        if affordable < allowed:
+            raise TooMuchWorkError from None
+        if most_of_all_records <= MAX_DECOMPRESSED:
+            raise _too_large_record("a record", rules) from None
+        raise ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{error}: send smaller batches") from None
+    limit.spend(min(len(content) * byte_ns, limit.left))
+    return memoryview(content), is_portable
 
 
 def _check_record_sizes(content: memoryview, count: int, rules: TopicRules) -> None:
@@ -244,15 +245,26 @@ def _too_large_record(record: str, rules: TopicRules) -> ApiError:
     )
 
 
-def _check_contents(found: Contents, header: BatchHeader, rules: TopicRules, now_ms: int) -> int:
-    """The largest timestamp; -1 if no record has one. Raises `ApiError`."""
+def _check_contents(
+    found: Contents, content: memoryview, header: BatchHeader, rules: TopicRules, now_ms: int, limit: WorkLimit
+) -> int:
+    """Returns the largest timestamp; -1 if no record has one. Raises `ApiError`, `TooMuchWorkError`."""
     base = header.base_timestamp
     oldest, newest = base + found.oldest, base + found.newest
     if oldest < INT64_MIN or newest > INT64_MAX:
         raise ApiError(ErrorCode.INVALID_TIMESTAMP, f"timestamps from {oldest} to {newest}")
-    keyless = found.keyless[: MOST_NAMED_RECORDS + 1] if rules.compacts else ()
     ahead, behind = rules.message_timestamp_after_max_ms, rules.message_timestamp_before_max_ms
-    if (newest - now_ms > ahead or now_ms - oldest > behind) and not rules.log_append_time:
+    is_untimely = (newest - now_ms > ahead or now_ms - oldest > behind) and not rules.log_append_time
+    if is_untimely or (len(found.keyless) and rules.compacts):
+        limit.spend(header.record_count * _NAMING_NS)
+        _refuse_records(read_contents(content, header.record_count), base, rules, now_ms, is_untimely)
+    return newest if newest > NO_TIMESTAMP else NO_TIMESTAMP
+
+
+def _refuse_records(found: Contents, base: int, rules: TopicRules, now_ms: int, is_untimely: bool) -> None:
+    """Raises `RecordsRefused`, unless the only untimely records are those without a time."""
+    keyless = found.keyless[: MOST_NAMED_RECORDS + 1] if rules.compacts else ()
+    if is_untimely:
         _refuse_times(found, base, rules, now_ms, set(map(int, keyless)))
     if len(keyless):
         raise RecordsRefused(
@@ -262,7 +274,6 @@ def _check_contents(found: Contents, header: BatchHeader, rules: TopicRules, now
             tuple(map(int, keyless)),
             dict.fromkeys(map(int, keyless), _NO_KEY),
         )
-    return newest if newest > NO_TIMESTAMP else NO_TIMESTAMP
 
 
 def _refuse_times(found: Contents, base: int, rules: TopicRules, now_ms: int, keyless: set[int]) -> None:
@@ -300,7 +311,7 @@ def _with_codec(
 ) -> tuple[memoryview, BatchHeader]:
     """The same records with the same producer id, epoch and sequence, compressed as the topic wants them."""
     packed = pack_batch(
-        compress(codec, content, rules.compression_level),
+        compress(codec, content, None if rules.compression_type == "producer" else rules.compression_level),
         base_offset=0,
         leader_epoch=-1,
         attributes=header.attributes & ~CODEC_MASK | codec,

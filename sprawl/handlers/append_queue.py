@@ -42,7 +42,7 @@ class AppendQueue:
     results. The last step appends the records. Requests that come meanwhile wait here.
 
     One task carries out all of them. With a task for each, which waited for the one before, requests of a bulk load
-    came faster than tasks followed each other. So nearly all of them waited, although one in 64 needs a thread.
+    came faster than tasks followed each other. So nearly all of them waited, although few need a thread.
     """
 
     def __init__(self, in_thread: InThread) -> None:

@@ -4,7 +4,7 @@
 `acks=1` and `acks=all` are answered when the partition says that the records are committed. The request's timeout is
 for other replicas: what waits for this node alone is never answered with REQUEST_TIMED_OUT.
 
-Nearly all requests are appended at once. A batch whose many records must be looked at goes through a thread first.
+Nearly all requests are appended at once. A batch whose check would take long goes through a thread first.
 Until it is appended, later requests of the same connection wait, so that a producer's records stay in their order.
 They also wait while this node opens a partition that it is about to lead.
 
@@ -59,7 +59,6 @@ takes 20 ms of CPU time."""
 _OF_LEADER: Final = frozenset(
     {
         ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
-        ErrorCode.DUPLICATE_SEQUENCE_NUMBER,
         ErrorCode.INVALID_PRODUCER_EPOCH,
         ErrorCode.UNKNOWN_PRODUCER_ID,
         ErrorCode.POLICY_VIOLATION,
@@ -153,6 +152,7 @@ class ProduceHandlers(ApiHandlers):
         appending = self._append_all(context, request, producer.checks, answer, asyncio.get_running_loop().time())
         queue, step = producer.queue, None
         if queue is None or not queue.busy:
+            producer.checks.begin_turn()
             step = next(appending, None)
             if step is None:
                 return answer.outcome()
@@ -186,7 +186,6 @@ class ProduceHandlers(ApiHandlers):
         began: float,
     ) -> Generator[Step, Any, None]:
         """Yields work for a thread, and what it must wait for. `began` is the request's arrival."""
-        checks.begin_request()
         version, now_ms = context.api_version, self._now_ms()
         is_import = request.transactional_id == IMPORT
         batches = records = size = 0
@@ -194,7 +193,8 @@ class ProduceHandlers(ApiHandlers):
             is_allowed = False
             for data in topic_data.partition_data:
                 batches += 1
-                if batches % TURN == 0:
+                if batches % TURN == 0 or checks.is_turn_over:
+                    checks.begin_turn()
                     yield Wait(partial(sleep, 0))
                 try:
                     is_allowed = is_allowed or self._check_topic(context, request, topic_data)

@@ -21,11 +21,6 @@ from sprawl_protocol.messages import (
 _TIMED_OUT: Final = ApiError(
     ErrorCode.REQUEST_TIMED_OUT, "the records were appended, but not replicated within the request's timeout"
 )
-_LONG_THERE: Final = ApiError(
-    ErrorCode.DUPLICATE_SEQUENCE_NUMBER,
-    "the records were already appended and committed; the leader no longer knows their offsets",
-)
-"""Error that clients take for success without offsets."""
 _SHORTEST_TIMEOUT: Final = 0.05
 """Seconds. Replicas get them also if a request names no timeout, because each retry of it would append again."""
 
@@ -99,7 +94,7 @@ class ProduceAnswer(Later):
             for data in topic.partition_data:
                 batch = self.batches[at]
                 at += 1
-                if batch.settled and batch.error is None and batch.base_offset >= 0:
+                if batch.settled and batch.error is None:
                     row = PartitionProduceResponse(
                         index=data.index,
                         base_offset=batch.base_offset,
@@ -108,7 +103,7 @@ class ProduceAnswer(Later):
                     )
                 else:
                     has_errors = True
-                    row = _refusal(data.index, (batch.error or _LONG_THERE) if batch.settled else _TIMED_OUT)
+                    row = _refusal(data.index, batch.error or _TIMED_OUT)
                 rows.append(row)
             topics.append(TopicProduceResponse(name=topic.name, topic_id=topic.topic_id, partition_responses=rows))
         response = ProduceResponse(responses=topics)

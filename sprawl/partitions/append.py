@@ -3,8 +3,8 @@
 Takes the records field of a Produce request and its partition. Returns a writable batch and its header, ready for
 their offsets. Raises `ApiError` with Kafka's code for each error.
 
-The header is enough for most batches. If each record must be read and that would block the event loop, the check
-returns this part as a function, which the caller runs in a thread.
+Each record of each batch is read. If that would block the event loop, the check returns this part as a function, which
+the caller runs in a thread.
 """
 
 from __future__ import annotations
@@ -18,43 +18,44 @@ from sprawl.partitions.delayed_records import check_delays, check_deliverable
 from sprawl.partitions.partition import Partition
 from sprawl_protocol.batches import CODEC_MASK, CONTROL, TRANSACTIONAL
 from sprawl_protocol.compression import Codec
-from sprawl_protocol.contents import FEW_RECORDS
-from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError, TooMuchWorkError
 from sprawl_protocol.primitives import Buffer
-from sprawl_protocol.produced import (
-    changes_codec,
-    check_records,
-    must_look_inside,
-    read_produced,
-)
-from sprawl_protocol.records import (
-    HEADER_SIZE,
-    BatchHeader,
-    check_crc,
-    content_of,
-    headers,
-    newest_timestamp,
-    stamp_max_timestamp,
-)
+from sprawl_protocol.produced import check_records, read_produced
+from sprawl_protocol.records import BatchHeader, check_crc, headers, newest_timestamp, stamp_max_timestamp
+from sprawl_protocol.work_limit import WorkLimit
 
 Checked = tuple[memoryview, BatchHeader]
 Imported = tuple[memoryview, list[tuple[int, BatchHeader]]]
 TopicSettings = Callable[[str], TopicConfig | None]
 """Returns the settings of a topic; None if it does not exist."""
 
-_ZSTD_SINCE_PRODUCE = 7
-_FEW: Final = 32
-_TINY: Final = 4096
-"""Batches of so few records, and so few compressed bytes, are always looked into, which takes less than 20 us. Others
-are only if they must be, or now and then: half a microsecond for each record is more than all else that a broker does
-with small ones."""
-_SMALL: Final = 32 * 1024
-"""Bytes of records that are decompressed, or compressed, on the event loop: a millisecond's work for the slowest codec.
-"""
+_ZSTD_SINCE_PRODUCE: Final = 7
 _DELAYED_BYTES: Final = 32 * 1024 * 1024
 """Decompressed size of a batch for a delay topic, whose leader has several copies of it during the delivery."""
-_LIKE: Final = 50
-"""Looking at a record takes as long as decompressing so many bytes."""
+_DELAYED_BYTE_NS: Final = 60
+_DELAYED_RECORD_NS: Final = 5000
+"""Time for checking that the target of a delay topic takes the records."""
+_BATCH_NS: Final = 2_000_000
+"""Time on the event loop for one batch. The compiled build reads a MiB of small uncompressed records within it. Such
+batches must not need a thread, because a thread gets little time while a producer sends all it can."""
+_TURN_NS: Final = 1_000_000
+"""Time for the batches of one connection after which other tasks run."""
+
+
+class ProducerChecks:
+    """Counts the work that the batches of one connection have caused in this turn of the event loop."""
+
+    __slots__ = ("spent_ns",)
+
+    def __init__(self) -> None:
+        self.spent_ns = 0
+
+    def begin_turn(self) -> None:
+        self.spent_ns = 0
+
+    @property
+    def is_turn_over(self) -> bool:
+        return self.spent_ns >= _TURN_NS
 
 
 def check_produce(
@@ -81,20 +82,17 @@ def check_produce(
         )
     if batch.readonly:
         batch = memoryview(bytearray(batch))
-    if config.sprawl_deliver_to:
-        content = _small_content(batch, header, config, checks) if header.size <= _SMALL else None
-        check = partial(_check_delayed, batch, header, partition, now_ms, checks, settings_of(config.sprawl_deliver_to))
-        return partial(check, None) if content is None else check(content)
-    is_due = checks.due()
-    is_tiny = header.record_count <= _FEW and (not codec or header.size <= _TINY)
-    if not (is_tiny or is_due or must_look_inside(header, config, now_ms)):
-        return batch, header
-    content = _small_content(batch, header, config, checks)
-    if content is not None:
-        return _check_records(batch, header, partition, now_ms, checks, content)
-    if checks.is_new or must_look_inside(header, config, now_ms):
-        return partial(_check_records, batch, header, partition, now_ms, checks, None)
-    return batch, header
+    target = settings_of(config.sprawl_deliver_to) if config.sprawl_deliver_to else None
+    limit = WorkLimit(_BATCH_NS)
+    try:
+        checked = _check_records(batch, header, partition, now_ms, target, limit)
+    except TooMuchWorkError:
+        return partial(_check_records, batch, header, partition, now_ms, target, WorkLimit())
+    except ApiError:
+        checks.spent_ns += _BATCH_NS  # damaged data do not tell how much was decompressed
+        raise
+    checks.spent_ns += _BATCH_NS - limit.left
+    return checked
 
 
 def _check_records(
@@ -102,59 +100,29 @@ def _check_records(
     header: BatchHeader,
     partition: Partition,
     now_ms: int,
-    checks: ProducerChecks,
-    content: memoryview | None,
-) -> Checked:
-    """Returns the batch as it is to be stored. `content`: its records, if they are decompressed. Raises `ApiError`."""
-    config, sent_timestamp = partition.log.config, header.max_timestamp
-    try:
-        stored, header = check_records(batch, header, config, now_ms, content)
-    except ApiError:
-        checks.failed()
-        raise
-    if header.max_timestamp != sent_timestamp:
-        checks.failed()
-    if header.size > config.max_batch_bytes:
-        _refuse_as_large(header, partition)
-    return stored, header
-
-
-def _check_delayed(
-    batch: memoryview,
-    header: BatchHeader,
-    partition: Partition,
-    now_ms: int,
-    checks: ProducerChecks,
     target: TopicConfig | None,
-    content: memoryview | None,
+    limit: WorkLimit,
 ) -> Checked:
-    """Does the same for a delay topic. `target` is None while the target is deleted. Raises `ApiError`."""
+    """Returns the batch as it is to be stored. `target`: of a delay topic; None while it is deleted.
+
+    Raises `ApiError`, `TooMuchWorkError`.
+    """
     config = partition.log.config
-    stored, stored_header = _check_records(batch, header, partition, now_ms, checks, content)
-    if content is None:
-        try:
-            content = content_of(batch, 0, header, max(_DELAYED_BYTES, header.size))
-        except ProtocolError as problem:  # all that `check_records` lets through
-            raise ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{problem}: send smaller batches") from None
-    check_delays(content, header, config)
-    if target is not None:
-        check_deliverable(content, stored_header, config.sprawl_deliver_to, target)
+    stored, stored_header, content = check_records(batch, header, config, now_ms, limit)
+    if stored_header.size > config.max_batch_bytes:
+        _refuse_as_large(stored_header, partition)
+    if config.sprawl_deliver_to:
+        if len(content) > max(_DELAYED_BYTES, header.size):
+            raise ApiError(
+                ErrorCode.MESSAGE_TOO_LARGE,
+                f"{partition}: the batch decompresses to {len(content)} bytes; a delay topic takes {_DELAYED_BYTES}: "
+                "send smaller batches",
+            )
+        limit.spend(len(content) * _DELAYED_BYTE_NS + header.record_count * _DELAYED_RECORD_NS)
+        check_delays(content, header, config)
+        if target is not None:
+            check_deliverable(content, stored_header, config.sprawl_deliver_to, target)
     return stored, stored_header
-
-
-def _small_content(
-    view: memoryview, header: BatchHeader, config: TopicConfig, checks: ProducerChecks
-) -> memoryview | None:
-    """The batch's records, decompressed, if they can be looked at, and recompressed, at once."""
-    if header.record_count > FEW_RECORDS or not checks.may_take(_LIKE * header.record_count):
-        return None
-    if not header.attributes & CODEC_MASK and not changes_codec(header, config):
-        return view[HEADER_SIZE:]
-    try:
-        content = content_of(view, 0, header, _SMALL)
-    except ProtocolError:
-        return None  # they are larger, or damaged
-    return content if len(content) <= _SMALL and checks.may_take(len(content)) else None
 
 
 def _refuse_as_large(header: BatchHeader, partition: Partition) -> NoReturn:
@@ -219,50 +187,3 @@ def _correct_times(view: memoryview, batches: list[tuple[int, BatchHeader]]) -> 
         if newest != header.max_timestamp:
             stamp_max_timestamp(view, position, header, newest)
     return view, batches
-
-
-_FIRST: Final = 4
-_THEN_EVERY: Final = 64
-_AT_ONCE: Final = 64 * 1024
-"""Bytes of records in one request that may be read, decompressed or compressed on the event loop: about 2 ms."""
-
-
-class ProducerChecks:
-    """Decides for each connection which batches are compared with their records, and limits this work.
-
-    Without another reason, records are compared with their header only now and then. Headers are right or wrong because
-    of the client's code, rarely by chance. So the first batches of a connection are compared, and those after a wrong
-    one. Later ones are if it takes no thread. A thread gets little time while a producer sends all it can: its requests
-    waited up to half a second for one, 100 MB of them, and no cache held them any more when their turn came.
-    """
-
-    __slots__ = ("_batches", "_left")
-
-    def __init__(self) -> None:
-        self._batches = 0
-        """Number of batches since the last wrong header."""
-        self._left = _AT_ONCE
-
-    def begin_request(self) -> None:
-        self._left = _AT_ONCE
-
-    def may_take(self, size: int) -> bool:
-        """Returns True if the event loop may process this number of bytes, and counts them."""
-        if size > self._left:
-            return False
-        self._left -= size
-        return True
-
-    def due(self) -> bool:
-        """Returns True if the next batch should be compared with its header, and must be if it `is_new`."""
-        self._batches += 1
-        return self._batches <= _FIRST or self._batches % _THEN_EVERY == 0
-
-    @property
-    def is_new(self) -> bool:
-        """True for the first batches."""
-        return self._batches <= _FIRST
-
-    def failed(self) -> None:
-        """A header was wrong."""
-        self._batches = 0

@@ -22,6 +22,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError, RecordsRe
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.produced import check_records
 from sprawl_protocol.records import BatchHeader, read_header, read_record_headers, varint
+from sprawl_protocol.work_limit import WorkLimit
 
 AT: Final = "deliverAt"
 AFTER: Final = "deliverAfter"
@@ -208,7 +209,7 @@ def _fits(record: bytes, codec: Codec, target: TopicConfig) -> bool:
     )
     if len(batch) > target.max_batch_bytes:
         return False
-    stored, _ = check_records(memoryview(batch), read_header(batch), target, 0, memoryview(content))
+    stored, _, _ = check_records(memoryview(batch), read_header(batch), target, 0, WorkLimit())
     return len(stored) <= target.max_batch_bytes
 
 

@@ -19,7 +19,7 @@ from sprawl.partitions.unified_log import RemoteLog, UnifiedLog
 from sprawl.partitions.waiting import Appended
 from sprawl.quorum.image import PartitionImage
 from sprawl.runtime import Clock
-from sprawl.storage.producer_state import Batch, Forgotten
+from sprawl.storage.producer_state import Batch, Producer
 from sprawl.storage.reading import LogPart, LogRead
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -47,6 +47,8 @@ class Partition:
         """Producers that wait for their first transactional append here."""
         self._led_from = 0
         """End offset of the log when this node began to lead in the present epoch."""
+        self._inherited: dict[int, Producer] = {}
+        """The states at that offset of the producers that have written since."""
         self.appends = self.records_in = self.bytes_in = 0
         """Appends of producers since this object was made."""
         self.reads = self.bytes_out = 0
@@ -90,6 +92,7 @@ class Partition:
         if not self.replica.leads_in(image.leader_epoch):
             self.verifications = Verifications()
             self._led_from = self.log.log_end_offset
+            self._inherited.clear()
             diskless, others = self.config.diskless_enable, len(image.replicas) > 1
             # The same leader may begin a diskless partition anew, also in its first epoch.
             if (image.leader_epoch and (others or diskless)) or (diskless and self.log.log_end_offset):
@@ -97,6 +100,7 @@ class Partition:
         self.replica.lead(image)
 
     def follow(self, image: PartitionImage) -> None:
+        self._inherited.clear()
         self.replica.follow(image)
 
     def close(self, reason: ApiError) -> None:
@@ -109,7 +113,7 @@ class Partition:
 
         Returns at once; the result is settled once the high watermark has passed the last record, or, unless
         `all_replicas`, once it is durable here and this node surely leads. A batch that this producer sent before is
-        not appended again: it waits for, and answers with, its first place; with the offset -1 if that is forgotten.
+        not appended again: it waits for, and answers with, its first place.
         A batch that opens a transaction must be verified before (`TransactionGuard.admit`). Raises `ApiError` when
         nothing was appended.
         """
@@ -131,14 +135,10 @@ class Partition:
         replica.settle_when_safe(appended, all_replicas=all_replicas)
         return appended
 
-    def _repeated(self, duplicate: Batch | Forgotten, *, all_replicas: bool) -> Appended:
+    def _repeated(self, duplicate: Batch, *, all_replicas: bool) -> Appended:
         """Returns the first place of a batch that the producer has sent again."""
-        start = self.log.log_start_offset
-        if isinstance(duplicate, Forgotten):
-            appended = Appended(-1, duplicate.before - 1, -1, start)
-        else:
-            time_ms = duplicate.timestamp if self.config.log_append_time else -1
-            appended = Appended(duplicate.base_offset, duplicate.last_offset, time_ms, start)
+        time_ms = duplicate.timestamp if self.config.log_append_time else -1
+        appended = Appended(duplicate.base_offset, duplicate.last_offset, time_ms, self.log.log_start_offset)
         self.replica.settle_when_safe(appended, all_replicas=all_replicas)
         return appended
 
@@ -154,11 +154,14 @@ class Partition:
             raise
         raise AssertionError("the replica takes records")
 
-    def _earlier(self, header: BatchHeader) -> Batch | Forgotten | None:
+    def _earlier(self, header: BatchHeader) -> Batch | None:
         """Returns the place of the batch if this producer sent it before. Raises `ApiError`."""
+        producers = self.log.producers
         try:
-            earlier = self.log.producers.check(header)
-            if header.producer_id not in self.log.producers and (header.base_sequence or self.rejected.refused):
+            earlier = producers.check(header)
+            if header.producer_id in producers:
+                self._remember_inherited(header.producer_id, producers[header.producer_id])
+            elif header.base_sequence or self.rejected.refused:
                 self._refuse_unless_first(header)
             if earlier is None and header.attributes & TRANSACTIONAL:
                 self._check_verified(header)
@@ -167,11 +170,28 @@ class Partition:
             # If the broker refused the batch before, the gap is not the producer's (`rejected_batches.py`).
             self.log.refuse_if_unfit()
             is_gap = problem.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+            if is_gap and (earlier := self._inherited_batch(header)) is not None:
+                return earlier
             if is_gap and (reason := self.rejected.reason_for_gap(header, self._clock.monotonic())) is not None:
                 raise ApiError(
                     reason.code, f"an earlier batch of this producer was refused: {reason.message}"
                 ) from None
             raise
+
+    def _remember_inherited(self, producer_id: int, producer: Producer) -> None:
+        if producer.batches and producer.batches[-1].last_offset < self._led_from:
+            self._inherited[producer_id] = producer
+
+    def _inherited_batch(self, header: BatchHeader) -> Batch | None:
+        """Finds a batch among the last five that the former leader stored, also if more have followed here.
+
+        A client whose leader hung repeats such a batch after it has written later ones here. If the batch were out of
+        order, the client would raise its epoch, and write the records twice.
+        """
+        producer = self._inherited.get(header.producer_id)
+        if producer is None or producer.epoch != header.producer_epoch or header.attributes & TRANSACTIONAL:
+            return None
+        return producer.batch_with(header.base_sequence, header.last_offset_delta)
 
     def _refuse_unless_first(self, header: BatchHeader) -> None:
         """Raises `ApiError` if the first batch of a new producer was refused. The log does not know of the gap."""

@@ -30,12 +30,6 @@ class Batch(msgspec.Struct, frozen=True, gc=False):
         return (self.base_sequence + self.offset_delta + 1) & 0x7FFFFFFF
 
 
-class Forgotten(msgspec.Struct, frozen=True):
-    """A batch that is in the log, somewhere before the offset `before`."""
-
-    before: int
-
-
 class Producer(msgspec.Struct, frozen=True, gc=False):
     """Replaced with each batch, so that a former state can be restored."""
 
@@ -56,6 +50,13 @@ class Producer(msgspec.Struct, frozen=True, gc=False):
         """Returns whether the last batch is older, and no transaction is open. False if the time of the batch is
         unknown."""
         return 0 < self.heard_ms < time_ms and self.transaction_start < 0
+
+    def batch_with(self, base_sequence: int, offset_delta: int) -> Batch | None:
+        """Returns the remembered batch with exactly this range of sequences."""
+        for batch in self.batches:
+            if batch.base_sequence == base_sequence and batch.offset_delta == offset_delta:
+                return batch
+        return None
 
     def sent_before_abort(self, base_sequence: int) -> bool:
         """Returns True if a remembered batch begins with this sequence, and an abort marker follows the batch."""

@@ -7,7 +7,6 @@ last five batches of each producer are kept: as many as a client may have in fli
     epoch below the known one                         INVALID_PRODUCER_EPOCH
     one of the last five, before an abort marker      UNKNOWN_PRODUCER_ID
     one of the last five, same epoch, same sequences  duplicate: answered with its first place
-    before these, since the epoch began here          duplicate: its place is forgotten
     next sequence after the last                      append
     newer epoch, sequence 0                           append
     sequence 0 after a marker that raised the epoch   append
@@ -15,9 +14,8 @@ last five batches of each producer are kept: as many as a client may have in fli
     any other sequence                                OUT_OF_ORDER_SEQUENCE_NUMBER
     not transactional, while a transaction is open    INVALID_TXN_STATE
 
-Apache Kafka refuses a duplicate older than five as out of order, too. But a client whose old leader hung comes with
-such a batch once it has written more to the new one: refused, it asks again until the batch expires, raises its epoch,
-and writes twice what it had no answer to.
+An older sequence is out of order too, because it may carry new records: Sarama up to 1.46.2 begins at 0 again after a
+broken connection.
 
 librdkafka keeps its epoch when it aborts, and uses the sequences of unanswered batches again for new records. Apache
 Kafka takes these for duplicates, so that the next transaction commits without them. UNKNOWN_PRODUCER_ID makes the
@@ -37,7 +35,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from sprawl.storage.producer_state import Batch, Forgotten, Producer
+from sprawl.storage.producer_state import Batch, Producer
 from sprawl.storage.transactions import EndedTransaction, TransactionIndexEntry, UnstableTransactions
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -100,7 +98,7 @@ class ProducerStates:
 
     # -- checking -------------------------------------------------------------------------------------------
 
-    def check(self, header: BatchHeader) -> Batch | Forgotten | None:
+    def check(self, header: BatchHeader) -> Batch | None:
         """Returns the earlier append of a repeated batch, or None for a new batch. Raises `ApiError`."""
         known = self._producers.get(header.producer_id)
         if known is None:
@@ -116,7 +114,7 @@ class ProducerStates:
             )
         return duplicate
 
-    def _check_sequence(self, header: BatchHeader, known: Producer) -> Batch | Forgotten | None:
+    def _check_sequence(self, header: BatchHeader, known: Producer) -> Batch | None:
         if header.producer_epoch > known.epoch:
             if header.base_sequence != 0:
                 raise _out_of_order(header, "a new epoch begins with sequence 0")
@@ -135,12 +133,8 @@ class ProducerStates:
                 f"producer {header.producer_id} sent sequence {header.base_sequence} before it aborted a transaction, "
                 "and now sends it again: abort this transaction too, which raises the epoch",
             )
-        for batch in known.batches:
-            if batch.base_sequence == header.base_sequence and batch.offset_delta == header.last_offset_delta:
-                return batch
-        oldest = known.batches[0]
-        if known.first_sequence <= header.base_sequence <= header.last_sequence < oldest.base_sequence < expected:
-            return Forgotten(oldest.base_offset)  # unless sequences have just wrapped around: then it is a new batch
+        if (batch := known.batch_with(header.base_sequence, header.last_offset_delta)) is not None:
+            return batch
         raise _out_of_order(header, f"the next one is {expected}")
 
     def check_marker(

@@ -98,6 +98,14 @@ async def test_partitions_of_a_request_are_answered_one_by_one() -> None:
     assert [(each.index, each.base_offset) for each in taken.partition_responses] == [(0, 0), (1, 1), (2, 1001)]
 
 
+async def test_other_tasks_run_between_the_batches_of_a_long_request() -> None:
+    node = Node()
+    answer = node.send(connection(), *[200] * 50)
+    assert 0 < len(node.taken) < 50
+    await answer_of(answer)
+    assert node.taken == [200] * 50
+
+
 async def test_queued_records_of_disconnected_producer_are_appended_only_with_acks_0() -> None:
     node = Node()
     answers = [asyncio.ensure_future(answer_of(node.send(connection(), LARGE + acks, acks=acks))) for acks in (1, 0)]
@@ -121,10 +129,9 @@ async def test_a_refusal_without_an_answer_closes_the_connection() -> None:
 
 async def test_a_client_pauses_after_a_batch_that_becomes_too_large(monkeypatch: pytest.MonkeyPatch) -> None:
     node, client = Node(), connection()
-    node.config = TopicConfig.of({"cleanup.policy": "compact"})
-    monkeypatch.setattr("sprawl_protocol.produced.MAX_DECOMPRESSED", 1024)
+    monkeypatch.setattr("sprawl_protocol.produced.MAX_DECOMPRESSED", 1 << 20)
     node.may_work.set()
-    refused = (await answer_of(node.send(client, LARGE, codec=Codec.ZSTD))).responses[0]
+    refused = (await answer_of(node.send(client, 1, key=bytes(2 << 20), codec=Codec.ZSTD))).responses[0]
     assert refused.partition_responses[0].error_code == ErrorCode.MESSAGE_TOO_LARGE
     assert client.mute_seconds > 0
 

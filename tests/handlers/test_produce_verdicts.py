@@ -36,11 +36,7 @@ class Refusing:
         return self
 
     def append(self, *_: Any, **__: Any) -> Appended:
-        if self._code is not ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
-            raise ApiError(self._code, "sent sequence 100: the next one is 97")
-        appended = Appended(-1, 7, -1, 0)
-        appended.settle(None)
-        return appended
+        raise ApiError(self._code, "sent sequence 100: the next one is 97")
 
 
 BATCH = build_batch([Record(0, 0, None, b"v")])
@@ -77,11 +73,3 @@ async def test_leader_that_hands_over_does_not_judge_sequences_although_its_leas
 
 async def test_storage_error_of_uncertain_leader_is_returned_unchanged(monkeypatch: pytest.MonkeyPatch) -> None:
     assert await refusal(ErrorCode.KAFKA_STORAGE_ERROR, monkeypatch, certain=False) == ErrorCode.KAFKA_STORAGE_ERROR
-
-
-@pytest.mark.parametrize("certain", [True, False])
-async def test_records_that_are_there_since_long_are_acknowledged_without_offsets(
-    monkeypatch: pytest.MonkeyPatch, *, certain: bool
-) -> None:
-    code = ErrorCode.DUPLICATE_SEQUENCE_NUMBER
-    assert await refusal(code, monkeypatch, certain=certain) == code

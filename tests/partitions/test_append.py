@@ -71,40 +71,48 @@ async def test_a_producer_that_sends_old_records_is_remembered_as_long_as_any(tm
         assert 7 not in led.log.producers
 
 
-async def test_many_records_are_looked_at_in_a_thread(tmp_path: Path) -> None:
+LONG_CHECKS = {
+    "many records": lambda: sent((NOW,) * 50_000),
+    "many headers": lambda: build_batch([Record(0, NOW, None, None, [("", None)] * 50_000)]),
+    "highly expanding": lambda: build_batch([Record(0, NOW, None, bytes(3 << 20))], compression=Codec.ZSTD),
+}
+
+
+@pytest.mark.parametrize("kind", LONG_CHECKS)
+async def test_a_long_check_is_left_to_a_thread(tmp_path: Path, kind: str) -> None:
+    async with partition(tmp_path) as led:
+        data = LONG_CHECKS[kind]()
+        check = check_produce(data, led, 12, NOW, ProducerChecks())
+        assert callable(check)
+        assert check()[0] == data
+
+
+async def test_only_few_records_are_compressed_on_the_loop(tmp_path: Path) -> None:
     async with partition(tmp_path, compression_type="zstd") as led:
         assert not callable(check_produce(sent(), led, 12, NOW, ProducerChecks()))
-        for large in (sent((NOW,) * 301), build_batch([Record(0, NOW, None, bytes(40_000))], compression=Codec.GZIP)):
-            assert callable(check_produce(large, led, 12, NOW, ProducerChecks()))
+        large = build_batch([Record(0, NOW, None, bytes(40_000))], compression=Codec.GZIP)
+        assert callable(check_produce(large, led, 12, NOW, ProducerChecks()))
 
 
-async def test_later_batches_of_a_connection_need_no_thread(tmp_path: Path) -> None:
+@pytest.mark.parametrize("count", [3, 400])
+async def test_good_batches_earn_a_connection_no_trust(tmp_path: Path, count: int) -> None:
     async with partition(tmp_path) as led:
-        large, checks = build_batch([Record(0, NOW, None, b"")] * 400), ProducerChecks()
-        threads = 0
-        for _ in range(200):
-            check = check_produce(bytearray(large), led, 12, NOW, checks)
-            threads += callable(check)
-        assert threads == 4
+        checks, good = ProducerChecks(), sent((NOW,) * count)
+        for _ in range(70):
+            checked(check_produce(good, led, 12, NOW, checks))
+            with pytest.raises(ApiError, match="not valid"):
+                checked(check_produce(changed(good, attributes=Codec.LZ4), led, 12, NOW, checks))
 
 
-async def test_many_batches_of_one_request_are_too_much_for_the_loop(tmp_path: Path) -> None:
-    async with partition(tmp_path, cleanup_policy="compact") as led:
+async def test_many_batches_of_one_request_end_its_turn(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
         checks = ProducerChecks()
         data = build_batch([Record(0, NOW, b"k", b"v" * 100)] * 200, compression=Codec.GZIP)
-
-        def at_once() -> int:
-            """Batches until one is for a thread."""
-            for number in range(100):
-                if callable(check_produce(data, led, 12, NOW, checks)):
-                    return number
-            return -1
-
-        first = at_once()
-        assert 1 < first < 10
-        assert at_once() == 0
-        checks.begin_request()
-        assert at_once() == first
+        turn_over = []
+        for _ in range(10):
+            assert not callable(check_produce(data, led, 12, NOW, checks))
+            turn_over.append(checks.is_turn_over)
+        assert (turn_over[0], turn_over[-1]) == (False, True)
 
 
 @pytest.mark.parametrize("count", [1, 1000])

@@ -107,16 +107,6 @@ async def test_a_repeated_batch_is_answered_with_its_first_time(tmp_path: Path) 
         assert times == [5_000, 5_000]
 
 
-async def test_a_batch_repeated_long_after_is_known_to_be_there(tmp_path: Path) -> None:
-    """A client sends it again because the old leader hung, while the new one took more from it."""
-    async with partition(tmp_path) as led:
-        last = [send(led, producer_id=7, producer_epoch=0, base_sequence=each) for each in range(7)][-1]
-        again = append(led, producer_id=7, producer_epoch=0, base_sequence=0)
-        assert (again.base_offset, again.settled) == (-1, False)
-        await asyncio.gather(last.wait(), again.wait())
-        assert led.log.log_end_offset == 7
-
-
 async def test_a_gap_that_a_full_disk_has_made_is_not_the_producers(tmp_path: Path) -> None:
     """librdkafka, told of a gap, raises its epoch, and sends again what it has no answer to: elsewhere, too."""
     async with partition(tmp_path) as led:
@@ -418,3 +408,20 @@ async def test_an_unconfirmed_leader_does_not_acknowledge_a_repeated_batch_eithe
 async def test_an_only_replica_needs_no_confirmation(tmp_path: Path) -> None:
     async with woken(tmp_path, (1,)) as (led, _):
         await asyncio.wait_for(send(led, all_replicas=False).wait(), 10)
+
+
+async def test_a_new_leader_recognizes_the_last_batches_of_its_predecessor_behind_its_own(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
+
+        def offset_of(sequence: int, epoch: int = 0) -> int:
+            return append(led, producer_id=7, producer_epoch=epoch, base_sequence=sequence).base_offset
+
+        assert [offset_of(sequence) for sequence in range(7)] == list(range(7))
+        led.lead(image(4))
+        assert [offset_of(sequence) for sequence in range(7, 20)] == list(range(7, 20))
+        assert [offset_of(sequence) for sequence in range(2, 7)] == list(range(2, 7))
+        for sequence, epoch in ((1, 0), (7, 0), (3, 1)):
+            with pytest.raises(ApiError) as refusal:
+                offset_of(sequence, epoch)
+            assert refusal.value.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        assert led.log.log_end_offset == 20

@@ -13,6 +13,7 @@ from sprawl_protocol.contents_in_columns import read_in_columns
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record, build_batch, records_of, varint
+from sprawl_protocol.work_limit import WorkLimit
 from tests.protocol import crafting
 from tests.protocol.crafting import NOW, around, batch, content
 
@@ -24,8 +25,12 @@ def told(found: Contents) -> Found:
     return times, found.oldest, found.newest, keyless, offsets
 
 
+def in_a_loop(data: Buffer, count: int, *, gaps: bool = False) -> Contents:
+    return read_in_a_loop(memoryview(data), count, WorkLimit(), gaps=gaps, with_times=True)
+
+
 def both(data: Buffer, count: int, *, gaps: bool = False) -> Found:
-    found = told(read_in_a_loop(data, count, gaps=gaps))
+    found = told(in_a_loop(data, count, gaps=gaps))
     columns = read_in_columns(data, count, gaps=gaps)
     if columns is not None:
         times, keyless, offsets = columns
@@ -56,13 +61,19 @@ def test_numbers_of_every_width_are_read() -> None:
     assert read_in_columns(data, len(records), gaps=False) is not None, "there is nothing unusual"
 
 
+def test_varints_are_read_across_the_end_of_a_window() -> None:
+    for size in range(16_340, 16_390):
+        records = [Record(0, NOW, b"k", bytes(size)), Record(0, -(2**62), None, bytes(9000), [("h", bytes(200))])]
+        assert told(in_a_loop(content(build_batch(records)), 2)) == expected(records)
+
+
 def test_record_headers_are_passed() -> None:
     records = [
         Record(0, NOW + i, b"k", b"v", [("h" * j, None if j % 2 else bytes(j)) for j in range(i % 4)])
         for i in range(400)
     ]
     data = content(build_batch(records))
-    assert told(read_contents(data, len(records))) == both(data, len(records)) == expected(records)
+    assert told(read_contents(memoryview(data), len(records))) == both(data, len(records)) == expected(records)
     assert read_in_columns(data, len(records), gaps=False) is not None
 
 
@@ -102,7 +113,7 @@ MALFORMED = [
 @pytest.mark.parametrize(("data", "count", "why"), MALFORMED)
 def test_malformed_records_are_refused(data: bytes, count: int, why: str) -> None:
     with pytest.raises(ProtocolError, match=why):
-        read_contents(data, count)
+        read_contents(memoryview(data), count)
 
 
 @pytest.mark.parametrize("data", [data for data, count, _ in MALFORMED if count == 1 and len(data) > 6])
@@ -110,7 +121,7 @@ def test_a_malformed_record_among_many_is_named(data: bytes) -> None:
     before = content(build_batch([Record(0, NOW, None, None)] * FEW_RECORDS))
     assert read_in_columns(before + data, FEW_RECORDS + 1, gaps=False) is None
     with pytest.raises(ProtocolError):
-        read_contents(before + data, FEW_RECORDS + 1)
+        read_contents(memoryview(before + data), FEW_RECORDS + 1)
 
 
 @pytest.mark.parametrize("headers", [varint(2**30), varint(60) + b"\x00\x01" * 60])
@@ -131,7 +142,7 @@ def test_fuzz() -> None:
         for _ in range(rng.randrange(1, 3)):
             data[rng.randrange(len(data))] = rng.choice([0, 1, 2, 3, 0x7F, 0x80, 0xFF, rng.randrange(256)])
         try:
-            found = read_in_a_loop(data, len(records))
+            found = in_a_loop(data, len(records))
         except ProtocolError:
             refused += 1
             assert read_in_columns(data, len(records), gaps=False) is None, data.hex()

@@ -9,12 +9,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from sprawl_protocol.batches import HEADER_SIZE
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
-from sprawl_protocol.produced import check_records, must_look_inside, read_produced
+from sprawl_protocol.produced import check_records, read_produced
+from sprawl_protocol.produced_compression import decompress_produced
 from sprawl_protocol.records import BatchHeader, Record, build_batch, check_crc, read_header, records_of
+from sprawl_protocol.work_limit import WorkLimit
 from tests.protocol import crafting
 from tests.protocol.crafting import NOW, around, batch, changed
+from tests.protocol.damaged_batches import trial_batches
 
 CORRUPT, INVALID = ErrorCode.CORRUPT_MESSAGE, ErrorCode.INVALID_RECORD
 
@@ -40,7 +44,7 @@ class Rules:
 
 
 def check(data: bytearray, rules: Rules | None = None) -> tuple[memoryview, BatchHeader]:
-    return check_records(memoryview(data), read_header(data), rules or Rules(), NOW)
+    return check_records(memoryview(data), read_header(data), rules or Rules(), NOW, WorkLimit())[:2]
 
 
 def put(data: bytearray, at: int, value: bytes) -> bytearray:
@@ -180,23 +184,24 @@ def test_producers_times_do_not_count_where_the_brokers_are_stored() -> None:
     check(build_batch([Record(0, 5, None, b""), Record(0, 2 * NOW, None, b"")]), rules)
 
 
-@pytest.mark.parametrize(
-    ("header", "rules", "must"),
-    [
-        ({}, Rules(), False),
-        ({}, Rules(compression_type="uncompressed"), False),
-        ({}, Rules(compression_type="lz4"), True),
-        ({}, Rules(compacts=True), True),
-        ({}, Rules(message_timestamp_before_max_ms=10), True),
-        ({"max_timestamp": -1}, Rules(), True),
-        ({"max_timestamp": NOW + 3_600_001}, Rules(), True),
-        ({"max_timestamp": -1}, Rules(log_append_time=True, message_timestamp_before_max_ms=10), False),
-    ],
-)
-def test_records_are_looked_at_where_topic_or_header_demand_it(
-    header: dict[str, int], rules: Rules, *, must: bool
-) -> None:
-    assert must_look_inside(read_header(changed(batch(b"x"), **header)), rules, NOW) is must
+@pytest.mark.parametrize("count", [1, 400])
+def test_damaged_batches_are_refused_and_unusual_ones_are_stored_in_the_usual_form(count: int) -> None:
+    """compat_tests/admin/test_damaged_batches.py compares the same verdicts with those of Apache Kafka."""
+    for trial in trial_batches(seed=1, count=count):
+        try:
+            read_produced(trial.data)
+            stored, header = check(bytearray(trial.data), Rules(message_timestamp_after_max_ms=3_600_000))
+        except ApiError:
+            assert trial.is_valid is not True, trial.name
+            continue
+        assert trial.is_valid is not False, trial.name
+        assert len(list(records_of(stored))) == count, trial.name
+        assert decompress_produced(header.compression, stored[HEADER_SIZE:], 1 << 20, WorkLimit())[1], trial.name
+
+
+def test_stored_gzip_with_padding_is_read() -> None:
+    data = batch(b"value", compression=Codec.GZIP) + b"padding"
+    assert [record.value for record in records_of(changed(data, batch_length=len(data) - 12))] == [b"value"]
 
 
 def test_malformed_records_are_refused() -> None:
@@ -217,9 +222,8 @@ def test_records_that_become_too_large_are_refused_so_that_producers_divide_them
     monkeypatch.setattr("sprawl_protocol.produced.MAX_DECOMPRESSED", 1000)
     data = batch(bytes(1001), compression=Codec.ZSTD)
     with pytest.raises(ApiError, match="1000 allowed: send smaller batches") as refusal:
-        check(data, Rules(compacts=True))
+        check(data)
     assert refusal.value.code == ErrorCode.MESSAGE_TOO_LARGE
-    assert check(data)[0] == data  # nobody needs to look inside
 
 
 @pytest.mark.parametrize("compacts", [False, True])
@@ -232,17 +236,14 @@ def test_the_limit_of_decompressed_bytes_holds_for_each_compressed_record(compac
     for data in (records(*[900] * 400), records(fitting), records(5000, codec=Codec.NONE)):
         assert check(data, rules)[0] == data
     for data in (records(fitting + 1), records(1, 1, 1500, 1), records(5 << 20)):
-        assert must_look_inside(read_header(data), rules, NOW)
         with pytest.raises(ApiError, match=r"larger than max\.decompressed\.message\.bytes=1000") as refusal:
             check(data, rules)
         assert refusal.value.code == INVALID
 
 
-def test_cve_2023_34455_a_bomb_is_not_unpacked_where_no_setting_asks_for_that() -> None:
-    bomb = around(bytes(5 << 20), 1, Codec.ZSTD)
-    assert check(bomb)[0] == bomb
+def test_cve_2023_34455_a_bomb_of_zeros_is_refused() -> None:
     with pytest.raises(ApiError, match="not valid"):
-        check(bomb, Rules(compacts=True))
+        check(around(bytes(5 << 20), 1, Codec.ZSTD))
 
 
 def test_each_refused_record_has_its_own_reason() -> None:

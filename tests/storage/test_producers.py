@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sprawl.storage.producer_state import Batch, Forgotten, Producer
+from sprawl.storage.producer_state import Batch, Producer
 from sprawl.storage.producers import MOST_PRODUCERS, REMEMBERED_BATCHES, ProducerStates
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -78,20 +78,12 @@ def test_a_repeated_batch_is_answered_with_its_first_place() -> None:
         assert (found.base_offset, found.last_offset) == (100 + 2 * n, 101 + 2 * n)
 
 
-def test_of_a_batch_longer_ago_only_that_it_is_there_is_known() -> None:
+def test_a_sequence_before_the_last_five_batches_is_out_of_order() -> None:
+    """It may carry new records, which a client would take for stored."""
     some = states(*(batch(n, offset=n) for n in range(REMEMBERED_BATCHES + 2)))
-    assert len(some[9].batches) == REMEMBERED_BATCHES
-    assert some.check(batch(0)) == some.check(batch(1)) == some.check(batch(0, count=2)) == Forgotten(before=2)
     assert isinstance(some.check(batch(2)), Batch)
-    assert refusal(some, batch(1, count=2)) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, "half of it"
-
-
-def test_sequence_before_first_known_batch_of_producer_is_out_of_order() -> None:
-    """A leader died with its first batch, and the next one took the second as the beginning."""
-    some = states(*(batch(n, offset=n) for n in range(3, 3 + REMEMBERED_BATCHES + 2)))
-    assert some.check(batch(3)) == Forgotten(before=5)
-    assert refusal(some, batch(2)) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-    assert refusal(some, batch(2, count=2)) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    for old in (batch(0), batch(1), batch(0, count=2), batch(1, count=2)):
+        assert refusal(some, old) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
 
 def test_the_same_sequence_with_another_number_of_records_is_no_repetition() -> None:

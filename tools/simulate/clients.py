@@ -225,7 +225,7 @@ class SimulatedProducer:
         response = await client.request(request, version=12, expect=ProduceResponse)
         answer = response.responses[0].partition_responses[0]
         error = ErrorCode(answer.error_code)
-        if error is ErrorCode.NONE or error is ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
+        if error is ErrorCode.NONE:
             now = self._seen.last_ack = self._runtime.clock.monotonic()
             self._seen.journal.append(["ack", now, self._partition, value, answer.base_offset])
             self._seen.acknowledged[value] = answer.base_offset

@@ -33,6 +33,8 @@ _LONGEST_PAUSE: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class _Batch:
+    number: int
+    """Batches before this one. All batches behind an unanswered one count as under way, as in real clients."""
     first: int
     """First value, which is also the first sequence number."""
     count: int
@@ -69,6 +71,7 @@ class EagerProducer:
         self._waiting: list[_Batch] = []
         """Not acknowledged yet, in their order."""
         self._next_value = 0
+        self._made = 0
 
     async def run(self) -> None:
         while True:
@@ -95,7 +98,8 @@ class EagerProducer:
                 return
             self._leader, self._epoch = name, epoch
         client = await self._links.to(self._leader)
-        new = max(0, self._runtime.rng.randint(1, _UNDER_WAY) - len(self._waiting))
+        under_way = self._made - self._waiting[0].number if self._waiting else 0
+        new = max(0, self._runtime.rng.randint(1, _UNDER_WAY) - under_way)
         self._waiting += [self._batch() for _ in range(new)]
         await self._send(client)
         if not self._waiting:
@@ -116,7 +120,8 @@ class EagerProducer:
         self._next_value += count
         for value in range(first, first + count):
             self._seen.journal.append(["send", self._runtime.clock.monotonic(), self._partition, value])
-        return _Batch(first, count, bytes(data))
+        self._made += 1
+        return _Batch(self._made - 1, first, count, bytes(data))
 
     async def _send(self, client: KafkaClient) -> None:
         """All at once; then whatever became of them."""
@@ -130,7 +135,7 @@ class EagerProducer:
                     raise outcome
                 refused = True
                 waiting.append(batch)
-            elif outcome is not ErrorCode.NONE and outcome is not ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
+            elif outcome is not ErrorCode.NONE:
                 if not outcome.retriable and not (refused and outcome is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER):
                     raise AssertionError(f"partition {self._partition}: {batch.first}: {outcome.name}")
                 refused = True
@@ -150,10 +155,10 @@ class EagerProducer:
         response = await client.request(request, version=12, expect=ProduceResponse)
         answer = response.responses[0].partition_responses[0]
         error = ErrorCode(answer.error_code)
-        if error is ErrorCode.NONE or error is ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
+        if error is ErrorCode.NONE:
             now = self._seen.last_ack = self._runtime.clock.monotonic()
             for number in range(batch.count):
-                offset = -1 if answer.base_offset < 0 else answer.base_offset + number
+                offset = answer.base_offset + number
                 self._seen.journal.append(["ack", now, self._partition, batch.first + number, offset])
                 self._seen.acknowledged[batch.first + number] = offset
             self._seen.check_ack(answer.base_offset)

@@ -107,7 +107,7 @@ class TransactionWriter:
                     answer = await self._produce(await self._leader_of(partition), request)
                 result = answer.responses[0].partition_responses[0]
                 code = ErrorCode(result.error_code)
-                if code in (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER):
+                if code is ErrorCode.NONE:
                     self._sequences[partition] = first + len(values)
                     self._acknowledged[partition] = request
                     return int(result.base_offset)

@@ -35,6 +35,7 @@ from sprawl_protocol.records import (
     records_of,
 )
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker, read_marker
+from sprawl_protocol.work_limit import WorkLimit
 from tools.fuzz.verdicts import FuzzTarget
 
 T = TypeVar("T")
@@ -99,7 +100,7 @@ def _read_produced(data: bytes) -> None:
     batch = with_checksums(batch)
     header = read_produced(batch)
     count = header.record_count
-    stored, _ = check_records(memoryview(batch), header, _RULES[count % len(_RULES)], NOW_MS)
+    stored, _, _ = check_records(memoryview(batch), header, _RULES[count % len(_RULES)], NOW_MS, WorkLimit())
     try:
         found = sum(1 for _ in records_of(stored, 0, _MOST_DECOMPRESSED))
     except TooLargeError:

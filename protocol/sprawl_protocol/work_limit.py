@@ -1,0 +1,26 @@
+"""Limits the work that the check of one batch does on the event loop.
+
+The work is estimated from counts, in nanoseconds of CPU time. No clock is read, so the same batch always takes the same
+way.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sprawl_protocol.errors import TooMuchWorkError
+
+_ENDLESS: Final = 1 << 60
+
+
+class WorkLimit:
+    __slots__ = ("left",)
+
+    def __init__(self, nanoseconds: int = _ENDLESS) -> None:
+        self.left = nanoseconds
+
+    def spend(self, nanoseconds: int) -> None:
+        """Precedes the work. Raises `TooMuchWorkError` if less is left."""
+        if nanoseconds > self.left:
+            raise TooMuchWorkError
+        self.left -= nanoseconds
