@@ -44,6 +44,7 @@ _READ_BYTES: Final = 256 * 1024
 _FEW_BYTES: Final = 8 * 1024
 """So many bytes of records are read on the event loop."""
 _BATCH_BYTES: Final = 512 * 1024
+_SLOW_DISK_SECONDS: Final = 10.0
 _PACE: Final = 0.05
 """Least seconds between two transactions, so that records which are due one after another share one."""
 _FREE_SECONDS: Final = 60.0
@@ -339,6 +340,7 @@ class DelayCopier:
         after_ms = partition.config.sprawl_deliver_after_ms
         until = partition.last_stable_offset
         while plan.read_until < until and plan.may_read:
+            await self._until_index_keeps_up(plan)
             offset, read = await self._piece(partition, plan.read_until, until)
             parse = partial(delayed_in, read, offset, after_ms)
             records = (
@@ -351,6 +353,14 @@ class DelayCopier:
             plan.learn(records[last:], read.next_offset)
         self._is_read = plan.read_until >= until
         self._due_ms = plan.next_due_ms()
+
+    async def _until_index_keeps_up(self, plan: CopyPlan) -> None:
+        """Raises `ApiError` if that takes long, so that operators see the cause."""
+        deadline = self._runtime.clock.monotonic() + _SLOW_DISK_SECONDS
+        while plan.waiting.is_behind:
+            if self._runtime.clock.monotonic() >= deadline:
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, "the leader's disk is too slow for the index: check it")
+            await sleep(_PACE)
 
     async def _piece(self, partition: Partition, first: int, until: int) -> tuple[int, LogRead]:
         """Returns the first offset from `first` on that the log has, and batches from there. Raises `ApiError`."""

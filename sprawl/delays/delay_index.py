@@ -89,6 +89,11 @@ class DelayIndex:
     def __contains__(self, record: DelayedRecord) -> bool:
         return self._store.get(self._id + b"d" + _PLACE.pack(*record.place, record.offset)) is not None
 
+    @property
+    def is_behind(self) -> bool:
+        """True while added records pile up in memory, because the disk is slow."""
+        return self._store.is_behind
+
     def forget(self) -> None:
         self._blocks.clear()
         self.hours.clear()

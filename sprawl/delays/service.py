@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import posixpath
 from collections.abc import Awaitable, Callable, Iterator
 from heapq import nsmallest
 from typing import Any, Final, NamedTuple
@@ -190,11 +191,13 @@ class DelayService:
             await asyncio.gather(self._opening, return_exceptions=True)  # a store that failed needs no closing
         store, self._store = self._store, None
         if store is not None:
-            store.close()
+            await self._runtime.in_disk_thread(store.close)
 
     def _open(self) -> None:
         if self._runtime.files.exists(self._path):
             self._runtime.files.remove_tree(self._path)
+        # Hanging syncs must stop this thread here, because they would stop all threads while the store opens.
+        self._runtime.files.sync_dir(posixpath.dirname(self._path))
         self._store = self._runtime.open_kv(self._path)
 
 

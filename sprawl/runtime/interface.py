@@ -210,10 +210,15 @@ class KeyValueStore(Protocol):
     """An ordered map of bytes to bytes (RocksDB). `kill -9` takes nothing from it. A power failure may take writes
     since the last flush, always from the end."""
 
+    @property
+    def is_behind(self) -> bool:
+        """True while writes pile up in memory, because the disk is slow. Writers must then write little."""
+
     def get(self, key: bytes) -> bytes | None: ...
 
     def write(self, changes: Sequence[tuple[bytes, bytes | None]]) -> None:
-        """Apply puts and deletes (None) as one batch, atomically."""
+        """Apply puts and deletes (None) as one batch, atomically. Never waits for a sync: raises `OSError` if the
+        memory for unflushed writes is full."""
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Pairs with start <= key < end, ascending. Not a snapshot: writes during the scan may be seen or not."""

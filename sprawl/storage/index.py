@@ -45,6 +45,8 @@ _ABORTED: Final = struct.Struct(">qqq")
 _LIMIT: Final = 1 << 63
 _WRITTEN: Final = b"q" + _LONG.pack(_LIMIT - 1)
 """Key of the written checkpoint. `forget_behind` deletes it, also that of releases that do not know it."""
+_SPARSE_BYTES: Final = 1 << 20
+"""Distance of positions while the store is behind."""
 
 Change = tuple[bytes, bytes | None]
 
@@ -97,6 +99,8 @@ class IndexStore:
         self._store = open_store()
         self._flushing: asyncio.Future[None] | None = None
         self.broken: str | None = None
+        self.is_behind = False
+        """True if writes piled up in memory at the latest write, because the disk is slow."""
         self.openings = 1
         """The last changes of a store that broke may be missing once it is open again."""
 
@@ -111,6 +115,7 @@ class IndexStore:
     def write(self, changes: Sequence[Change]) -> None:
         try:
             self._store.write(changes)
+            self.is_behind = self._store.is_behind
         except OSError as error:
             self._note(error)
 
@@ -131,8 +136,11 @@ class IndexStore:
 
         Only one runs at a time, and serves all callers. It continues if they are cancelled.
         """
-        if self.broken is not None:
-            return
+        if self.broken is None:
+            await self.try_flush()
+
+    async def try_flush(self) -> None:
+        """Flushes also a store that is `broken`. This waits out hanging syncs, which would block `reopen`."""
         if self._flushing is not None and not self._flushing.done():
             await asyncio.wait({self._flushing})
         if self._flushing is None or self._flushing.done():
@@ -150,12 +158,13 @@ class IndexStore:
         self._close()
         self._store = self._open()
         self.broken = None
+        self.is_behind = False
         self.openings += 1
 
     async def close(self) -> None:
         if self._flushing is not None and not self._flushing.done():
             await asyncio.wait({self._flushing})
-        self._close()
+        await self._in_thread(self._close)
 
     def _close(self) -> None:
         """A store that cannot write its last changes reports this again, and is closed anyway."""
@@ -182,6 +191,8 @@ class LogIndex:
         """Opening of the store in which it has all aborted transactions up to the last checkpoint."""
         self._scrubbed_ms: int | None = None
         """None until it was read: the scrubber asks each minute for each log."""
+        self._sparse_place = (-1, 0)
+        """Segment and MiB of the latest position that was noted while the store was behind."""
 
     @property
     def broken(self) -> bool:
@@ -192,7 +203,14 @@ class LogIndex:
         self._store.write(changes)
 
     def place(self, segment: int, offset: int, position: int, timestamp_before: int) -> list[Change]:
-        """`timestamp_before`: the largest timestamp in the segment before `position`."""
+        """`timestamp_before`: the largest timestamp in the segment before `position`.
+
+        Leaves most positions out while the store is behind. Lookups then read more headers of the segment."""
+        if self._store.is_behind:
+            sparse_place = segment, position // _SPARSE_BYTES
+            if sparse_place == self._sparse_place:
+                return []
+            self._sparse_place = sparse_place
         changes: list[Change] = [
             (self._id + b"o" + _TWO.pack(segment, offset), _ENTRY.pack(position, timestamp_before))
         ]

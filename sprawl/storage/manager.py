@@ -563,6 +563,8 @@ class LogManager:
             return
         self._short_of_room.clear()
         if self._store.broken is not None and not self._store.busy:
+            await self._store.try_flush()
+        if self._store.broken is not None and not self._store.busy:
             self._store.reopen()
             log_.warning("index of the logs: open again")
         full = [log for log in self._full if log.full and not log.closed]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import pytest
 
-from sprawl.storage.index import Change, IndexStore
+from sprawl.storage.index import Change, IndexStore, LogIndex
 
 
 class Store:
@@ -16,6 +16,7 @@ class Store:
     def __init__(self) -> None:
         self.full = False
         self.open = True
+        self.is_behind = False
 
     def get(self, key: bytes) -> bytes | None:
         return None
@@ -105,3 +106,17 @@ def test_a_broken_store_does_not_keep_a_node_from_stopping() -> None:
 
     asyncio.run(story())
     assert not disk.stores[0].open
+
+
+def test_a_store_that_is_behind_gets_one_position_for_each_mebibyte() -> None:
+    disk = Disk()
+    index = LogIndex(IndexStore(disk.open, here), b"log")
+
+    def noted_of(positions: range) -> int:
+        index.write([])
+        return sum(bool(index.place(0, position, position, 5)) for position in positions)
+
+    disk.stores[0].is_behind = True
+    assert noted_of(range(0, 3 << 20, 4096)) == 3
+    disk.stores[0].is_behind = False
+    assert noted_of(range(3 << 20, 4 << 20, 4096)) == 256

@@ -76,6 +76,10 @@ class SimulatedStore:
         self._contents = contents
         self._closed = False
 
+    @property
+    def is_behind(self) -> bool:
+        return False
+
     def get(self, key: bytes) -> bytes | None:
         self._check()
         return self._contents.values.get(key)

@@ -15,6 +15,13 @@ from sprawl.runtime.interface import SmallState, as_os_error
 
 CACHE_BYTES: Final = 8 << 20
 WRITE_BUFFER_BYTES: Final = 8 << 20
+_BUFFERS_BEHIND: Final = 4
+_MOST_BUFFERS: Final = 32
+"""Write buffers of 2 MiB that wait for their flush: from the first number on a store is behind, and at the second it
+refuses writes."""
+_FILES_BEHIND: Final = 20
+"""Flushed files that wait for their compaction. Each makes reads slower."""
+_NEVER: Final = 1 << 30
 _SCAN_FIRST: Final = 4
 _SCAN_MORE: Final = 256
 _FEW: Final = 64
@@ -34,7 +41,10 @@ class RocksStore:
     """A store in raw mode: bytes in, bytes out, nothing pickled.
 
     The write-ahead log is never synced. So `kill -9` loses nothing. A power failure may lose the newest writes since
-    the last flush. Never more memory than `StoreMemory` allows, however many stores a node has open.
+    the last flush.
+
+    RocksDB would make writers wait for a slow disk, and rocksdict holds the interpreter's lock meanwhile. So these
+    waits are turned off. Unflushed writes exceed `StoreMemory` only while the store `is_behind`.
     """
 
     __slots__ = ("_db", "_path")
@@ -43,6 +53,14 @@ class RocksStore:
         self._path = path
         with self._errors("open"):
             self._db = rocksdict.Rdict(path, _options(memory))
+            self._db.set_write_options(_never_waiting())
+
+    @property
+    def is_behind(self) -> bool:
+        with self._errors("read"):
+            buffers = self._db.property_int_value("rocksdb.num-immutable-mem-table") or 0
+            files = int(self._db.property_value("rocksdb.num-files-at-level0") or 0)
+        return buffers >= _BUFFERS_BEHIND or files >= _FILES_BEHIND
 
     def get(self, key: bytes) -> bytes | None:
         with self._errors("read"):
@@ -138,6 +156,12 @@ class RocksStore:
             raise as_os_error(f"cannot {doing} the key-value store {self._path}", error) from error
 
 
+def _never_waiting() -> rocksdict.WriteOptions:
+    options = rocksdict.WriteOptions()
+    options.no_slowdown = True
+    return options
+
+
 def _options(memory: StoreMemory) -> rocksdict.Options:
     """Small and bounded: measured at 8 MB resident over an empty interpreter, 2 M keys written."""
     table = rocksdict.BlockBasedOptions()
@@ -151,7 +175,11 @@ def _options(memory: StoreMemory) -> rocksdict.Options:
     options.set_block_based_table_factory(table)
     options.set_write_buffer_manager(memory.write_buffers)
     options.set_write_buffer_size(2 << 20)
-    options.set_max_write_buffer_number(4)
+    options.set_max_write_buffer_number(_MOST_BUFFERS)
+    options.set_level_zero_slowdown_writes_trigger(_NEVER)
+    options.set_level_zero_stop_writes_trigger(_NEVER)
+    options.set_soft_pending_compaction_bytes_limit(0)
+    options.set_hard_pending_compaction_bytes_limit(0)
     options.set_target_file_size_base(8 << 20)
     options.set_max_bytes_for_level_base(32 << 20)
     options.set_max_open_files(128)
