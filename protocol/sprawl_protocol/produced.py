@@ -55,7 +55,7 @@ _LENGTH_AT: Final = 8
 _LENGTH: Final = struct.Struct(">i")
 _MAGIC_AT: Final = 16
 _PLAIN_ATTRIBUTES: Final = frozenset(int(codec) | flag for codec in Codec for flag in (0, TRANSACTIONAL))
-_KNOWN_CODECS: Final = frozenset(int(codec) for codec in Codec)
+_CODEC_BY_NUMBER: Final = tuple(Codec)
 
 
 _CODECS: Final[Mapping[str, Codec | None]] = {
@@ -70,10 +70,8 @@ _CODECS: Final[Mapping[str, Codec | None]] = {
 
 _SIZE_BYTES: Final = 5
 """Most bytes of the size in front of a record."""
-_DECOMPRESS_NS: Final = (0, 4, 1, 1, 2)
-"""Time for each decompressed byte, by the codec's number."""
-_COMPRESSED_NS: Final = 8
-"""Time for each compressed byte, at the most."""
+_DECOMPRESS_NS: Final = (0, 5, 1, 1, 1)
+"""Time for each byte that goes into or comes out of a decompressor, by the codec's number."""
 _COMPRESS_NS: Final = 60
 """Time for compressing a byte with the slowest codec."""
 _NAMING_NS: Final = 2000
@@ -170,7 +168,7 @@ def _refuse_attributes(header: BatchHeader) -> NoReturn:
     attributes = header.attributes
     if attributes & CONTROL:
         raise ApiError(ErrorCode.INVALID_RECORD, "a client may not write control records")
-    if header.codec_number not in _KNOWN_CODECS:
+    if header.codec_number >= len(_CODEC_BY_NUMBER):
         raise ApiError(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"compression codec {header.codec_number} is not known")
     if attributes & LOG_APPEND_TIME:
         raise ApiError(
@@ -208,13 +206,13 @@ def check_records(
 
 def _decompress(data: memoryview, header: BatchHeader, rules: TopicRules, limit: WorkLimit) -> tuple[memoryview, bool]:
     """Returns as `decompress_produced`. Raises `ApiError`, `ProtocolError`, `TooMuchWorkError`."""
-    limit.spend(len(data) * _COMPRESSED_NS)
-    byte_ns = _DECOMPRESS_NS[header.codec_number]
+    codec, byte_ns = _CODEC_BY_NUMBER[header.codec_number], _DECOMPRESS_NS[header.codec_number]
+    limit.spend(len(data) * byte_ns)
     most_of_all_records = header.record_count * (_SIZE_BYTES + rules.max_decompressed_message_bytes)
     allowed = min(MAX_DECOMPRESSED, most_of_all_records)
     affordable = limit.left // byte_ns
     try:
-        content, is_portable = decompress_produced(header.compression, data, min(allowed, affordable), limit)
+        content, is_portable = decompress_produced(codec, data, min(allowed, affordable), limit)
     except TooLargeError as error:
         if affordable < allowed:
             raise TooMuchWorkError from None

@@ -22,7 +22,7 @@ _BLOCK_NS: Final = 2000
 _LITTLE_INT: Final = struct.Struct("<I")
 _BIG_INT: Final = struct.Struct(">i")
 
-_BEHIND_EMPTY_GZIP_MEMBER: Final = re.compile(b"\x00{8}\x1f\x8b\x08")
+_BEHIND_EMPTY_GZIP_MEMBER: Final = re.compile(bytes(8) + b"\x1f\x8b\x08")
 
 _LZ4_MAGIC: Final = 0x184D2204
 _LZ4_LEAST: Final = 11

@@ -35,9 +35,9 @@ _DELAYED_BYTES: Final = 32 * 1024 * 1024
 _DELAYED_BYTE_NS: Final = 60
 _DELAYED_RECORD_NS: Final = 5000
 """Time for checking that the target of a delay topic takes the records."""
-_BATCH_NS: Final = 2_000_000
-"""Time on the event loop for one batch. The compiled build reads a MiB of small uncompressed records within it. Such
-batches must not need a thread, because a thread gets little time while a producer sends all it can."""
+_BATCH_NS: Final = 2_500_000
+"""Time on the event loop for one batch. The compiled build reads a MiB of small records within it, unless they are in
+gzip. Such batches must not need a thread, because a thread gets little time while a producer sends all it can."""
 _TURN_NS: Final = 1_000_000
 """Time for the batches of one connection after which other tasks run."""
 

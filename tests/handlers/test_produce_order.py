@@ -129,9 +129,9 @@ async def test_a_refusal_without_an_answer_closes_the_connection() -> None:
 
 async def test_a_client_pauses_after_a_batch_that_becomes_too_large(monkeypatch: pytest.MonkeyPatch) -> None:
     node, client = Node(), connection()
-    monkeypatch.setattr("sprawl_protocol.produced.MAX_DECOMPRESSED", 1 << 20)
+    monkeypatch.setattr("sprawl_protocol.produced.MAX_DECOMPRESSED", 4 << 20)
     node.may_work.set()
-    refused = (await answer_of(node.send(client, 1, key=bytes(2 << 20), codec=Codec.ZSTD))).responses[0]
+    refused = (await answer_of(node.send(client, 1, key=bytes(5 << 20), codec=Codec.ZSTD))).responses[0]
     assert refused.partition_responses[0].error_code == ErrorCode.MESSAGE_TOO_LARGE
     assert client.mute_seconds > 0
 

@@ -90,7 +90,7 @@ async def test_a_long_check_is_left_to_a_thread(tmp_path: Path, kind: str) -> No
 async def test_only_few_records_are_compressed_on_the_loop(tmp_path: Path) -> None:
     async with partition(tmp_path, compression_type="zstd") as led:
         assert not callable(check_produce(sent(), led, 12, NOW, ProducerChecks()))
-        large = build_batch([Record(0, NOW, None, bytes(40_000))], compression=Codec.GZIP)
+        large = build_batch([Record(0, NOW, None, bytes(50_000))], compression=Codec.GZIP)
         assert callable(check_produce(large, led, 12, NOW, ProducerChecks()))
 
 
