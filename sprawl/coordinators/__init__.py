@@ -13,6 +13,7 @@ To coordinate a further topic:
 3. Request handlers call `topic.led.shard_of(key)`, which returns the shard of a key or raises the error for the client.
 4. Add the topic to `Services.coordinators` in its feature (`sprawl/node/`), so that FindCoordinator and forwarding
    between nodes find its coordinators. Declare APIs with `served_by=CoordinatorOf...` (`sprawl/handlers/served_by.py`).
+   Their answers then wait for the proof that this node still leads (`sprawl/handlers/proven_answers.py`).
 
 `sprawl/groups/service.py` and `sprawl/groups/coordinator_shard.py` show all of it.
 """

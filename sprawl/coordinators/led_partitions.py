@@ -9,13 +9,15 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, Generic
 
-from sprawl.coordinators.journal import CoordinatorJournal
+from sprawl.coordinators.journal import CoordinatorJournal, client_error
 from sprawl.coordinators.shard import MakeShard, ShardT
+from sprawl.partitions.leader_proof import LeaderProof
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -86,8 +88,17 @@ class LedPartitions(Generic[ShardT]):
     def lead(self, partition: int, epoch: int) -> None:
         """Starts loading the partition, which this node leads in this epoch."""
         current = self._led.get(partition)
-        if current is not None and current.epoch >= epoch:
-            return
+        if current is None or current.epoch < epoch:
+            self._load(partition, epoch)
+
+    def reload(self, partition: int) -> None:
+        """Drops the state of a leader in doubt, and refuses its waiting requests. Loads the state again once the doubt
+        has ended, because records that were refused may have been committed by then."""
+        current = self._led.get(partition)
+        if current is not None:
+            self._load(partition, current.epoch)
+
+    def _load(self, partition: int, epoch: int) -> None:
         former = self._tasks.get(partition)
         led = self._led[partition] = LedPartition(self._settings, self._log, self._make_shard, partition, epoch)
         task = asyncio.create_task(self._serve(led, former), name=f"coordinator of {led.name}")
@@ -135,7 +146,26 @@ class LedPartitions(Generic[ShardT]):
         if led is None:
             message = f"{name} is not led by this node: find the coordinator again"
             raise ApiError(ErrorCode.NOT_COORDINATOR, message)
+        self._proof(partition)  # a leader in doubt does not load
         raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, f"{name} is still loading: try again")
+
+    def proofs(self, keys: Iterable[str] | None) -> list[LeaderProof]:
+        """Begins the proofs that this node coordinates the keys of a request; None: all that it leads.
+
+        Keys that `shard_of` refuses need no proof."""
+        proofs = []
+        for partition in self._led if keys is None else {self.partition_of(key) for key in keys}:
+            if partition in self._led:
+                with suppress(ApiError):
+                    proofs.append(self._proof(partition))
+        return proofs
+
+    def _proof(self, partition: int) -> LeaderProof:
+        """Raises `ApiError`."""
+        try:
+            return self._log.proof(partition)
+        except ApiError as refusal:
+            raise client_error(refusal) from None
 
     def all_led(self) -> tuple[LedPartition[ShardT], ...]:
         """Returns all led partitions, including those that are loading."""

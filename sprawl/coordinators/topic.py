@@ -17,6 +17,7 @@ from sprawl.coordinators.led_partitions import CoordinatorTopicSettings, LedPart
 from sprawl.coordinators.shard import MakeShard, ShardT
 from sprawl.quorum.deleted_topics import ended_notes
 from sprawl.quorum.image import MetadataImage
+from sprawl.routing.isolation import Isolation
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.runtime.tasks import cancel_all
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -45,6 +46,7 @@ class CoordinatorNode:
     image: Callable[[], MetadataImage]
     settled: WaitUntilApplied
     create_topic: CreateTopic
+    isolation: Isolation
     clock_in_doubt: Callable[[], bool] = lambda: False
 
 
@@ -74,6 +76,7 @@ class CoordinatorTopic(Generic[ShardT]):
     def start(self) -> None:
         """Starts the coordinators. Call it when the partitions of the present image are open."""
         self.led.start()
+        self._node.isolation.on_doubt(self._doubt_began)
         self._follow(self._node.image())
         self._worker = asyncio.create_task(self._work(), name=f"{self._settings.topic}: following the metadata")
         self._worker.add_done_callback(report_failure)
@@ -91,6 +94,10 @@ class CoordinatorTopic(Generic[ShardT]):
             self._deleted.update({deleted.id: deleted.name for deleted in ended_notes(old, new)})
         self._changed.set()
 
+    def _doubt_began(self, topic_id: UUID, partition: int) -> None:
+        if topic_id == self._topic_id:
+            self.led.reload(partition)
+
     # Finding coordinators
 
     def partition_count(self) -> int | None:
@@ -103,7 +110,7 @@ class CoordinatorTopic(Generic[ShardT]):
         exist."""
         partition = self.led.partition_of(key)
         topic = self._node.image().topics.get(self._settings.topic)
-        return None if topic is None or partition is None else topic.partitions[partition].leader
+        return None if topic is None or partition is None else self._node.isolation.leader_of(topic, partition)
 
     async def partition_for(self, key: str) -> int:
         """Returns the partition of the key. Creates the topic if it does not exist. Raises `ApiError`."""

@@ -58,6 +58,12 @@ class DisklessReplica(Replica):
     def surely_leads(self) -> bool:
         return self._is_confirmed  # other nodes can lead it, too
 
+    def has_led_until(self, time: float) -> bool:
+        return self.insync is not None and self.surely_leads
+
+    def is_deserted(self, since: float) -> bool:
+        return self.insync is not None and not self.surely_leads
+
     def takes_records(self, *, all_replicas: bool) -> bool:
         return self.accepting is not None and not self._writer.full
 

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
 from sprawl.coordinators.topic import CoordinatorKind, CoordinatorTopic
 from sprawl.handlers.api import Access, ApiHandlers, api
-from sprawl.routing.endpoints import AdvertisedAddress
+from sprawl.routing.endpoints import AdvertisedAddress, Endpoints
 from sprawl.security.access import CLUSTER, Authorizer, Operation, check_access, group, transaction
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 
-FindNode = Callable[[RequestContext, int], tuple[int, AdvertisedAddress] | None]
-"""Returns the id and address of a node for a client; None if the client cannot reach it."""
 _BATCHES_SINCE: Final = 4
 _SHARE_KEYS_SINCE: Final = 6
 
@@ -24,15 +22,18 @@ Coordinators = Mapping[CoordinatorKind, CoordinatorTopic[Any]]
 
 
 class CoordinatorHandlers(ApiHandlers):
-    def __init__(self, coordinators: Coordinators, find_node: FindNode, authorizer: Authorizer) -> None:
+    def __init__(self, coordinators: Coordinators, endpoints: Endpoints, authorizer: Authorizer) -> None:
         self._coordinators = coordinators
-        self._find_node = find_node
+        self._endpoints = endpoints
         self._authorizer = authorizer
 
     @api(ApiKey.FIND_COORDINATOR, access=Access.PER_ITEM)
     async def find_coordinator(
         self, context: RequestContext, request: FindCoordinatorRequest
     ) -> FindCoordinatorResponse:
+        return self._endpoints.isolation.send_on(context, await self._answer(context, request))
+
+    async def _answer(self, context: RequestContext, request: FindCoordinatorRequest) -> FindCoordinatorResponse:
         if context.api_version >= _BATCHES_SINCE:
             coordinators = [await self._find(context, request.key_type, key) for key in request.coordinator_keys]
             return FindCoordinatorResponse(coordinators=coordinators)
@@ -76,7 +77,7 @@ class CoordinatorHandlers(ApiHandlers):
         if leader is None:
             await locator.ensure_topic()
             leader = locator.leader_of(key)
-        node = None if leader is None else self._find_node(context, leader)
+        node = None if leader is None else self._endpoints.find(context, leader)
         if node is None:
             message = f"the partition of {key!r} has no leader that this client can reach at present: retry"
             raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, message)

@@ -64,7 +64,7 @@ class ShowsTopics(Protocol):
     def topic(self, found: TopicImage) -> MetadataResponseTopic:
         """Returns the topic without its partitions."""
 
-    def partition(self, found: PartitionImage) -> MetadataResponsePartition: ...
+    def partition(self, found: TopicImage, partition: PartitionImage) -> MetadataResponsePartition: ...
 
 
 class _Layout:
@@ -139,7 +139,7 @@ class EncodedTopics:
             if start:
                 await sleep(0)
             some = topic.partitions[start : start + _ENCODED_AT_ONCE]
-            parts.append(self.layout.partitions([shown.partition(partition) for partition in some]))
+            parts.append(self.layout.partitions([shown.partition(topic, partition) for partition in some]))
         encoded = self.layout.with_partitions(self.layout.topic(bare), parts, len(topic.partitions))
         self._known[topic.name, operations] = topic, encoded
         return encoded

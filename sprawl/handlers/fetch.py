@@ -9,7 +9,7 @@ A follower (another authenticated node) reads beyond the high watermark, and its
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -57,13 +57,12 @@ class FetchHandlers(ApiHandlers):
         hints: LeaderHints | None = None,
         throttle: LeaderThrottle | None = None,
         read_scheduler: ReadScheduler | None = None,
-        certain: Callable[[], bool] = lambda: True,
         memory: AnswerMemory | None = None,
         traffic: TrafficByTopic | None = None,
     ) -> None:
         """`quorum` answers fetches of the metadata; `nearest` chooses among replicas for consumers; `hints` names the
         new leader; `throttle` slows the copies of new replicas; `read_scheduler` lets producers go before cold reads;
-        `certain`: whether no other node can lead this node's partitions yet; `memory` limits unsent answers."""
+        `memory` limits unsent answers."""
         self._sessions = sessions
         self._quorum = quorum
         self._node = FetchServices(
@@ -77,7 +76,6 @@ class FetchHandlers(ApiHandlers):
             nearest,
             hints,
             throttle,
-            certain,
             RequestTimeouts(),
         )
 
@@ -163,7 +161,7 @@ class ConsumerFetch(PendingFetch):
         if offset < until or offset > partition.log.log_end_offset:
             return self.read(wanted, partition, until)
         knows_end = self.session.id != NO_SESSION and wanted.told_high_watermark == replica.high_watermark == offset
-        if replica.insync is None or replica.established or knows_end:
+        if replica.insync is None or replica.established or (knows_end and not replica.in_doubt):
             self.tell_state(wanted, partition)
         else:  # later records may be committed: the consumer must retry, not take this offset for the end
             self.put_verdict(wanted, ErrorCode.NOT_LEADER_OR_FOLLOWER).last_stable_offset = -1
@@ -207,13 +205,12 @@ class ConsumerFetch(PendingFetch):
         return partition
 
     def refuse(self, wanted: Wanted, error: ErrorCode) -> None:
-        if error is ErrorCode.OFFSET_OUT_OF_RANGE:
-            context, partition = self.context, wanted.partition
-            if not self.node.certain() or (partition is not None and not partition.replica.surely_leads):
-                # A former leader may lack the newest offsets, and the consumer would reset its position.
+        partition, offset = wanted.partition, wanted.place.fetch_offset
+        if error is ErrorCode.OFFSET_OUT_OF_RANGE and partition is not None:
+            if offset < partition.log.log_start_offset or partition.replica.surely_leads:
+                partition.readers.refused(self.context.client_id, self.context.client_host, offset)
+            else:  # a former leader may lack the newest offsets, and the consumer would reset its position
                 error = ErrorCode.NOT_LEADER_OR_FOLLOWER
-            elif partition is not None:
-                partition.readers.refused(context.client_id, context.client_host, wanted.place.fetch_offset)
         super().refuse(wanted, error)
 
     def new_slow_reads(self) -> SlowReads:
@@ -257,6 +254,8 @@ class FollowerFetch(PendingFetch):
                 return None
             if log.log_start_offset <= offset <= log.log_end_offset:
                 replica.fetched_by(self._follower, self._broker_epoch, offset, wanted.place.log_start_offset)
+        if replica.waiting.proofs and not replica.followed_by(self._follower, self.session.latest_fetch):
+            self.is_urgent = self.is_urgent or self.session.id != NO_SESSION  # its next fetch is the proof
         if log.log_start_offset != wanted.told_log_start or (  # the client that deleted records waits for it
             self.node.nearest is not None and replica.high_watermark != wanted.told_high_watermark
         ):

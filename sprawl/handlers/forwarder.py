@@ -20,6 +20,7 @@ from sprawl.handlers.api import ApiHandlers, Callers, api, refused
 from sprawl.handlers.coordinators import Coordinators
 from sprawl.quorum.controller_client import LANE, ControllerClient
 from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.routing.isolation import Isolation
 from sprawl.runtime import Clock
 from sprawl.security.access import Principal, Requester
 from sprawl.wire.client import ClientError
@@ -62,12 +63,14 @@ class Forwarder:
         peers: PeerConnections,
         controller: ControllerClient,
         clock: Clock,
+        isolation: Isolation,
         *,
         any_node: bool,
     ) -> None:
         """With `any_node`, clients ask any node instead of the right one (`sprawl.routing=any`)."""
         self.node_id = node_id
         self.clock = clock
+        self.isolation = isolation
         self.any_node = any_node
         self._metadata = metadata
         self._coordinators = coordinators
@@ -85,7 +88,7 @@ class Forwarder:
         topic = image.topics.get(name) if name else image.topics_by_id.get(topic_id)
         if topic is None or not 0 <= index < len(topic.partitions):
             return self.node_id
-        return topic.partitions[index].leader
+        return self.isolation.leader_of(topic, index)
 
     def coordinator_of(self, kind: CoordinatorKind, key: str) -> int:
         """Returns NOBODY while a group or transaction has no coordinator; this node before there are any."""
@@ -337,18 +340,20 @@ class SplitRequest(Generic[P, A]):
     `ApiError`."""
     error_of: Callable[[A], int]
     refusal: Callable[[P, ErrorCode], A]
-    clock: Clock
+    forwarder: Forwarder
     repeatable: Callable[[P], bool] = lambda _: True
     """Returns True if a part may be sent again after a failure with unknown outcome."""
 
     async def ask(self, parts: Sequence[P], timeout: float) -> list[A]:
-        """Returns the answers in the order of `parts`."""
-        deadline = self.clock.monotonic() + timeout
+        """Returns the answers in the order of `parts`. An isolated node asks once, because it learns of no new
+        leaders."""
+        clock, isolation = self.forwarder.clock, self.forwarder.isolation
+        deadline = clock.monotonic() + timeout
         answers: dict[int, A] = {}
         waiting = dict(enumerate(parts))
         while True:
             await self._round(waiting, answers)
-            if not waiting or self.clock.monotonic() + _RETRY_PAUSE >= deadline:
+            if not waiting or isolation.is_isolated or clock.monotonic() + _RETRY_PAUSE >= deadline:
                 return [answers[number] for number in range(len(parts))]
             await sleep(_RETRY_PAUSE)
 

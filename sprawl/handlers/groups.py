@@ -8,11 +8,12 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
+from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.rebalance import GroupState
 from sprawl.groups.requests import NO_MEMBER, JoinRequest, Leaving, Strategy, SyncRequest
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api, succeeded
-from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups, EveryNode
+from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups, EveryCoordinator
 from sprawl.routing.events import GROUPS_DELETED
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import (
@@ -243,7 +244,7 @@ class GroupHandlers(ApiHandlers):
             for member in seen.members
         ]
 
-    @api(ApiKey.LIST_GROUPS, served_by=EveryNode("groups"), access=Access.PER_ITEM)
+    @api(ApiKey.LIST_GROUPS, served_by=EveryCoordinator("groups", CoordinatorKind.GROUP), access=Access.PER_ITEM)
     async def list_groups(self, context: RequestContext, request: ListGroupsRequest) -> ListGroupsResponse:
         states = {state.lower() for state in request.states_filter}
         types = {kind.lower() for kind in request.types_filter}

@@ -74,5 +74,5 @@ class LeaderHints:
         if topic is None or not 0 <= index < len(topic.partitions):
             return -1, -1, routes
         partition = topic.partitions[index]
-        shown = routes.shown_as(partition.leader)
+        shown = routes.shown_as(self._endpoints.isolation.leader_of(topic, index))
         return (-1, -1, routes) if shown is None else (shown, partition.leader_epoch, routes)

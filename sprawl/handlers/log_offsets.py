@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
 from sprawl.handlers.served_by import PartitionLeaders
+from sprawl.partitions.leader_proof import LeaderProof, prove_all
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.settings import check_client_may_write
 from sprawl.routing.events import RECORDS_DELETED
@@ -63,6 +64,7 @@ class LogOffsetHandlers(ApiHandlers):
     async def list_offsets(self, context: RequestContext, request: ListOffsetsRequest) -> ListOffsetsResponse:
         response, answered = ListOffsetsResponse(), 0
         began = asyncio.get_running_loop().time()
+        unproven: dict[LeaderProof, ListOffsetsPartitionResponse] = {}
         for asked in request.topics:
             answers = ListOffsetsTopicResponse(name=asked.name)
             response.topics.append(answers)
@@ -75,7 +77,11 @@ class LogOffsetHandlers(ApiHandlers):
                         asked.name, NO_ID, wanted.partition_index, began, _OPENING_SECONDS
                     )
                     partition.check_epoch(wanted.current_leader_epoch)
+                    partition.replica.refuse_unless_leading()
+                    proof = LeaderProof(partition.replica)
                     await _find_offset(partition, wanted, request.isolation_level, answer)
+                    if not proof.holds:
+                        unproven[proof] = answer
                     partition.readers.listed(context.client_id, context.client_host, answer.offset)
                 except ApiError as error:
                     answer.error_code = int(error.code)
@@ -89,6 +95,10 @@ class LogOffsetHandlers(ApiHandlers):
                 answered += 1
                 if answered % TURN == 0:
                     await sleep(0)
+        for answer, refusal in zip(unproven.values(), await prove_all([*unproven]), strict=True):
+            if refusal is not None:
+                answer.error_code = int(refusal.code)
+                answer.offset = answer.timestamp = answer.leader_epoch = -1
         return response
 
     @api(
@@ -153,6 +163,7 @@ class LogOffsetHandlers(ApiHandlers):
                 check_access(self._authorizer, context, Operation.DESCRIBE, topic(name))
             partition = self._router.find(name, NO_ID, wanted.partition)
             partition.check_epoch(wanted.current_leader_epoch)
+            partition.replica.refuse_unless_leading()
             result.leader_epoch, result.end_offset = partition.whole_log.epoch_end(wanted.leader_epoch)
         except ApiError as error:
             result.error_code = int(error.code)

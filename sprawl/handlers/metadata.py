@@ -26,6 +26,7 @@ from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.quorum.topic_changes import DEFAULT, WantedTopic, is_topic_name
 from sprawl.quotas.client_quotas import MutationCharges, MutationQuota
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints, Routes
+from sprawl.routing.isolation import Isolation
 from sprawl.security.access import (
     CLUSTER,
     EVERYWHERE,
@@ -125,18 +126,21 @@ class MetadataHandlers(ApiHandlers):
                 for topic in described
             ]
             count = len(topics)
-        image = view.image
+        image, shown = view.image, view.routes.shown
+        if view.isolation.hides_from(context) and len(shown) > 1:
+            shown = {id_: at for id_, at in shown.items() if id_ != self._quorum.node_id}
         answer = MetadataResponse(
             brokers=[
                 MetadataResponseBroker(node_id=id_, host=at.host, port=at.port, rack=view.routes.rack_of(id_, image))
-                for id_, at in view.routes.shown.items()
+                for id_, at in shown.items()
             ],
             cluster_id=image.cluster_id,
-            controller_id=controller_for_clients(self._quorum, view.routes.shown),
+            controller_id=controller_for_clients(self._quorum, shown),
             cluster_authorized_operations=self._cluster_operations(context, request),
             throttle_time_ms=charges.throttle_ms if context.api_version >= _THROTTLED_SINCE else 0,
         )
-        return encodings.layout.answer(answer, topics, count)
+        encoded = encodings.layout.answer(answer, topics, count)
+        return self._endpoints.isolation.send_on(context, encoded) if count else encoded
 
     async def _all(
         self, context: RequestContext, view: _View, encodings: EncodedTopics, *, tells: bool
@@ -180,7 +184,9 @@ class MetadataHandlers(ApiHandlers):
         return encodings
 
     def _view(self, context: RequestContext) -> _View:
-        return _View(self._quorum.image, self._endpoints.routes(context), context.api_version)
+        return _View(
+            self._quorum.image, self._endpoints.routes(context), self._endpoints.isolation, context.api_version
+        )
 
     def _one(
         self, context: RequestContext, view: _View, requested: MetadataRequestTopic, refused: Mapping[str, ErrorCode]
@@ -348,7 +354,7 @@ class MetadataHandlers(ApiHandlers):
             partitions=[
                 DescribeTopicPartitionsResponsePartition(
                     partition_index=partition.index,
-                    leader_id=partition.leader if partition.leader in view.routes.reachable else _NO_LEADER,
+                    leader_id=view.reachable_leader(found, partition),
                     leader_epoch=partition.leader_epoch,
                     replica_nodes=list(partition.replicas),
                     isr_nodes=list(partition.isr),
@@ -368,6 +374,7 @@ class _View:
 
     image: MetadataImage
     routes: Routes
+    isolation: Isolation
     version: int
 
     @property
@@ -380,6 +387,7 @@ class _View:
             self.routes.representative,
             frozenset(self.image.brokers),
             fenced,
+            self.isolation.doubted,
         )
 
     def offline(self, partition: PartitionImage) -> list[int]:
@@ -389,11 +397,15 @@ class _View:
         """Returns the topic without its partitions."""
         return MetadataResponseTopic(name=found.name, topic_id=found.id, is_internal=found.internal)
 
-    def partition(self, partition: PartitionImage) -> MetadataResponsePartition:
+    def reachable_leader(self, found: TopicImage, partition: PartitionImage) -> int:
+        leader = self.isolation.leader_of(found, partition.index)
+        return leader if leader in self.routes.reachable else _NO_LEADER
+
+    def partition(self, found: TopicImage, partition: PartitionImage) -> MetadataResponsePartition:
         error = ErrorCode.NONE
-        leader = self.routes.shown_as(partition.leader)
+        leader = self.routes.shown_as(self.reachable_leader(found, partition))
         if leader is None:
-            leads = self.image.brokers.get(partition.leader)
+            leads = self.image.brokers.get(self.isolation.leader_of(found, partition.index))
             error = ErrorCode.LEADER_NOT_AVAILABLE
             if leads is not None and not leads.fenced and self.version >= _LISTENER_ERRORS_SINCE:
                 error = ErrorCode.LISTENER_NOT_FOUND

@@ -9,25 +9,24 @@ the commits at its successor. (A commit needs no such care: it is written to the
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass, replace
-from typing import Any, Final, cast
+from typing import Any, Final
 from uuid import UUID
 
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import Committer, OffsetReader, Offsets
 from sprawl.groups.offsets import NO_PARTITIONS, UNKNOWN_TOPIC_ID, CommittedOffset, GroupOffsets, TopicNamePartition
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
-from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.request_timeouts import RequestTimeout, RequestTimeouts
-from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups
+from sprawl.handlers.served_by import CommittedOffsets, CoordinatorOfGroup
 from sprawl.partitions.waiting import Commit
 from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.routing.events import OFFSETS_DELETED, OFFSETS_MOVED
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Authorizer, Operation, check_access, group, topic
-from sprawl.wire.dispatch import Handler, Later, RequestContext, answer_of
+from sprawl.wire.dispatch import Later, RequestContext
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -62,33 +61,7 @@ _TOPICS_AT_ONCE: Final = 16
 """Topics whose offsets are read before other tasks run. They may have a hundred partitions each."""
 
 
-_MOVING: Final = frozenset({ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR})
 _TOO_LATE: Final = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "not written within offsets.commit.timeout.ms")
-
-
-class CommittedOffsets:
-    """Routes requests to the group's coordinator. While it is unknown, clients get COORDINATOR_LOAD_IN_PROGRESS.
-
-    librdkafka 2.16 retries only after this error. After NOT_COORDINATOR or COORDINATOR_NOT_AVAILABLE it drops the
-    request, waits for its answer forever, and never joins a rebalance again.
-    """
-
-    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
-        routed = CoordinatorsOfGroups(always=True).route(handler, forwarder)
-
-        async def fetch(context: RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse:
-            response = cast(OffsetFetchResponse, await answer_of(routed(context, request)))
-            if not context.passed_on:
-                response.error_code = _or_ask_again(response.error_code)
-                for group_entry in response.groups:
-                    group_entry.error_code = _or_ask_again(group_entry.error_code)
-            return response
-
-        return fetch
-
-
-def _or_ask_again(error: int) -> int:
-    return int(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS) if error in _MOVING else error
 
 
 @dataclass(slots=True)
@@ -186,19 +159,14 @@ class OffsetHandlers(ApiHandlers):
         image: Callable[[], MetadataImage],
         authorizer: Authorizer,
         clock: Clock,
-        certain: Callable[[], bool],
-        until_sure: Callable[[], Awaitable[None]],
         note: Callable[[RequestContext, str, Sequence[str]], None],
     ) -> None:
-        """`certain` returns True if no other node can be the coordinator by now. `until_sure` waits for that. `note`
-        gets the acts that the audit records, as `Audit.done`."""
+        """`note` gets the acts that the audit records, as `Audit.done`."""
         self._note = note
         self._coordinator = coordinator
         self._image = image
         self._authorizer = authorizer
         self._clock = clock
-        self._certain = certain
-        self._until_sure = until_sure
         self._request_timeouts = RequestTimeouts()
 
     # OffsetCommit
@@ -313,7 +281,6 @@ class OffsetHandlers(ApiHandlers):
         answer = OffsetFetchResponseGroup(group_id=group_id)
         try:
             check_access(self._authorizer, context, Operation.DESCRIBE, group(group_id))
-            await self._until_sure()
             committed = await self._coordinator.offsets(group_id, stable=stable, reader=reader)
             pending = self._coordinator.pending_offsets(group_id) if stable else NO_PARTITIONS
             offsets = _FetchableOffsets(committed, pending)
@@ -322,10 +289,7 @@ class OffsetHandlers(ApiHandlers):
                 if requested is None
                 else (self._fetch_topic(context, topic, offsets) for topic in requested)
             )
-            topics = [topic async for topic in in_turns(fetched, _TOPICS_AT_ONCE)]
-            if not self._certain():
-                raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "this node cannot reach the controller: retry")
-            answer.topics = topics
+            answer.topics = [topic async for topic in in_turns(fetched, _TOPICS_AT_ONCE)]
             if requested is not None and len(committed):
                 self._coordinator.activity.fetched_offsets(group_id, context.connection_id)
         except ApiError as refusal:

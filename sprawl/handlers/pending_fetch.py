@@ -55,7 +55,6 @@ class FetchServices:
     nearest: NearestReplica | None
     hints: LeaderHints | None
     throttle: LeaderThrottle | None
-    certain: Callable[[], bool]
     timeouts: RequestTimeouts
 
 
@@ -321,6 +320,7 @@ class PendingFetch(Later):
         if self.is_urgent:
             self.session.move_served_to_end()
         is_full = self.request.session_epoch <= INITIAL_EPOCH
+        self.session.answered_at = self.node.clock.monotonic()
         response = self.session.respond(self.rows, self.context.api_version, is_full=is_full)
         if self.is_urgent and self.node.hints is not None:
             self.node.hints.add_to_fetch(self.context, response)

@@ -106,7 +106,6 @@ class ProduceHandlers(ApiHandlers):
         authorizer: Authorizer,
         now_ms: Callable[[], int],
         hints: LeaderHints | None = None,
-        certain: Callable[[], bool] = lambda: True,
         read_scheduler: ReadScheduler | None = None,
         in_thread: InThread = without_thread,
         guard: TransactionGuard | None = None,
@@ -116,17 +115,15 @@ class ProduceHandlers(ApiHandlers):
         check_schemas: CheckSchemas = lambda *_: None,
         harm: ClientHarm | None = None,
     ) -> None:
-        """`hints` adds new leaders to responses. `certain` returns True if no other node can lead this node's
-        partitions by now. `read_scheduler` learns of waiting producers. `in_thread` runs long functions. `guard`
-        asks transaction coordinators. `pass_on` gets the batches for mirrors. `traffic` counts what clients send.
-        `settings_of` finds the targets of delay topics."""
+        """`hints` adds new leaders to responses. `read_scheduler` learns of waiting producers. `in_thread` runs long
+        functions. `guard` asks transaction coordinators. `pass_on` gets the batches for mirrors. `traffic` counts what
+        clients send. `settings_of` finds the targets of delay topics."""
         self._settings_of = settings_of
         self._router = router
         self._authorizer = authorizer
         self._checks_access = not isinstance(authorizer, AllowAll)
         self._now_ms = now_ms
         self._hints = hints
-        self._certain = certain
         self._request_timeouts = RequestTimeouts()
         self._read_scheduler = read_scheduler or ReadScheduler()
         self._traffic = traffic or ProducerTraffic()
@@ -276,7 +273,7 @@ class ProduceHandlers(ApiHandlers):
         try:
             return partition.append(batch, header, all_replicas=acks == _ACKS_ALL)
         except ApiError as refusal:
-            if refusal.code in _OF_LEADER and not (self._certain() and partition.replica.surely_leads):
+            if refusal.code in _OF_LEADER and not partition.replica.surely_leads:
                 raise ApiError(
                     ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} may have a new leader; {refusal.message}"
                 ) from None

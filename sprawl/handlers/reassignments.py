@@ -128,7 +128,7 @@ def _said(outcome: ApiError | None) -> tuple[int, str | None]:
 
 
 class LeaderHandover:
-    """Sends the controller's request to hand over partitions to the node that leads them (`quorum/elections.py`)."""
+    """Sends the controller's request to hand over partitions to the node that leads them (`quorum/handover.py`)."""
 
     def __init__(
         self, me: int, peers: PeerConnections, here: Callable[[list[TopicIdPartition]], Awaitable[None]]

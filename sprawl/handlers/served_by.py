@@ -6,8 +6,10 @@
     CoordinatorsOfGroups         each group's coordinator
     CoordinatorOfTransaction     the coordinator of the one transactional id that the request is about
     CoordinatorsOfTransactions   the coordinator of each transactional id
+    CoordinatorsOfShares         the coordinator of each share partition
     NamedBrokers                 the broker that a resource names
     EveryNode                    all nodes, their answers together
+    EveryCoordinator             the same, from the state of their coordinators
 
 Clients look for the right node themselves, but for the controller. Where every node answers for all of them
 (`sprawl.routing=any`, the HTTP API), the others are passed on, too: in parts, if parts have different nodes, whose
@@ -18,20 +20,23 @@ from __future__ import annotations
 
 import asyncio
 import copy
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.handlers.api import refused
 from sprawl.handlers.forwarder import NOBODY, Forwarder, SplitRequest
+from sprawl.share.partition_state import SharePartitionKey
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext, answer_of
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.items import Items
 from sprawl_protocol.message import Request, Response, Struct
+from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchResponse
 from sprawl_protocol.primitives import NO_ID
 
 _TIMEOUT: Final = 5.0
@@ -136,7 +141,7 @@ class _PartitionSpread:
             send=send,
             error_of=lambda answer: int(answer.error_code),
             refusal=refusal,
-            clock=self._forwarder.clock,
+            forwarder=self._forwarder,
             repeatable=lambda item: self._repeatable(item[1]),
         )
         parts = list(_partitions(request))
@@ -190,10 +195,30 @@ def _share(request: Any, topics: Items, partitions: Items, items: Sequence[tuple
 # -- by coordinator ---------------------------------------------------------------------------------------------------
 
 
+class Coordinated(ABC):
+    """Marks the APIs that a coordinator answers from its state. Their answers need a proof (`proven_answers.py`)."""
+
+    kind: CoordinatorKind
+
+    @abstractmethod
+    def keys(self, request: Any) -> Iterable[str] | None:
+        """Returns the keys that a request is about; None for all keys that this node coordinates."""
+
+
+def _keys(request: Any, field: str) -> list[str]:
+    """Returns the group ids or transactional ids of a request: those of its list, or else the only one."""
+    listed = [item if isinstance(item, str) else getattr(item, field) for item in request.ITEMS[-1].of(request)]
+    return listed or [getattr(request, field, "")]
+
+
 @dataclass(frozen=True, slots=True)
-class CoordinatorOfGroup:
+class CoordinatorOfGroup(Coordinated):
+    kind = CoordinatorKind.GROUP
     waits: bool = False
     """True if the answer waits for other members."""
+
+    def keys(self, request: Any) -> Iterable[str]:
+        return (request.group_id,)
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         if not forwarder.any_node:
@@ -203,9 +228,13 @@ class CoordinatorOfGroup:
 
 
 @dataclass(frozen=True, slots=True)
-class CoordinatorsOfGroups:
+class CoordinatorsOfGroups(Coordinated):
+    kind = CoordinatorKind.GROUP
     always: bool = False
     """True to pass requests on even if clients look for coordinators themselves."""
+
+    def keys(self, request: Any) -> Iterable[str]:
+        return _keys(request, "group_id")
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         if not forwarder.any_node and not self.always:
@@ -213,10 +242,43 @@ class CoordinatorsOfGroups:
         return _to_coordinators(handler, forwarder, CoordinatorKind.GROUP, "group_id")
 
 
+class CommittedOffsets(CoordinatorsOfGroups):
+    """Routes requests to the group's coordinator. While it is unknown, clients get COORDINATOR_LOAD_IN_PROGRESS.
+
+    librdkafka 2.16 retries only after this error. After NOT_COORDINATOR or COORDINATOR_NOT_AVAILABLE it drops the
+    request, waits for its answer forever, and never joins a rebalance again.
+    """
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        routed = CoordinatorsOfGroups(always=True).route(handler, forwarder)
+
+        async def fetch(context: RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse:
+            response = cast(OffsetFetchResponse, await answer_of(routed(context, request)))
+            if not context.passed_on:
+                response.error_code = _or_ask_again(response.error_code)
+                for group_entry in response.groups:
+                    group_entry.error_code = _or_ask_again(group_entry.error_code)
+            return forwarder.isolation.send_on(context, response)
+
+        return fetch
+
+
+def _or_ask_again(error: int) -> int:
+    is_moving = error in (ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR)
+    return int(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS) if is_moving else error
+
+
 @dataclass(frozen=True, slots=True)
-class CoordinatorOfTransaction:
+class CoordinatorOfTransaction(Coordinated):
+    kind = CoordinatorKind.TRANSACTION
     field: str = "transactional_id"
     """The request's field with the transactional id. Without an id, the node that is asked answers."""
+
+    def keys(self, request: Any) -> Iterable[str]:
+        """Other nodes ask about several transactions at once."""
+        listed = [transaction.transactional_id for transaction in getattr(request, "transactions", ())]
+        key = getattr(request, self.field)
+        return listed or ([] if key is None else [key])
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         if not forwarder.any_node:
@@ -230,11 +292,32 @@ class CoordinatorOfTransaction:
         return handle
 
 
-class CoordinatorsOfTransactions:
+class CoordinatorsOfTransactions(Coordinated):
+    kind = CoordinatorKind.TRANSACTION
+
+    def keys(self, request: Any) -> Iterable[str]:
+        return _keys(request, "transactional_id")
+
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         if not forwarder.any_node:
             return handler
         return _to_coordinators(handler, forwarder, CoordinatorKind.TRANSACTION, "transactional_id")
+
+
+class CoordinatorsOfShares(Coordinated):
+    """Nodes send these requests to the right coordinator themselves."""
+
+    kind = CoordinatorKind.SHARE
+
+    def keys(self, request: Any) -> Iterable[str]:
+        return [
+            str(SharePartitionKey(request.group_id, topic.topic_id, partition.partition))
+            for topic in request.topics
+            for partition in topic.partitions
+        ]
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        return handler
 
 
 def _to_coordinator(
@@ -284,7 +367,7 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
             refusal=lambda item, error: groups.refusal(
                 response_type, item, context.api_version, int(_retriable(error)), None
             ),
-            clock=forwarder.clock,
+            forwarder=forwarder,
         )
         response: Any = response_type()
         setattr(response, groups.answered, await split.ask(list(groups.of(request)), _TIMEOUT))
@@ -422,6 +505,14 @@ class EveryNode:
             return response
 
         return for_all_nodes(handler, gather, forwarder)
+
+
+@dataclass(frozen=True, slots=True)
+class EveryCoordinator(EveryNode, Coordinated):
+    kind: CoordinatorKind
+
+    def keys(self, request: Any) -> None:
+        return None
 
 
 def for_all_nodes(own: Handler, of_all: Handler, forwarder: Forwarder) -> Handler:

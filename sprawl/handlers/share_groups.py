@@ -16,7 +16,7 @@ from sprawl.groups.share.members import ShareHeartbeat
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
 from sprawl.handlers.consumer_groups import assignment_of, described_assignment
 from sprawl.handlers.groups import described_groups
-from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups
+from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups, CoordinatorsOfShares
 from sprawl.quorum.features import check_share_groups
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl.routing.events import OFFSETS_DELETED, OFFSETS_MOVED
@@ -115,11 +115,8 @@ class ShareGroupHandlers(ApiHandlers):
         log_ends: LogEnds,
         image: Callable[[], MetadataImage],
         authorizer: Authorizer,
-        certain: Callable[[], bool],
     ) -> None:
-        """`certain` returns True if no other node can be the coordinator by now."""
         self._coordinator = coordinator
-        self._certain = certain
         self._states = states
         self._log_ends = log_ends
         self._image = image
@@ -198,7 +195,6 @@ class ShareGroupHandlers(ApiHandlers):
         topics = image.topics
         try:
             self._must(context, Operation.DESCRIBE, requested.group_id)
-            _check_certain(self._certain)
             initialized = self._initialized(requested.group_id)
         except ApiError as refusal:
             answer.error_code, answer.error_message = int(refusal.code), refusal.message
@@ -331,12 +327,6 @@ class ShareGroupHandlers(ApiHandlers):
         check_access(self._authorizer, context, operation, group(group_id))
 
 
-def _check_certain(certain: Callable[[], bool]) -> None:
-    """Refuses answers from memory while another node may coordinate with newer ones. Raises `ApiError`."""
-    if not certain():
-        raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "this node cannot reach the controller: retry")
-
-
 def _check_heartbeat(request: ShareGroupHeartbeatRequest) -> None:
     """Raises `ApiError` if fields are missing that this kind of heartbeat needs."""
     epoch = request.member_epoch
@@ -372,13 +362,11 @@ class ShareStateHandlers(ApiHandlers):
     WriteShareGroupState (85), DeleteShareGroupState (86), ReadShareGroupStateSummary (87).
     """
 
-    def __init__(self, coordinator: ShareStateCoordinator, authorizer: Authorizer, certain: Callable[[], bool]) -> None:
-        """`certain` returns True if no other node can be the coordinator by now."""
+    def __init__(self, coordinator: ShareStateCoordinator, authorizer: Authorizer) -> None:
         self._coordinator = coordinator
         self._authorizer = authorizer
-        self._certain = certain
 
-    @api(ApiKey.INITIALIZE_SHARE_GROUP_STATE, access=Operation.CLUSTER_ACTION)
+    @api(ApiKey.INITIALIZE_SHARE_GROUP_STATE, served_by=CoordinatorsOfShares(), access=Operation.CLUSTER_ACTION)
     async def initialize_share_group_state(
         self, context: RequestContext, request: InitializeShareGroupStateRequest
     ) -> InitializeShareGroupStateResponse:
@@ -387,7 +375,7 @@ class ShareStateHandlers(ApiHandlers):
 
         return InitializeShareGroupStateResponse(results=await _results(request, initialize))
 
-    @api(ApiKey.READ_SHARE_GROUP_STATE, access=Operation.CLUSTER_ACTION)
+    @api(ApiKey.READ_SHARE_GROUP_STATE, served_by=CoordinatorsOfShares(), access=Operation.CLUSTER_ACTION)
     async def read_share_group_state(
         self, context: RequestContext, request: ReadShareGroupStateRequest
     ) -> ReadShareGroupStateResponse:
@@ -402,7 +390,7 @@ class ShareStateHandlers(ApiHandlers):
         kind = ReadShareGroupStateResponsePartitionResult
         return ReadShareGroupStateResponse(results=await _results(request, read, ReadStateResult, kind))
 
-    @api(ApiKey.WRITE_SHARE_GROUP_STATE, access=Operation.CLUSTER_ACTION)
+    @api(ApiKey.WRITE_SHARE_GROUP_STATE, served_by=CoordinatorsOfShares(), access=Operation.CLUSTER_ACTION)
     async def write_share_group_state(
         self, context: RequestContext, request: WriteShareGroupStateRequest
     ) -> WriteShareGroupStateResponse:
@@ -414,7 +402,7 @@ class ShareStateHandlers(ApiHandlers):
 
         return WriteShareGroupStateResponse(results=await _results(request, write))
 
-    @api(ApiKey.DELETE_SHARE_GROUP_STATE, access=Operation.CLUSTER_ACTION)
+    @api(ApiKey.DELETE_SHARE_GROUP_STATE, served_by=CoordinatorsOfShares(), access=Operation.CLUSTER_ACTION)
     async def delete_share_group_state(
         self, context: RequestContext, request: DeleteShareGroupStateRequest
     ) -> DeleteShareGroupStateResponse:
@@ -423,12 +411,11 @@ class ShareStateHandlers(ApiHandlers):
 
         return DeleteShareGroupStateResponse(results=await _results(request, delete))
 
-    @api(ApiKey.READ_SHARE_GROUP_STATE_SUMMARY, access=Operation.CLUSTER_ACTION)
+    @api(ApiKey.READ_SHARE_GROUP_STATE_SUMMARY, served_by=CoordinatorsOfShares(), access=Operation.CLUSTER_ACTION)
     async def read_share_group_state_summary(
         self, context: RequestContext, request: ReadShareGroupStateSummaryRequest
     ) -> ReadShareGroupStateSummaryResponse:
         async def read(key: SharePartitionKey, _: Any) -> dict[str, Any]:
-            _check_certain(self._certain)
             state = self._coordinator.summary(key) or PartitionState(0, UNKNOWN_OFFSET)
             return {
                 "state_epoch": state.state_epoch,

@@ -14,13 +14,13 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
-from sprawl.coordinators.topic import CoordinatorTopic
+from sprawl.coordinators.topic import CoordinatorKind, CoordinatorTopic
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.groups.subscribed_topics import compile_regex
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.forwarder import NOBODY, Forwarder
-from sprawl.handlers.served_by import CoordinatorOfTransaction, CoordinatorsOfTransactions, EveryNode
+from sprawl.handlers.served_by import CoordinatorOfTransaction, CoordinatorsOfTransactions, EveryCoordinator
 from sprawl.partitions.waiting import Commit
 from sprawl.quorum.image import INTERNAL_TOPICS, MetadataImage
 from sprawl.routing.keyed_log import TransactionalProducer, TransactionEnd
@@ -260,7 +260,11 @@ class TransactionHandlers(ApiHandlers):
             ],
         )
 
-    @api(ApiKey.LIST_TRANSACTIONS, served_by=EveryNode("transaction_states"), access=Access.PER_ITEM)
+    @api(
+        ApiKey.LIST_TRANSACTIONS,
+        served_by=EveryCoordinator("transaction_states", CoordinatorKind.TRANSACTION),
+        access=Access.PER_ITEM,
+    )
     async def list_transactions(
         self, context: RequestContext, request: ListTransactionsRequest
     ) -> ListTransactionsResponse:

@@ -43,7 +43,7 @@ class GroupsFeature(NodeFeature):
         shares: SharesFeature,
     ) -> None:
         self._node, self._metadata, self._shares = node, metadata, shares
-        self._lifecycle, runtime = records.lifecycle, node.runtime
+        runtime = node.runtime
         self.share_states = shares.states
         self.service = GroupService(
             runtime,
@@ -83,26 +83,14 @@ class GroupsFeature(NodeFeature):
         return begins.get(self._shares.partitions.settings(group_id).reset.point)
 
     def handlers(self) -> Iterable[ApiHandlers]:
-        node, metadata, access, lifecycle = self._node, self._metadata, self._metadata.authorizer, self._lifecycle
+        node, metadata, access = self._node, self._metadata, self._metadata.authorizer
         coordinator, image, clock = self.service.coordinator, node.image, node.runtime.clock
-
-        def certain() -> bool:
-            return lifecycle.surely_active
-
         return (
             ConsumerGroupHandlers(coordinator, image, access, node.config.consumer_group_assignors),
-            CoordinatorHandlers(self.coordinators, metadata.endpoints.find, access),
+            CoordinatorHandlers(self.coordinators, metadata.endpoints, access),
             GroupHandlers(coordinator, access),
-            OffsetHandlers(
-                coordinator,
-                image,
-                access,
-                clock,
-                certain,
-                lifecycle.until_sure,
-                metadata.audit.done,
-            ),
-            ShareGroupHandlers(coordinator, self._shares.states, self.consumer_lag.ends, image, access, certain),
+            OffsetHandlers(coordinator, image, access, clock, metadata.audit.done),
+            ShareGroupHandlers(coordinator, self._shares.states, self.consumer_lag.ends, image, access),
             StreamsGroupHandlers(coordinator, metadata.any_controller, image, access),
             TransactionalOffsetHandlers(coordinator, image, access, clock),
         )

@@ -37,7 +37,7 @@ from sprawl.quorum.brokers import BrokerRegistration
 from sprawl.quorum.cluster_control import HeartbeatTimes
 from sprawl.quorum.features import DISKLESS, REGISTERED
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC
-from sprawl.quorum.lifecycle import BrokerLifecycle, VoterProbe
+from sprawl.quorum.lifecycle import BrokerLifecycle
 from sprawl.routing.router import Congestion, NearestReplica, Router
 from sprawl.storage.cleaner import Cleaner, CleanerSettings
 from sprawl.storage.log_retention import RetentionLimits
@@ -69,6 +69,7 @@ class RecordsFeature(NodeFeature):
             node.image,
             partitions.settled,
             metadata.any_controller.make_topic,
+            metadata.endpoints.isolation,
             lambda: clock.in_doubt,
         )
         self.lifecycle = BrokerLifecycle(
@@ -78,7 +79,6 @@ class RecordsFeature(NodeFeature):
             clock,
             HeartbeatTimes(config.broker_heartbeat_interval_ms / 1000, config.broker_session_timeout_ms / 1000),
             partitions,
-            VoterProbe(node.quorum, node.peers),
         )
         self._isr_keeper = IsrKeeper(
             node_id,
@@ -137,8 +137,10 @@ class RecordsFeature(NodeFeature):
         )
 
     def _broker_epoch(self, broker_id: int) -> int | None:
+        """Returns None for a broker that may join no ISR here."""
         broker = self._node.image().brokers.get(broker_id)
-        return broker.epoch if broker is not None and broker.active else None
+        is_reachable = broker_id not in self._metadata.endpoints.isolation.unreachable
+        return broker.epoch if broker is not None and broker.active and is_reachable else None
 
     def _build_upkeep(self, unwritten: UnwrittenRecords) -> None:
         """Builds repair, retention, scrubber and compaction."""
@@ -197,7 +199,6 @@ class RecordsFeature(NodeFeature):
                 node_id, lambda: node.present().leader_replication_throttled_rate, runtime.clock.monotonic
             ),
             read_scheduler=self.read_scheduler,
-            certain=lambda: self.lifecycle.surely_active,
             memory=node.listeners.answers,
             traffic=self.traffic,
         )
@@ -210,7 +211,6 @@ class RecordsFeature(NodeFeature):
                 access,
                 runtime.clock.latest_ms,
                 self._metadata.leader_hints,
-                lambda: self.lifecycle.surely_active,
                 self.read_scheduler,
                 runtime.in_thread,
                 guard,

@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.config.broker import Routing
 from sprawl.handlers.api import APIS as APIS  # complete here, because this module imports all handlers
-from sprawl.handlers.api import Callers, audited
+from sprawl.handlers.api import Api, Callers, audited
 from sprawl.handlers.api_versions import ApiVersionsHandlers
 from sprawl.handlers.cluster import QuorumHandlers
 from sprawl.handlers.forwarder import EnvelopeHandlers, Forwarder
 from sprawl.handlers.login import LoginHandlers
+from sprawl.handlers.proven_answers import proven
 from sprawl.node.balancer_feature import BalancerFeature
 from sprawl.node.delays_feature import DelaysFeature
 from sprawl.node.deleted_topics_feature import DeletedTopicsFeature
@@ -23,6 +24,7 @@ from sprawl.node.links_feature import LinksFeature
 from sprawl.node.logins_feature import LoginsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.monitoring_feature import MonitoringFeature
+from sprawl.node.network_feature import NetworkFeature
 from sprawl.node.quotas_feature import QuotasFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.registry_feature import RegistryFeature
@@ -67,6 +69,7 @@ class Services(NodeParts):
         records = self.records = RecordsFeature(self, metadata, tiers, unwritten)
         deleted_topics = self.deleted_topics = DeletedTopicsFeature(self, metadata, tiers, records)
         disks = self.disks = DisksFeature(self, metadata, records)
+        network = self.network = NetworkFeature(self, metadata, records)
         logins = self.logins = LoginsFeature(self, metadata)
         quotas = self.quotas = QuotasFeature(self, metadata, records)
         transactions = self.transactions = TransactionsFeature(self, metadata, records)
@@ -85,6 +88,7 @@ class Services(NodeParts):
             *serving,
             deleted_topics,
             disks,
+            network,
             balancer,
             validation,
             tables,
@@ -124,10 +128,12 @@ class Services(NodeParts):
             *self._handlers,
         )
         forwarder = self.forwarder(any_node=any_node)
+
+        def wrapped(declared: Api, own: Handler) -> Handler:
+            return proven(declared, audited(declared, own, self.metadata.audit), self.groups.coordinators)
+
         for family in families:
-            routes.update(
-                family.routes_through(forwarder, lambda declared, own: audited(declared, own, self.metadata.audit))
-            )
+            routes.update(family.routes_through(forwarder, wrapped))
         missing = APIS.keys() - routes.keys() - {declared.key for _, declared in LoginHandlers.apis()}
         assert not missing, f"no feature has handlers for {missing}"
         if any_node:
@@ -143,6 +149,7 @@ class Services(NodeParts):
             self.peers,
             self.metadata.controller_client,
             self.runtime.clock,
+            self.metadata.endpoints.isolation,
             any_node=any_node,
         )
 

@@ -33,7 +33,6 @@ class SharesFeature(NodeFeature):
     def __init__(self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature) -> None:
         self._quorum = node.quorum
         self._access = metadata.authorizer
-        self._lifecycle = records.lifecycle
         config = node.config
         clock = node.runtime.clock
         self.state = ShareStateService(
@@ -56,6 +55,7 @@ class SharesFeature(NodeFeature):
             clock,
             config.group_share_max_share_sessions,
         )
+        metadata.endpoints.isolation.on_doubt(self.partitions.doubt_began)
         self.fetch = ShareFetchHandlers(
             self.partitions,
             metadata.authorizer,
@@ -77,9 +77,7 @@ class SharesFeature(NodeFeature):
         task.add_done_callback(self._tasks.discard)
 
     def handlers(self) -> Iterable[ApiHandlers]:
-        lifecycle = self._lifecycle
-        states = ShareStateHandlers(self.state.coordinator, self._access, lambda: lifecycle.surely_active)
-        return (self.fetch, states)
+        return (self.fetch, ShareStateHandlers(self.state.coordinator, self._access))
 
     def any_node_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
         return AnyNodeShares(self.fetch, forwarder).routes()

@@ -32,7 +32,6 @@ class TransactionsFeature(NodeFeature):
             KeyedLog(TOPIC, records.router, clock),
             self._producer_ids.take,
             node.ask_coordinator,
-            lambda: records.lifecycle.surely_active,
         )
         self._verifier = CoordinatorClient(self.service.topic.leader_of, node.ask_coordinator, node.image)
         self.guard = TransactionGuard(self._verifier, node.present, clock)

@@ -22,6 +22,7 @@ import random
 from collections import OrderedDict
 from collections.abc import Callable
 from itertools import groupby
+from math import inf
 from operator import attrgetter
 from typing import Final
 from uuid import UUID
@@ -134,6 +135,8 @@ class FetchSession:
         self.epoch = INITIAL_EPOCH + 1
         self.by_topic_id = by_topic_id
         self.latest_fetch = LatestFetch(now)
+        self.answered_at = -inf
+        """Time of the latest response."""
         self.is_kept = session_id != NO_SESSION
         """False if the session ends with its request."""
         self.is_answering = False
@@ -325,6 +328,7 @@ class FetchSessions:
                 known.forget(topic.topic, topic.topic_id, index)
         known.epoch = 1 if epoch == _LARGEST else epoch + 1
         known.latest_fetch.at = now
+        known.latest_fetch.sent_after = known.answered_at
         self._sessions.move_to_end(session_id)
         return known
 

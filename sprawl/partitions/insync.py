@@ -15,12 +15,15 @@ A plain class: fetches and `now` in seconds go in, offsets and requested ISR cha
 - A follower with a full disk fetches with `NO_ROOM` in place of its broker epoch. It joins no ISR, and leaves at once
   if it lacks records. A leader with a full disk leaves too, so that another one leads. Both happen only while the
   others are enough for min.insync.replicas.
+- A successor is one of the `candidates`. If each of them has followed this leader since some time, no successor had
+  acknowledged anything by that time.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from math import inf
 
 NOT_FETCHED = -1
 NO_ROOM = -1
@@ -34,7 +37,9 @@ class LatestFetch:
     """The latest fetch in the session of a follower."""
 
     at: float
-    """Seconds."""
+    """Time of its arrival, in seconds."""
+    sent_after: float = -inf
+    """Time of the answer to the fetch before. The follower had that answer when it sent this fetch."""
 
 
 @dataclass(slots=True)
@@ -53,6 +58,8 @@ class FollowerState:
     """True if the last fetch was from there, or from the leader's end."""
     has_everything: LatestFetch | None = None
     """Set while the follower stays at the leader's end: all fetches in its session count here, and name only others."""
+    followed_after: float = -inf
+    """The follower still followed this leader after that time. Noted only while requests wait for a proof."""
 
     @property
     def caught_up_at(self) -> float:
@@ -142,6 +149,27 @@ class InSync:
                 if state is None or state.end_offset < reached:
                     reached = 0 if state is None or state.end_offset < 0 else state.end_offset
         return reached
+
+    @property
+    def candidates(self) -> set[int]:
+        """Returns the other replicas that the controller may elect."""
+        return {*self.isr, *self.eligible, *(self.pending or ())} - {self._me}
+
+    def is_followed_after(self, time: float) -> bool:
+        """Returns True if all candidates have shown that they followed this leader after `time`."""
+        for candidate in self.candidates:
+            state = self.followers.get(candidate)
+            if state is None or state.followed_after <= time:
+                return False
+        return True
+
+    def misses_candidate(self, since: float) -> bool:
+        """Returns True if a candidate has not fetched since that time."""
+        for candidate in self.candidates:
+            state = self.followers.get(candidate)
+            if state is None or max(state.last_fetch, state.caught_up_at) < since:
+                return True
+        return False
 
     # -- changes ----------------------------------------------------------------------------------------------------
 

@@ -217,8 +217,10 @@ class PartitionManager:
         commits = []
         async for key in in_turns(partitions):
             partition = self.find_by_id(*key)
-            if partition is not None and partition.replica.takes_records(all_replicas=True):
-                commit = Commit(partition.replica.hand_over() - 1)
+            if partition is None or not partition.leading:
+                continue
+            commit = Commit(partition.replica.hand_over() - 1)
+            if partition.replica.takes_records(all_replicas=True):
                 partition.replica.settle_when_safe(commit, all_replicas=True)
                 commits.append(commit)
         for commit in commits:

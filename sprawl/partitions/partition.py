@@ -343,7 +343,7 @@ class Partition:
 
     async def until_established(self) -> None:
         """Waits until everything that earlier leaders committed can be read here. Raises `ApiError`."""
-        self.replica.refuse_unless_leading()
+        self.replica.refuse_if_following()
         if not self.replica.established:
             await self.waiting.until_established()
 

@@ -10,6 +10,8 @@ The rules:
 - A producer with acks=1 gets its response while no other node can lead the partition. After a pause that is unknown.
   The response then waits until the controller has confirmed this leader, or until the records are committed, because
   every later leader has those.
+- Other answers from this leader's state need a proof of the leadership (`leader_proof.py`). A leader that can get no
+  proof for long is in doubt: it refuses clients, so that they look for its successor.
 - The log defines "durable" for its replica (`sprawl.durability`).
 - Nothing waits for a timer. The log wakes producers and fetches through `_log_advanced`.
 
@@ -28,6 +30,7 @@ from sprawl.partitions.insync import NO_ROOM, FollowerState, InSync, LatestFetch
 from sprawl.partitions.unified_log import Beginning
 from sprawl.partitions.waiting import Commit, WaitingRoom
 from sprawl.partitions.watchers import Watchers
+from sprawl.quorum.elections import HANDED_OVER_SECONDS
 from sprawl.quorum.image import PartitionImage
 from sprawl.quorum.mirrors import refuse_producer
 from sprawl.runtime import Clock
@@ -35,8 +38,6 @@ from sprawl.storage.log import Log, LogEvents
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 NO_LEADER: Final = -1
-_HANDOVER_SECONDS: Final = 5.0
-"""Longer than the controller and this node need for a change of the leader."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +75,9 @@ class Replica:
         self.leader = NO_LEADER
         self.leader_epoch = -1
         self.epoch_start = 0
-        """Offset at which this leader's epoch began."""
+        """End of the log when this leader began to serve: in its epoch, or after a doubt."""
+        self.in_doubt = False
+        """True on a leader that hears neither the controller nor its in-sync replicas. It may have a successor."""
         self.insync: InSync | None = None
         """The leader's view of its followers; None on a follower."""
         self.accepting: InSync | None = None
@@ -143,6 +146,7 @@ class Replica:
                 self.waiting.refuse(_moved(self, image.leader_epoch))
             self.insync = InSync(self._node_id, image.replicas, image.isr, image.partition_epoch, now)
             self.insync.eligible = image.eligible_leader_replicas
+            self.in_doubt = False
             self._accept()
             self.leader = self._node_id
             self.leader_epoch = image.leader_epoch
@@ -161,7 +165,8 @@ class Replica:
 
     def _accept(self) -> None:
         """Decides what is the same for each batch. Follows each change of the role, the ISR or the settings."""
-        self.accepting = None if self.holds_producers or self.log.config.sprawl_link else self.insync
+        refuses = self.in_doubt or self.holds_producers or bool(self.log.config.sprawl_link)
+        self.accepting = None if refuses else self.insync
         self.may_commit = self.has_enough_in_sync()
 
     def follow(self, image: PartitionImage) -> None:
@@ -172,6 +177,7 @@ class Replica:
             self.watchers.changed()
             return
         self.insync = None
+        self.in_doubt = False
         self._accept()
         self.leader = image.leader
         self.leader_epoch = image.leader_epoch
@@ -207,6 +213,12 @@ class Replica:
         return self.accepting is not None and (self.may_commit or not all_replicas)
 
     def refuse_unless_leading(self) -> None:
+        """Raises `ApiError` NOT_LEADER_OR_FOLLOWER on a follower, and on a leader in doubt."""
+        self.refuse_if_following()
+        if self.in_doubt:
+            raise unproven(self)
+
+    def refuse_if_following(self) -> None:
         """Raises `ApiError` NOT_LEADER_OR_FOLLOWER on a follower."""
         if self._closed is not None:
             raise ApiError(self._closed.code, self._closed.message)
@@ -247,7 +259,7 @@ class Replica:
     @property
     def established(self) -> bool:
         """Returns True if this leader knows everything that earlier leaders committed (KIP-207)."""
-        return self.insync is not None and self.high_watermark >= self.epoch_start
+        return self.insync is not None and self.high_watermark >= self.epoch_start and not self.in_doubt
 
     def has_enough_in_sync(self) -> bool:
         """Returns the value that `may_commit` must have."""
@@ -286,17 +298,10 @@ class Replica:
 
     def leadership_confirmed(self) -> None:
         self.acknowledge_writes()
+        self.waiting.proven(self.has_led_until)
+        if self.waiting.proofs and not self.surely_leads:
+            self._events.unconfirmed(self)
         self.watchers.changed()
-
-    def may_share_records(self) -> bool:
-        """Returns False while another node may lead the partition. Its share groups may have finished any record.
-
-        Wakes waiting fetches later, when this node surely leads.
-        """
-        if self.surely_leads:
-            return True
-        self._events.unconfirmed(self)
-        return False
 
     @property
     def _safe_here(self) -> int:
@@ -313,7 +318,42 @@ class Replica:
         """Returns True if the controller has left the leadership to this node, and prepares no change."""
         if self._alone_again and self._clock.monotonic() < self._alone_again:
             return False
-        return self._surely_leading() and (self.insync is None or not self.insync.giving_up)
+        insync = self.insync
+        may_end = insync is not None and insync.pending is not None and (self._leaves or insync.giving_up)
+        return self._surely_leading() and not may_end
+
+    def has_led_until(self, time: float) -> bool:
+        """Returns True if no successor of this leader can have acknowledged anything before `time`."""
+        return self.insync is not None and (self.surely_leads or self.insync.is_followed_after(time))
+
+    def seek_proof(self) -> None:
+        """Lets the followers fetch again at once, and the next accepted heartbeat wake the requests that wait."""
+        self._events.unconfirmed(self)
+        self.watchers.appended()
+
+    def followed_by(self, follower: int, fetch: LatestFetch) -> bool:
+        """Takes a fetch as a proof for waiting requests. Returns False if they need a later fetch of this follower."""
+        state = None if self.insync is None else self.insync.followers.get(follower)
+        if state is None:
+            return True
+        state.followed_after = max(state.followed_after, fetch.sent_after)
+        self.waiting.proven(self.has_led_until)
+        return max(self.waiting.proofs.values()) < state.followed_after
+
+    def is_deserted(self, since: float) -> bool:
+        """Returns True if a replica that may have been elected has not fetched from this leader since that time."""
+        return self.insync is not None and not self.surely_leads and self.insync.misses_candidate(since)
+
+    def set_doubt(self, in_doubt: bool) -> None:
+        """Begins or ends the doubt of a leader. Refused records stay in the log, and may still be committed."""
+        self.in_doubt = in_doubt
+        self._accept()
+        if in_doubt:
+            self.epoch_start = self.log.log_end_offset
+            self.waiting.refuse(unproven(self))
+        else:
+            self.waiting.committed(self.high_watermark, established=self.established)
+        self.watchers.changed()
 
     def hand_over(self) -> int:
         """Prepares another replica's leadership: for some seconds, producers get only committed records acknowledged.
@@ -321,12 +361,12 @@ class Replica:
         now = self._clock.monotonic()
         if now >= self._alone_again:
             self._alone_end = self.log.log_end_offset
-        self._alone_again = now + _HANDOVER_SECONDS
+        self._alone_again = now + HANDED_OVER_SECONDS
         return self._alone_end
 
     def fetched_by(self, follower: int, broker_epoch: int, offset: int, start: int = 0) -> None:
         """Notes that a follower has everything from its `start` up to `offset`. Raises `ApiError`."""
-        self.refuse_unless_leading()
+        self.refuse_if_following()
         assert self.insync is not None
         if follower not in self.insync.followers:
             raise ApiError(
@@ -343,7 +383,7 @@ class Replica:
 
         Returns None if it must go on fetching from here by name."""
         insync = self.insync
-        if insync is None or self.high_watermark != self.log.log_end_offset:
+        if insync is None or self.high_watermark != self.log.log_end_offset or self.waiting.proofs:
             return None
         state = insync.followers.get(follower)
         if state is None or state.end_offset != self.high_watermark:
@@ -501,7 +541,7 @@ class Replica:
         if self.log.producers.unstable.first_offset is not None:
             self.log.transactions_replicated(committed)
         self.watchers.committed()
-        self.waiting.committed(committed, established=self.insync is not None and committed >= self.epoch_start)
+        self.waiting.committed(committed, established=self.established)
         if self.waiting.writes:
             self.acknowledge_writes()
 
@@ -540,6 +580,14 @@ class Replica:
         self._announced_end = self.log.servable_offset
         self.watchers.changed()
         self._events.log_changed(self)
+
+
+def unproven(replica: Replica) -> ApiError:
+    return ApiError(
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        f"{replica} may have a new leader, because this node hears neither the controller nor all in-sync replicas: "
+        "ask another node",
+    )
 
 
 def _moved(replica: Replica, epoch: int) -> ApiError:

@@ -105,6 +105,8 @@ class WaitingRoom:
         self._established: list[asyncio.Future[None]] = []
         self.deletions: list[tuple[int, asyncio.Future[None]]] = []
         """Requests that wait for a deletion. Empty if there are none."""
+        self.proofs: dict[asyncio.Future[None], float] = {}
+        """Requests that wait for a proof of the leadership, with the times of their arrival."""
 
     # -- arriving ---------------------------------------------------------------------------------------------
 
@@ -126,6 +128,16 @@ class WaitingRoom:
         self.deletions.append((before_offset, waiting))
         await waiting
 
+    async def until_proven(self, arrived: float) -> None:
+        """Raises the `ApiError` of `refuse`."""
+        waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.proofs[waiting] = arrived
+        waiting.add_done_callback(self._forget_proof)
+        await waiting
+
+    def _forget_proof(self, waiting: asyncio.Future[None]) -> None:
+        del self.proofs[waiting]
+
     # -- answering --------------------------------------------------------------------------------------------
 
     def committed(self, high_watermark: int, *, established: bool) -> None:
@@ -136,6 +148,11 @@ class WaitingRoom:
             waiting, self._established = self._established, []
             for each in waiting:
                 _wake(each)
+
+    def proven(self, has_led_until: Callable[[float], bool]) -> None:
+        for waiting, arrived in self.proofs.items():
+            if has_led_until(arrived):
+                _wake(waiting)
 
     def durable(self, durable_offset: int) -> None:
         while self.durables and self.durables[0][0] <= durable_offset:
@@ -182,7 +199,7 @@ class WaitingRoom:
         self.writes.clear()
         for commit in refused:
             commit.settle(reason, self._round)
-        asked = [*self._established, *(waiting for _, waiting in self.deletions)]
+        asked = [*self._established, *self.proofs, *(waiting for _, waiting in self.deletions)]
         self._established, self.deletions = [], []
         for each in asked:
             if not each.done():

@@ -7,6 +7,7 @@ fenced again, and its partitions get new leaders. `Heartbeats` measures the sess
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
@@ -59,6 +60,8 @@ class ClusterControl:
         self.heartbeats = Heartbeats(HeartbeatTimes(beat, self.session), quorum.node_id, self.check_interval)
         self.wrong_clocks: frozenset[int] = frozenset()
         """Brokers whose clocks differ from the majority's. Others lead their partitions where they can."""
+        self.cut_off: frozenset[int] = frozenset()
+        """Brokers that others cannot reach (`network_cuts.py`). The same holds for them."""
         self.hand_over_vote: Callable[[int], Awaitable[None]] | None = None
         """Lets another node vote in place of one that stops."""
         self.on_hang_up: Callable[[], None] = lambda: None
@@ -240,7 +243,7 @@ class Heartbeats:
     def __init__(self, times: HeartbeatTimes, me: int, look_interval: float) -> None:
         """`me` is the controller's own broker, which counts as alive. `look_interval` is the time between calls of
         `awake` while the controller runs."""
-        self._times = times
+        self.times: Final = times
         self._me = me
         self._longest_gap = 2 * look_interval
         self._awake_at: float | None = None
@@ -251,6 +254,8 @@ class Heartbeats:
         """Brokers that closed the connection of their last heartbeat."""
         self._deposed: dict[int, int] = {}
         """For each broker, the metadata offset at which it lost leaderships. The broker must reach this offset."""
+        self._withheld: Counter[int] = Counter()
+        """Number of hand-overs that are under way, by broker."""
 
     def begin(self, brokers: Iterable[int], now: float, offset: int) -> None:
         """This controller begins to lead: `brokers` are those that are not fenced as of this metadata offset."""
@@ -273,11 +278,24 @@ class Heartbeats:
 
     def deposed(self, broker: int, offset: int) -> None:
         """Notes the metadata offset at which a broker lost its leaderships, or returned."""
-        self._deposed[broker] = offset
+        self._deposed[broker] = max(offset, self._deposed.get(broker, -1))
+
+    def withhold_lease(self, broker: int) -> None:
+        """Renews a broker's lease no more, because it is about to lose leaderships."""
+        self._withheld[broker] += 1
+
+    def allow_lease(self, broker: int, offset: int) -> None:
+        """Ends `withhold_lease`. The broker must first apply the metadata up to `offset`."""
+        self._withheld[broker] -= 1
+        self.deposed(broker, offset)
+
+    def heard(self) -> dict[int, float]:
+        """Returns the time of each broker's last heartbeat."""
+        return {broker: contact.at for broker, contact in self._contacts.items()}
 
     def knows(self, broker: int, offset: int) -> bool:
         """Returns True if a broker that has applied the metadata up to `offset` knows all leaderships that it lost."""
-        return offset >= self._deposed.get(broker, -1)
+        return offset >= self._deposed.get(broker, -1) and not self._withheld[broker]
 
     def died(self, broker: int) -> None:
         """Notes that a broker's process is proven dead. The broker is then fenced before its session ends."""
@@ -301,8 +319,8 @@ class Heartbeats:
         for broker, contact in sorted(self._contacts.items()):
             if broker == self._me:
                 continue
-            if contact.at + self._times.session + self._slept - contact.slept <= now:
-                found.append((broker, f"session expired after {self._times.session:g} s"))
-            elif broker in self._dead and contact.at + self._times.death <= now:
+            if contact.at + self.times.session + self._slept - contact.slept <= now:
+                found.append((broker, f"session expired after {self.times.session:g} s"))
+            elif broker in self._dead and contact.at + self.times.death <= now:
                 found.append((broker, "its process is gone"))
         return found

@@ -23,8 +23,9 @@ from sprawl.quorum.cluster_control import ClusterControl
 from sprawl.quorum.config_changes import ConfigChange, ConfigOperation, ConfigTarget
 from sprawl.quorum.deleted_topics import note_deletion
 from sprawl.quorum.delta import apply
-from sprawl.quorum.elections import Election, Reassignment, StepDown, hand_over
+from sprawl.quorum.elections import Election, Reassignment
 from sprawl.quorum.features import SECURITY_RECORDS_LEVEL, FeatureChange, check_all_support, update_features
+from sprawl.quorum.handover import Handovers, StepDown
 from sprawl.quorum.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl.quorum.isr_changes import IsrChange, alter_partition
 from sprawl.quorum.leadership import RulesOf
@@ -45,6 +46,7 @@ from sprawl.quorum.topic_changes import Ground, NewPartitions, Placement, Wanted
 from sprawl.quorum.topic_policy import check_new_topic, check_partition_count
 from sprawl.quorum.voter_changes import VoterChanges
 from sprawl.runtime import Clock, Runtime
+from sprawl.runtime.turns import in_turns
 from sprawl.security.scram import DelegationToken
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import new_uuid
@@ -73,8 +75,8 @@ class Controller:
         self._settings = settings
         self._runtime = runtime
         self._placement = placement
-        self._step_down = step_down
         self.brokers = ClusterControl(quorum, settings, runtime.clock)
+        self.handovers = Handovers(quorum, self.brokers.heartbeats, step_down)
         self.voters = VoterChanges(
             quorum,
             runtime.clock,
@@ -82,7 +84,7 @@ class Controller:
             most=settings.static.sprawl_quorum_voters_max,
         )
         self.brokers.hand_over_vote = self.voters.hand_over
-        self.periodic_tasks = PeriodicTasks(quorum, settings, runtime.clock, self.brokers, self.voters, step_down)
+        self.periodic_tasks = PeriodicTasks(quorum, settings, runtime.clock, self.brokers, self.voters, self.handovers)
 
     # Topics
 
@@ -138,12 +140,15 @@ class Controller:
 
     async def relieve_slow_disks(self) -> None:
         """Takes leaderships and places in in-sync sets from brokers that have stepped aside. Raises `ApiError`."""
-        image = self._quorum.proposed
-        await hand_over(image, elections.relieve(image, stepped_aside(image)), self._step_down)
-        image = self._quorum.proposed
-        while records := step_aside(image, self._settings.leadership_rules(image), brokers.PARTITIONS_AT_ONCE):
-            await self._quorum.propose(records)
+
+        async def plan() -> list[MetadataRecord]:
+            return elections.relieve(self._quorum.proposed, stepped_aside(self._quorum.proposed))
+
+        async with self.handovers.before(plan):
             image = self._quorum.proposed
+            while records := step_aside(image, self._settings.leadership_rules(image), brokers.PARTITIONS_AT_ONCE):
+                await self._quorum.propose(records)
+                image = self._quorum.proposed
 
     async def _after_handover(
         self, requests: Sequence[W], change: Callable[[MetadataImage, W, RulesOf], list[MetadataRecord]]
@@ -153,14 +158,15 @@ class Controller:
         def decide(image: MetadataImage, request: W) -> list[MetadataRecord]:
             return change(image, request, self._settings.leadership_rules(image))
 
-        image, records = self._quorum.proposed, list[MetadataRecord]()
-        for number, request in enumerate(requests):
-            if number % _DECISIONS_PER_TURN == _DECISIONS_PER_TURN - 1:
-                await sleep(0)
-            with suppress(ApiError):
-                records += decide(image, request)
-        await hand_over(image, records, self._step_down)
-        return await self._each(requests, decide, lambda _, __, ___: None)
+        async def plan() -> list[MetadataRecord]:
+            records: list[MetadataRecord] = []
+            async for request in in_turns(requests, _DECISIONS_PER_TURN):
+                with suppress(ApiError):  # `_each` tells the client
+                    records += decide(self._quorum.proposed, request)
+            return records
+
+        async with self.handovers.before(plan):
+            return await self._each(requests, decide, lambda _, __, ___: None)
 
     # Settings
 
@@ -363,14 +369,14 @@ class PeriodicTasks:
         clock: Clock,
         brokers: ClusterControl,
         voters: VoterChanges,
-        step_down: StepDown,
+        handovers: Handovers,
     ) -> None:
         self._quorum = quorum
         self._settings = settings
         self._clock = clock
         self._brokers = brokers
         self._voters = voters
-        self._step_down = step_down
+        self._handovers = handovers
         self._leaders_return_at = 0.0
         self._in_line = False
         """True once all partitions follow this node's settings. The previous controller may have had others."""
@@ -431,15 +437,12 @@ class PeriodicTasks:
             self._gave_way = True
             await self._quorum.give_way("its clock is wrong, and delegation tokens expire by it")
             return
-        records = elections.relieve(self._quorum.proposed, wrong) if wrong else []
-        if not records:
+        if not wrong:
             return
-        if await hand_over(self._quorum.proposed, records, self._step_down):
-            records = elections.relieve(self._quorum.proposed, wrong)
-        names = ", ".join(map(str, sorted(wrong)))
-        log.warning("brokers with wrong clocks (%s): other replicas lead %d partitions", names, len(records))
         try:
-            await self._quorum.propose(records)
+            if count := await self._handovers.commit(lambda image: elections.relieve(image, wrong)):
+                names = ", ".join(map(str, sorted(wrong)))
+                log.warning("brokers with wrong clocks (%s): other replicas lead %d partitions", names, count)
         except ApiError as problem:
             log.warning("brokers with wrong clocks still lead partitions, retrying: %s", problem)
 
@@ -449,21 +452,15 @@ class PeriodicTasks:
         if not static.auto_leader_rebalance_enable or now < self._leaders_return_at:
             return
         self._leaders_return_at = now + static.leader_imbalance_check_interval_seconds
-        records = self._returning()
-        if not records:
-            return
-        if await hand_over(self._quorum.proposed, records, self._step_down):
-            records = self._returning()
-        log.info("preferred leaders elected for %d partitions", len(records))
         try:
-            await self._quorum.propose(records)
+            if count := await self._handovers.commit(self._returning):
+                log.info("preferred leaders elected for %d partitions", count)
         except ApiError as problem:
             log.warning("preferred leaders not elected yet, retrying: %s", problem)
 
-    def _returning(self) -> list[MetadataRecord]:
-        image = self._quorum.proposed
-        rules_of = self._settings.leadership_rules(image)
-        return elections.return_leaders(image, rules_of, but=self._brokers.wrong_clocks)
+    def _returning(self, image: MetadataImage) -> list[MetadataRecord]:
+        unfit = self._brokers.wrong_clocks | self._brokers.cut_off
+        return elections.return_leaders(image, self._settings.leadership_rules(image), but=unfit)
 
     def _leadership_changed(self, in_charge: bool) -> None:
         if not in_charge:

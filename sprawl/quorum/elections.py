@@ -7,30 +7,25 @@ records, so it happens only for partitions without a leader, and only on request
 
 from __future__ import annotations
 
-import asyncio
-import logging
-from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence, Set
+from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass
 from enum import IntEnum
 from itertools import islice
 from typing import Final
 
-from sprawl.quorum.image import MetadataImage, Move, PartitionImage, TopicIdPartition, TopicImage
+from sprawl.quorum.image import MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.quorum.leadership import RulesOf, all_partitions, changed, is_active
-from sprawl.quorum.records import NO_CHANGE, NO_LEADER, MetadataRecord, PartitionChangeRecord
+from sprawl.quorum.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
 from sprawl.quorum.slow_disks import stepped_aside
-from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
 
 MOST_AT_ONCE: Final = 1000
 """Leaders that return in one go, as in Kafka: each is a moment's pause for its clients."""
-log = logging.getLogger(__name__)
 HANDOVER_SECONDS: Final = 1.0
 """Time for replicating all records of the old leader."""
-StepDown = Callable[[int, list[TopicIdPartition]], Awaitable[None]]
-"""Asks a broker to hand over partitions that it leads. Raises `ApiError`, `ClientError`."""
+HANDED_OVER_SECONDS: Final = 5.0
+"""Time for which a leader that has handed a partition over does not count on its lease there."""
 
 
 class ElectionType(IntEnum):
@@ -109,37 +104,6 @@ def return_leaders(
 def _may_return(image: MetadataImage, partition: PartitionImage) -> bool:
     preferred = partition.replicas[0]
     return preferred in partition.isr and is_active(image)(preferred)
-
-
-async def hand_over(image: MetadataImage, records: Iterable[MetadataRecord], step_down: StepDown) -> bool:
-    """Lets the leaders of partitions hand over before the controller gives their leadership to another replica.
-
-    A leader that does not know its successor yet would acknowledge records with acks=1 that the successor lacks.
-    Leaders that cannot be asked are replaced all the same. Returns True if there were leaders to ask, so that the image
-    may have changed meanwhile.
-    """
-    led: defaultdict[int, list[TopicIdPartition]] = defaultdict(list)
-    for record in records:
-        if isinstance(record, PartitionChangeRecord) and record.leader != NO_CHANGE:
-            before = image.partition(record.topic_id, record.partition_id)
-            old = None if before is None else image.brokers.get(before.leader)
-            if old is not None and old.active and old.id != record.leader:
-                led[old.id].append((record.topic_id, record.partition_id))
-
-    async def ask(broker: int, partitions: list[TopicIdPartition]) -> None:
-        try:
-            async with asyncio.timeout(2 * HANDOVER_SECONDS):
-                await step_down(broker, partitions)
-        except (ApiError, ClientError, TimeoutError) as problem:
-            log.info(
-                "broker %d did not hand over %d partitions first: %s",
-                broker,
-                len(partitions),
-                str(problem) or repr(problem),
-            )
-
-    await asyncio.gather(*(ask(*each) for each in led.items()))
-    return bool(led)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,8 +8,8 @@ The lease begins when a heartbeat is sent. It counts once the controller has acc
 has applied every loss of leadership. It ends before the controller gives any leadership away (`HeartbeatTimes`), or
 when the broker asks it to do so (`leave`). After a pause the lease has expired, even if answers wait in the sockets.
 
-Without a majority of voters there is no controller that could elect another leader. If the broker finds their processes
-dead before its lease could have been given away, it continues to lead (`VoterProbe`).
+Silence or a refused connection never renews the lease. Without it, each partition asks its in-sync replicas
+(`sprawl/partitions/leader_proof.py`).
 """
 
 from __future__ import annotations
@@ -28,13 +28,9 @@ from sprawl.quorum.image import BrokerImage, MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
-from sprawl.runtime.tasks import cancel_all
-from sprawl.wire.client import ClientError, NotListeningError
-from sprawl.wire.peers import PeerConnections
+from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
-    ApiVersionsRequest,
-    ApiVersionsResponse,
     BrokerHeartbeatRequest,
     BrokerHeartbeatResponse,
     BrokerListener,
@@ -45,22 +41,16 @@ from sprawl_protocol.messages import (
 
 log = logging.getLogger(__name__)
 
-_LANE: Final = "heartbeats"
+LANE: Final = "heartbeats"
 _ANSWER_SECONDS: Final = 1.0
 """Seconds to wait for the answer to a heartbeat. A slower controller may have a successor."""
 _PAUSE: Final = 0.01
 """Least seconds between an answer and the next heartbeat."""
-_LATE: Final = 1.25
-"""Heartbeat intervals without an answer, after which a broker looks whether there is a controller at all."""
-_SURE_SECONDS: Final = 2.0
-"""Seconds after which a request is answered without certainty."""
 _FINAL: Final = frozenset(
     {ErrorCode.INCONSISTENT_CLUSTER_ID, ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_REGISTRATION}
 )
 """Refusals that no waiting will change."""
 _UNKNOWN_HERE: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
-_PROBE_TIMEOUT: Final = 0.2
-_PROBE_LANE: Final = "are you there"
 
 
 class OwnPartitions(Protocol):
@@ -86,7 +76,6 @@ class BrokerLifecycle:
         clock: Clock,
         times: HeartbeatTimes,
         partitions: OwnPartitions,
-        probe: VoterProbe,
     ) -> None:
         self._registration = registration
         self._controller = controller
@@ -94,7 +83,6 @@ class BrokerLifecycle:
         self._clock = clock
         self._times = times
         self._partitions = partitions
-        self._probe = probe
         self._confirmed = -math.inf
         """Time at which the last accepted heartbeat was sent by a broker that knew its leaderships."""
         self._answered: float | None = None
@@ -145,15 +133,6 @@ class BrokerLifecycle:
         """Returns the time since the controller accepted a heartbeat; None before the first one."""
         return None if self._answered is None else self._clock.monotonic() - self._answered
 
-    async def until_sure(self) -> None:
-        """Waits until this broker is surely active, or for `_SURE_SECONDS`.
-
-        A node or a controller with much to do is easily later than the lease allows for.
-        """
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_SURE_SECONDS):
-                await self.until_surely_active()
-
     async def until_surely_active(self) -> None:
         while not self.surely_active:
             await self._heard.wait()
@@ -169,7 +148,7 @@ class BrokerLifecycle:
     async def _register_once(self) -> tuple[ErrorCode, str]:
         try:
             answer = await self._controller.ask(
-                _registration_request(self._registration), expect=BrokerRegistrationResponse, timeout=5.0, lane=_LANE
+                _registration_request(self._registration), expect=BrokerRegistrationResponse, timeout=5.0, lane=LANE
             )
         except ApiError as refusal:
             return refusal.code, refusal.message
@@ -182,23 +161,6 @@ class BrokerLifecycle:
 
     async def run(self) -> None:
         """Heartbeats, for ever. Raises `ApiError` if the broker is not wanted any more."""
-        holding = asyncio.create_task(self._hold_without_controller(), name="hold without a controller")
-        try:
-            await self._beat_for_ever()
-        finally:
-            await cancel_all([holding])
-
-    async def _hold_without_controller(self) -> None:
-        while True:
-            late = self._confirmed + _LATE * self._times.interval
-            await sleep(max(self._times.lease / 8, late - self._clock.monotonic()))
-            asked = self._clock.monotonic()
-            if not _LATE * self._times.interval < asked - self._confirmed <= self._times.death:
-                continue
-            if await self._probe.majority_is_gone() and self._clock.monotonic() - self._confirmed <= self._times.death:
-                self._confirm(asked)
-
-    async def _beat_for_ever(self) -> None:
         while True:
             told, next_due = self._partitions.applied_offset, self._clock.monotonic() + self._times.interval
             up_to_date = await self._heartbeat(told)
@@ -226,7 +188,7 @@ class BrokerLifecycle:
         sent = self._clock.monotonic()
         timeout = min(max(_ANSWER_SECONDS, 2 * self._times.interval), self._times.session / 2)
         try:
-            answer = await self._controller.ask(request, expect=BrokerHeartbeatResponse, timeout=timeout, lane=_LANE)
+            answer = await self._controller.ask(request, expect=BrokerHeartbeatResponse, timeout=timeout, lane=LANE)
         except (ApiError, ClientError) as problem:
             log.debug("the controller did not answer a heartbeat, retrying: %s", problem)
             return True
@@ -294,29 +256,3 @@ def _registration_request(registration: BrokerRegistration) -> BrokerRegistratio
         rack=registration.rack,
         log_dirs=list(registration.directories),
     )
-
-
-class VoterProbe:
-    """Finds out if the metadata quorum has lost its majority, because too many voters' processes are gone.
-
-    A voter that refuses connections has no process. A silent one may be paused or cut off, so it counts as alive.
-    """
-
-    def __init__(self, quorum: MetadataQuorum, peers: PeerConnections) -> None:
-        self._quorum = quorum
-        self._peers = peers
-
-    async def majority_is_gone(self) -> bool:
-        """Asks all other voters."""
-        voters, me = self._quorum.voters, self._quorum.node_id
-        gone = sum(await asyncio.gather(*(self._refuses(each) for each in voters.ids if each != me)))
-        return len(voters) - gone < voters.majority
-
-    async def _refuses(self, node_id: int) -> bool:
-        try:
-            await self._peers.request(
-                node_id, ApiVersionsRequest(), expect=ApiVersionsResponse, timeout=_PROBE_TIMEOUT, lane=_PROBE_LANE
-            )
-        except ClientError as problem:
-            return isinstance(problem, NotListeningError)
-        return False

@@ -203,8 +203,8 @@ class Raft:
         return self.spares_disk and not self._alone and now - self._led_at < _ABSTAIN_TIMEOUTS * self._timeouts.fetch
 
     def surely_leads(self, now: float) -> bool:
-        """Returns False if the followers may have elected a successor, because they were silent for long."""
-        return self._hears_majority(now - self._timeouts.check_quorum)
+        """Returns False if the followers may have elected a successor, because they were silent for their timeout."""
+        return self._hears_majority(now - self._timeouts.fetch)
 
     def _hears_majority(self, since: float) -> bool:
         voters = self._voters()

@@ -124,11 +124,19 @@ class RegistryLeader:
         self._quorum = quorum
         self._authorizer = authorizer
         self._in_thread = in_thread
+        self._keyed_log = log
         self._log = SchemaLog(log, self._topic_id, in_thread)
         self._changing = asyncio.Lock()
 
     async def answer(self, requester: Requester, asked: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Raises `ApiError`, NOT_LEADER_OR_FOLLOWER if another node leads."""
+        """Raises `ApiError`, NOT_LEADER_OR_FOLLOWER if another node leads, or may do so."""
+        proof = self._keyed_log.proof(_ONLY) if self._topic.exists else None
+        answer = await self._answer(requester, asked)
+        if proof is not None:
+            await proof.wait()
+        return answer
+
+    async def _answer(self, requester: Requester, asked: Mapping[str, Any]) -> Mapping[str, Any]:
         request, access = RestRequest(**asked), SubjectAccess(self._authorizer, requester)
         if is_quick(request) and self._topic.exists and self._log.is_current:
             answer = self._decide(request, access)

@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from sprawl.quorum.image import BrokerImage, MetadataImage
+from sprawl.routing.isolation import Isolation
 from sprawl.wire.dispatch import RequestContext
 
 
@@ -56,6 +57,7 @@ class Endpoints:
         advertised: Mapping[str, AdvertisedAddress] | None = None,
     ) -> None:
         """`advertised`: the addresses that this node advertises, by listener; used with `any_node` only."""
+        self.isolation = Isolation()
         self._image = image
         self._any_node = any_node
         self._advertised = advertised or {}

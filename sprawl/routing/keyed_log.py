@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import NamedTuple
 
+from sprawl.partitions.leader_proof import LeaderProof
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.transaction_verification import TransactionGuard, TransactionSupport
 from sprawl.partitions.waiting import Commit
@@ -73,6 +74,12 @@ class KeyedLog:
     def leader_epoch(self, partition: int) -> int:
         """Raises `ApiError` if this node does not lead the partition."""
         return self._partition(partition).leader_epoch
+
+    def proof(self, partition: int) -> LeaderProof:
+        """Begins the proof that this node leads the partition, for a request. Raises `ApiError` on other nodes."""
+        replica = self._partition(partition).replica
+        replica.refuse_unless_leading()
+        return LeaderProof(replica)
 
     def end_offset(self, partition: int) -> int:
         return self._partition(partition).log.log_end_offset

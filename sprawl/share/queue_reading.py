@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from sprawl.partitions.leader_proof import LeaderProof
 from sprawl.partitions.partition import READ_COMMITTED
 from sprawl.reading.batches import BatchPiece, pieces_of
 from sprawl.reading.budget import LARGEST_RECORD
@@ -175,9 +176,10 @@ class QueueReader:
         """Looks for paused records that compaction has removed."""
 
     async def deliver(self, member_id: str, limits: DeliveryLimits) -> Delivered:
-        """Returns nothing if no record may go, or if another node may lead the partition. Exceeds `max_bytes` for a
-        single batch. Raises `ApiError`."""
+        """Returns nothing if no record may go. Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if
+        another node may lead the partition."""
         share = self._share
+        proof = LeaderProof(share.partition.replica)
         self._watch_pauses()
         records = await self._learned(limits.max_records)
         most_reads = _MOST_READS
@@ -186,9 +188,10 @@ class QueueReader:
             if delivered.size > limits.max_bytes and not limits.minimum_one:
                 break
             offsets = offsets[: delivered.records]
-            if offsets and share.records is records and (not reads or records.next_records(len(offsets)) == offsets):
-                if not share.partition.replica.may_share_records():
-                    break
+            has_waited = bool(reads) or not proof.holds
+            await proof.wait()
+            are_next = not has_waited or records.next_records(len(offsets)) == offsets
+            if offsets and share.records is records and are_next:
                 delivered.acquired = records.acquire(member_id, offsets)
                 share.arm()
                 return delivered

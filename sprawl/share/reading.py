@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from sprawl.partitions.leader_proof import LeaderProof
 from sprawl.partitions.partition import READ_COMMITTED
 from sprawl.reading.batches import StoredBatches
 from sprawl.runtime.turns import InThread
@@ -76,12 +77,13 @@ async def deliver(
     *,
     read_committed: bool,
 ) -> Delivered:
-    """Returns nothing if no records are available, or if another node may lead the partition. Exceeds `max_bytes` for a
-    single batch. Raises `ApiError`.
+    """Returns nothing if no records are available. Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if
+    another node may lead the partition, because its members may have finished any record.
 
     `reader_may` lets producers go first: it is awaited before each read of old records.
     """
     found, partition = Delivered(), share.partition
+    proof = LeaderProof(partition.replica)
     while found.records < limits.max_records and found.counted < limits.max_bytes:
         offset, until = share.next_offset(), partition.readable_until(READ_COMMITTED if read_committed else 0)
         if offset is None or offset >= until:
@@ -102,8 +104,11 @@ async def deliver(
             )
             fetched = fetched.before(end)
             await share.loaded()
-        if not partition.replica.may_share_records() or (read.size > limits.max_bytes and not limits.minimum_one):
+        if read.size > limits.max_bytes and not limits.minimum_one:
             break
+        if not found.records and not proof.holds:
+            await proof.wait()
+            await share.loaded()
         acquired = share.acquire(
             member_id,
             fetched,

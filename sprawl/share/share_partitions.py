@@ -74,6 +74,7 @@ class SharePartitions:
     def get(self, key: SharePartitionKey) -> LedSharePartition:
         """Returns a share partition that may still have to load its state. Raises `ApiError`."""
         partition = self._router.leader_by_id(key.topic_id, key.partition)
+        partition.replica.refuse_unless_leading()
         share = self._led.get(key)
         if share is not None and share.partition is partition and share.leader_epoch == partition.leader_epoch:
             return share
@@ -107,6 +108,12 @@ class SharePartitions:
         for key, share in tuple(self._led.items()):
             topic = new.topics_by_id.get(key.topic_id)
             if topic is None or topic.partitions[key.partition].leader_epoch != share.leader_epoch:
+                self._drop(share)
+
+    def doubt_began(self, topic_id: UUID, index: int) -> None:
+        """Refuses the waiting members of a partition that may have another leader, so that they ask there."""
+        for key, share in tuple(self._led.items()):
+            if (key.topic_id, key.partition) == (topic_id, index):
                 self._drop(share)
 
     def stop(self) -> None:

@@ -1,16 +1,12 @@
 """The transaction coordinator that request handlers call: checks a request, finds the shard of its id, passes it on.
 
 Input: requests free of wire versions. Output: answers, or `ApiError` with the error for the client. Holds no state.
-
-A node that was cut off or paused may have a successor, whose transactions it does not know. So it gives no answer that
-ends a producer, and vouches for no transaction, unless it surely leads.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from collections.abc import Set as AbstractSet
-from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
@@ -24,7 +20,7 @@ from sprawl.transactions.metadata import (
     TransactionProtocol,
     TransactionStatus,
 )
-from sprawl.transactions.shard import TransactionShard, not_sure
+from sprawl.transactions.shard import TransactionShard
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _LONGEST_ID: Final = 32_767
@@ -51,15 +47,12 @@ class TransactionCoordinator:
         led: LedPartitions[TransactionShard],
         settings: TransactionSettings,
         now_ms: Callable[[], int],
-        surely_leading: Callable[[], bool],
     ) -> None:
-        """`surely_leading` returns True if no other node can lead yet what this one leads."""
         self._led = led
         self.clients: dict[str, str] = {}
         """The client that has lately begun with each transactional id here, for people."""
         self._settings = settings
         self._now_ms = now_ms
-        self._surely_leading = surely_leading
 
     async def init_producer_id(
         self, transactional_id: str, timeout_ms: int, claimed: ProducerIdentity | None
@@ -74,8 +67,7 @@ class TransactionCoordinator:
                 f"transaction.max.timeout.ms ({longest}): lower the one or raise the other",
             )
         shard = self._led.shard_of(transactional_id)
-        with self._final_only_if_sure():
-            return await shard.init_producer_id(transactional_id, timeout_ms, claimed)
+        return await shard.init_producer_id(transactional_id, timeout_ms, claimed)
 
     async def add_partitions(
         self,
@@ -92,8 +84,7 @@ class TransactionCoordinator:
         """
         _check_id(transactional_id)
         shard = self._led.shard_of(transactional_id)
-        with self._final_only_if_sure():
-            await shard.add_partitions(transactional_id, identity, partitions, protocol, may_wait=may_wait)
+        await shard.add_partitions(transactional_id, identity, partitions, protocol, may_wait=may_wait)
 
     def missing(
         self, transactional_id: str, identity: ProducerIdentity, partitions: AbstractSet[TransactionPartition]
@@ -101,8 +92,6 @@ class TransactionCoordinator:
         """Returns the partitions that do not take part in the open transaction. Raises `ApiError`."""
         _check_id(transactional_id)
         shard = self._led.shard_of(transactional_id)
-        if not self._surely_leading():
-            raise not_sure()
         return shard.missing(transactional_id, identity, partitions)
 
     async def end_transaction(
@@ -111,17 +100,7 @@ class TransactionCoordinator:
         """Returns the identity for the next transaction. Raises `ApiError`."""
         _check_id(transactional_id)
         shard = self._led.shard_of(transactional_id)
-        with self._final_only_if_sure():
-            return await shard.end_transaction(transactional_id, identity, protocol, commit=commit)
-
-    @contextmanager
-    def _final_only_if_sure(self) -> Iterator[None]:
-        try:
-            yield
-        except ApiError as refusal:
-            if refusal.code.retriable or self._surely_leading():
-                raise
-            raise not_sure() from refusal
+        return await shard.end_transaction(transactional_id, identity, protocol, commit=commit)
 
     # Administration
 

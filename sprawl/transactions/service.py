@@ -30,23 +30,17 @@ class TransactionService:
         log: KeyedLog,
         take_producer_id: TakeProducerId,
         ask_leader: AskLeader,
-        surely_leading: Callable[[], bool],
     ) -> None:
-        """`ask_leader` sends markers to the leaders of partitions. `surely_leading`: see `TransactionCoordinator`."""
+        """`ask_leader` sends markers to the leaders of partitions."""
         self._sender = MarkerSender(node.image, ask_leader, settings.marker_retry_ms)
 
         def make_shard(journal: CoordinatorJournal) -> TransactionShard:
             return TransactionShard(
-                journal,
-                clock.agreed_ms,
-                take_producer_id,
-                self._sender,
-                settings.marker_retry_ms / 1000,
-                surely_leading,
+                journal, clock.agreed_ms, take_producer_id, self._sender, settings.marker_retry_ms / 1000
             )
 
         self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, sweeps_of(settings))
-        self.coordinator: Final = TransactionCoordinator(self.topic.led, settings, clock.agreed_ms, surely_leading)
+        self.coordinator: Final = TransactionCoordinator(self.topic.led, settings, clock.agreed_ms)
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
         self.topic.image_changed(old, new)

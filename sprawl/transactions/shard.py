@@ -56,15 +56,12 @@ class TransactionShard:
         take_producer_id: TakeProducerId,
         sender: MarkerSender,
         retry_seconds: float,
-        surely_leading: Callable[[], bool],
     ) -> None:
-        """`surely_leading` returns True if no other node can lead this partition yet."""
         self._journal = journal
         self._now_ms = now_ms
         self._take_producer_id = take_producer_id
         self._sender = sender
         self._retry_seconds = retry_seconds
-        self._surely_leading = surely_leading
         self._machines: dict[str, TransactionStateMachine] = {}
         self._open: set[str] = set()
         """Transactional ids with an open transaction."""
@@ -165,8 +162,6 @@ class TransactionShard:
         metadata = machine.add_partitions(identity, partitions, protocol, self._now_ms())
         if metadata is not None:
             await self._write(transactional_id, machine, metadata)
-        else:
-            self._check_lead()
 
     def missing(
         self, transactional_id: str, identity: ProducerIdentity, partitions: AbstractSet[TransactionPartition]
@@ -185,16 +180,9 @@ class TransactionShard:
         if metadata is not None:
             await self._write(transactional_id, machine, metadata)
         else:
-            self._check_lead()
             metadata = machine.metadata
             assert metadata is not None, "a transaction that has ended has a state"
         return metadata.next_identity
-
-    def _check_lead(self) -> None:
-        """Call it before an answer that nothing was written for. A successor may know of a newer transaction with the
-        same identity. Raises `ApiError`."""
-        if not self._surely_leading():
-            raise not_sure()
 
     # Views
 
@@ -338,7 +326,3 @@ class TransactionShard:
 
     async def _fresh_id(self, machine: TransactionStateMachine | None) -> int | None:
         return await self._take_producer_id() if machine is None or machine.needs_producer_id else None
-
-
-def not_sure() -> ApiError:
-    return ApiError(ErrorCode.NOT_COORDINATOR, "this node may have been replaced as the coordinator: look for it again")

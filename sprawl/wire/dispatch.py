@@ -79,6 +79,8 @@ class RequestContext:
     """Connections only."""
     mute_seconds: float = 0.0
     """Connections only: time for which nothing is read, once the next response is sent (KIP-219)."""
+    sent_on_at: float | None = None
+    """Connections only: time from which an isolated node sends the client to other nodes."""
     latest: RequestContext | None = None
     """Connections only: circumstances of the latest request."""
     repeated: RepeatedRequests | None = None

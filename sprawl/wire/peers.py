@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import ssl
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Container
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
@@ -81,13 +81,19 @@ class PeerConnections:
         self._given_up = given_up
         self._lanes: dict[tuple[int | Address, str], _Lane] = {}
         self._closed = False
+        self.on_failure: Callable[[int], None] = lambda _: None
+        """Called with each node that has not answered a request."""
 
     async def request(self, node_id: int, message: Request, *, expect: type[R], timeout: float, lane: str = "") -> R:
         """Raises `ClientError`."""
         address = self._address_of(node_id)
         if address is None:
             raise NotConnectedError(f"the address of node {node_id} is unknown")
-        return await self._ask(self._lane(node_id, lane), address, message, expect, timeout)
+        try:
+            return await self._ask(self._lane(node_id, lane), address, message, expect, timeout)
+        except ClientError:
+            self.on_failure(node_id)
+            raise
 
     def prepare(self, node_id: int, message: Request, *, lane: str = "") -> None:
         """Encodes the next `request` of a lane ahead, if there is a connection. Raises `ClientError`."""
@@ -114,10 +120,10 @@ class PeerConnections:
             return None
         return await self._runtime.in_thread(encryption.client_context)
 
-    def drop(self, node_id: int) -> None:
-        """Cut all connections to a node: what is under way there fails."""
-        for (to, _), lane in self._lanes.items():
-            if to == node_id:
+    def drop(self, node_id: int, but: Container[str] = ()) -> None:
+        """Cuts the connections to a node, except the lanes in `but`. Requests under way there fail."""
+        for (to, name), lane in self._lanes.items():
+            if to == node_id and name not in but:
                 lane.cut()
 
     def drop_lane(self, name: str) -> None:

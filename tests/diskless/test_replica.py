@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sprawl.diskless.replica import DisklessReplica
 from sprawl.diskless.writer import JournalWriter
-from sprawl.partitions.replica import Replica, ReplicaEvents
+from sprawl.partitions.replica import ReplicaEvents
 from sprawl.storage.log import Log
 from tests.diskless.test_writer import tell
 from tests.partitions.test_partition import image
@@ -16,7 +16,6 @@ def test_an_only_replica_shares_no_records_while_another_node_may_lead() -> None
             return None
 
         is_sure = False
-        waiting: list[Replica] = []
         replica = DisklessReplica(
             log,
             node_id=1,
@@ -24,12 +23,12 @@ def test_an_only_replica_shares_no_records_while_another_node_may_lead() -> None
             writer=writer,
             note_start=nothing,
             surely_leading=lambda: is_sure,
-            events=ReplicaEvents(unconfirmed=waiting.append),
+            events=ReplicaEvents(),
         )
         replica.lead(image(3, (1,), (1,)))
-        assert not replica.may_share_records()
-        assert waiting == [replica]
+        assert not replica.has_led_until(0.0)
+        assert replica.is_deserted(0.0)
         is_sure = True
-        assert replica.may_share_records()
+        assert replica.has_led_until(0.0)
 
     tell(story)

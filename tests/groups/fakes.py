@@ -104,6 +104,9 @@ class FakeLog:
         self.trims: list[int] = []
         self._appending: set[asyncio.Task[None]] = set()
 
+    def proof(self, partition: int) -> None:
+        """Never refuses, because this leader is never in doubt."""
+
     def put(
         self,
         partition: int,

@@ -14,6 +14,7 @@ from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.groups.records import TOPIC
 from sprawl.groups.service import GroupService
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.routing.isolation import Isolation
 from sprawl.runtime import Runtime
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.groups.fakes import FakeLog, FakeRuntime, FakeShareStates, on_virtual_time, settle
@@ -53,7 +54,7 @@ class Serving:
         self.service = GroupService(
             cast(Runtime, FakeRuntime()),
             replace(DEFAULTS, limits=AT_ONCE, topic=replace(DEFAULTS.topic, partitions=3)),
-            CoordinatorNode(ME, lambda: cast(MetadataImage, self.image), self._settled, self._create),
+            CoordinatorNode(ME, lambda: cast(MetadataImage, self.image), self._settled, self._create, Isolation()),
             self.log,
             FakeShareStates(),
         )

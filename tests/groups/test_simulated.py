@@ -19,6 +19,7 @@ from sprawl.groups.requests import JoinRequest, Strategy, SyncRequest
 from sprawl.groups.service import GroupService
 from sprawl.partitions.manager import PartitionManager
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.routing.isolation import Isolation
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.routing.router import Router
 from sprawl.storage.manager import LogManager, StorageSettings
@@ -52,7 +53,7 @@ class Broker:
         self.partitions = PartitionManager(1, self.logs, runtime.clock, lambda *_: config, kept=frozenset())
         router = Router(1, self.partitions, lambda: self.image)
         log = KeyedLog(TOPIC, router, runtime.clock)
-        node = CoordinatorNode(1, lambda: self.image, self.partitions.settled, self._no_topic)
+        node = CoordinatorNode(1, lambda: self.image, self.partitions.settled, self._no_topic, Isolation())
         self.groups = GroupService(runtime, SETTINGS, node, log, FakeShareStates())
 
     async def _no_topic(self, *_: object) -> None:

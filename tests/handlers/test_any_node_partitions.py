@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from sprawl.handlers.served_by import EveryNode, PartitionLeaders
+from sprawl.routing.isolation import Isolation
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import ANONYMOUS
 from sprawl.wire.dispatch import RequestContext, answer_of
@@ -43,7 +44,12 @@ async def test_produce_keeps_order_after_request_forwarded_to_several_nodes() ->
         return handle(CONTEXT, request)
 
     forwarder: Any = SimpleNamespace(
-        node_id=0, any_node=True, ask=ask, clock=RealRuntime().clock, leader_of=lambda name, topic_id, index: index
+        node_id=0,
+        any_node=True,
+        ask=ask,
+        clock=RealRuntime().clock,
+        leader_of=lambda name, topic_id, index: index,
+        isolation=Isolation(),
     )
     handle = PartitionLeaders().route(append, forwarder)
     sent = [produce(p0=b"first", p1=b"elsewhere"), produce(p0=b"second")]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.handlers.coordinators import CoordinatorHandlers
 from sprawl.routing.endpoints import AdvertisedAddress
+from sprawl.routing.isolation import Isolation
 from sprawl.security.access import Operation
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.errors import ErrorCode
@@ -42,7 +44,9 @@ def find_node(context: RequestContext, node: int) -> tuple[int, AdvertisedAddres
 
 def find(request: FindCoordinatorRequest, version: int, locator: FakeLocator | None = None, **denied: Any) -> Any:
     coordinators = {CoordinatorKind.GROUP: locator or FakeLocator(), CoordinatorKind.TRANSACTION: FakeLocator(leader=2)}
-    handlers = CoordinatorHandlers(coordinators, find_node, Denying(**denied))
+    handlers = CoordinatorHandlers(
+        coordinators, SimpleNamespace(find=find_node, isolation=Isolation()), Denying(**denied)
+    )
     return asyncio.run(ask(handlers.find_coordinator, request, version))
 
 

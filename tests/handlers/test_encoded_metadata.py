@@ -30,7 +30,7 @@ class Shown:
         self.topics.append(found.name)
         return MetadataResponseTopic(name=found.name, topic_id=found.id)
 
-    def partition(self, found: PartitionImage) -> MetadataResponsePartition:
+    def partition(self, topic: TopicImage, found: PartitionImage) -> MetadataResponsePartition:
         self.partitions += 1
         return MetadataResponsePartition(partition_index=found.index, replica_nodes=[1, 2], isr_nodes=[1])
 

@@ -6,8 +6,6 @@ import random
 from typing import Any
 from uuid import UUID
 
-import pytest
-
 from sprawl.handlers.fetch import FetchHandlers
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.runtime.real import RealRuntime
@@ -16,7 +14,7 @@ from sprawl.wire.dispatch import RequestContext, answer_of
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from tests.handlers.test_fetch_waits import Router
-from tests.partitions.test_partition import partition
+from tests.partitions.test_partition import partition, woken
 
 
 class Refusing:
@@ -34,13 +32,13 @@ class Refusing:
     replica = find
 
 
-async def verdict(failure: ErrorCode, version: int = 11, *, certain: bool = True) -> int:
-    return await verdict_by(Refusing(failure), version, certain=certain)
+async def verdict(failure: ErrorCode, version: int = 11) -> int:
+    return await verdict_by(Refusing(failure), version)
 
 
-async def verdict_by(router: Any, version: int = 11, *, certain: bool = True) -> int:
+async def verdict_by(router: Any, version: int = 11) -> int:
     sessions = FetchSessions(10, 60.0, random.Random(1))
-    handlers = FetchHandlers(router, sessions, AllowAll(), RealRuntime().clock, 1 << 20, certain=lambda: certain)
+    handlers = FetchHandlers(router, sessions, AllowAll(), RealRuntime().clock, 1 << 20)
     wanted = FetchPartition(partition=0, fetch_offset=100, partition_max_bytes=1000)
     request = FetchRequest(max_bytes=1000, session_epoch=-1, topics=[FetchTopic(topic="orders", partitions=[wanted])])
     context = RequestContext(version, "test", "", Principal("User", "one"), "PLAINTEXT", 0)
@@ -49,13 +47,11 @@ async def verdict_by(router: Any, version: int = 11, *, certain: bool = True) ->
     return answer.responses[0].partitions[0].error_code
 
 
-@pytest.mark.parametrize(
-    ("certain", "told"),
-    [(True, ErrorCode.OFFSET_OUT_OF_RANGE), (False, ErrorCode.NOT_LEADER_OR_FOLLOWER)],
-    ids=["a leader", "one that may have a successor"],
-)
-async def test_uncertain_leader_does_not_answer_offset_out_of_range(certain: bool, told: ErrorCode) -> None:
-    assert await verdict(ErrorCode.OFFSET_OUT_OF_RANGE, certain=certain) == told
+async def test_leader_without_a_lease_does_not_answer_offset_out_of_range(tmp_path):
+    async with woken(tmp_path) as (led, lease):
+        assert await verdict_by(Router([led])) == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        lease.renew()
+        assert await verdict_by(Router([led])) == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
 async def test_leader_that_hands_over_does_not_answer_offset_out_of_range(tmp_path):

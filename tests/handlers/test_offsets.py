@@ -9,8 +9,10 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.handlers.offsets import CommittedOffsets, OffsetHandlers
+from sprawl.handlers.offsets import OffsetHandlers
+from sprawl.handlers.served_by import CommittedOffsets
 from sprawl.quorum.image import MetadataImage
+from sprawl.routing.isolation import Isolation
 from sprawl.runtime import Clock
 from sprawl.security.access import Operation
 from sprawl_protocol.errors import ErrorCode
@@ -34,19 +36,14 @@ IMAGE = FakeImage(FakeTopic("t", T, (0, 1, 2)), FakeTopic("u", U, (0,)))
 NAMES = {T: "t", U: "u", STRANGE: "strange"}
 
 
-def handlers_of(
-    it: Coordinating, denying: Denying | None = None, image: FakeImage = IMAGE, *, certain: bool = True
-) -> OffsetHandlers:
+def handlers_of(it: Coordinating, denying: Denying | None = None, image: FakeImage = IMAGE) -> OffsetHandlers:
     images = cast(Callable[[], MetadataImage], lambda: image)
-
-    async def until_sure() -> None:
-        """Returns once the node is as sure of its state as it can become."""
 
     def unheard(*_: object) -> None:
         """Takes the events."""
 
     clock = cast(Clock, it.runtime.clock)
-    return OffsetHandlers(it.coordinator, images, denying or Denying(), clock, lambda: certain, until_sure, unheard)
+    return OffsetHandlers(it.coordinator, images, denying or Denying(), clock, unheard)
 
 
 def commit_request(
@@ -136,24 +133,17 @@ async def test_offsets_are_fetched_in_every_version(version: int) -> None:
             assert stable == (ErrorCode.NONE, {"t": [(0, 42, ErrorCode.NONE)]})
 
 
-@on_virtual_time
-async def test_a_coordinator_that_may_have_a_successor_commits_and_shows_nothing() -> None:
-    async with Coordinating() as it:
-        handlers = handlers_of(it, certain=False)
-        assert await commit(handlers, 9) == ErrorCode.NONE
-        assert await fetch(handlers, 9) == (ErrorCode.COORDINATOR_NOT_AVAILABLE, {})
-
-
 @pytest.mark.parametrize("version", [2, 7, 8, 9])
 @on_virtual_time
-async def test_offset_fetch_is_retriable_while_coordinator_is_uncertain(version: int) -> None:
+async def test_offset_fetch_is_retriable_while_the_coordinator_is_unknown(version: int) -> None:
     async with Coordinating() as it:
-        for certain in (False, True):
-            told = handlers_of(it, certain=certain)
-            coordinates: Any = SimpleNamespace(node_id=1, any_node=False, coordinator_of=lambda *_: 1)
-            told.offset_fetch = CommittedOffsets().route(told.offset_fetch, coordinates)  # type: ignore[method-assign]
-            assert await fetch(told, version) == (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, {})
-            it.led.resign(0)
+        it.led.resign(0)
+        told = handlers_of(it)
+        coordinates: Any = SimpleNamespace(
+            node_id=1, any_node=False, coordinator_of=lambda *_: 1, isolation=Isolation()
+        )
+        told.offset_fetch = CommittedOffsets().route(told.offset_fetch, coordinates)  # type: ignore[method-assign]
+        assert await fetch(told, version) == (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, {})
 
 
 @pytest.mark.parametrize("version", versions_of(OffsetFetchRequest))

@@ -48,7 +48,8 @@ def unchecked(*_: Any) -> Any:
 
 async def refusal(code: ErrorCode, monkeypatch: pytest.MonkeyPatch, *, certain: bool) -> int:
     monkeypatch.setattr(produce, "check_produce", unchecked)
-    handlers = ProduceHandlers(cast(Any, Refusing(code)), AllowAll(), lambda: 0, None, lambda: certain)
+    monkeypatch.setattr(Refusing.replica, "surely_leads", certain)
+    handlers = ProduceHandlers(cast(Any, Refusing(code)), AllowAll(), lambda: 0)
     data = TopicProduceData(name="orders", partition_data=[PartitionProduceData(index=0, records=b"")])
     request = ProduceRequest(acks=-1, timeout_ms=1000, topic_data=[data])
     context = RequestContext(12, "test", "", Principal("User", "one"), "PLAINTEXT", 0)
@@ -63,12 +64,6 @@ async def test_a_leader_that_may_have_a_successor_sends_producers_there_instead_
 ) -> None:
     assert await refusal(code, monkeypatch, certain=True) == code
     assert await refusal(code, monkeypatch, certain=False) == ErrorCode.NOT_LEADER_OR_FOLLOWER
-
-
-async def test_leader_that_hands_over_does_not_judge_sequences_although_its_lease_holds(monkeypatch):
-    monkeypatch.setattr(Refusing.replica, "surely_leads", False)
-    told = await refusal(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, monkeypatch, certain=True)
-    assert told == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 async def test_storage_error_of_uncertain_leader_is_returned_unchanged(monkeypatch: pytest.MonkeyPatch) -> None:

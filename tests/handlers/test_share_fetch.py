@@ -366,7 +366,8 @@ async def test_a_leader_that_may_have_a_successor_delivers_nothing(tmp_path: Pat
         await led.replica.until_durable()
         led.replica.fetched_by(2, 5, 1)
         member = Member(node)
-        assert await member.fetch() == []
+        (refused,) = (await member.raw_fetch()).responses[0].partitions
+        assert (refused.error_code, refused.acquired_records) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])
         assert node.partitions.locked_records() == 0
 
         waiting = asyncio.create_task(member.fetch(max_wait_ms=LONG_MS))

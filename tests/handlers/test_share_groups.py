@@ -38,10 +38,8 @@ class Asked:
     def __init__(self, groups: Coordinating, states: ShareStates) -> None:
         self._groups = groups
         self.states = states
-        self.certain = True
-        """False once the group coordinator cannot reach the controller."""
         self._handlers = ShareGroupHandlers(
-            groups.coordinator, states.client, self._log_ends, lambda: groups.image, AllowAll(), lambda: self.certain
+            groups.coordinator, states.client, self._log_ends, lambda: groups.image, AllowAll()
         ).routes()
 
     def follow(self, image: MetadataImage) -> None:
@@ -127,20 +125,6 @@ async def test_a_partition_has_no_start_offset_until_a_member_has_finished_a_rec
         assert (await it.offsets())[0] == (-1, -1), "the leader has only chosen where to begin"
         await it.states.client.write(key, epoch, StateUpdate(1, 3, finished_records=2))
         assert (await it.offsets())[0] == (3, END - 5)
-
-
-@on_virtual_time
-async def test_a_coordinator_that_may_have_a_successor_tells_no_offsets() -> None:
-    groups = [{"group_id": GROUP, "topics": None}]
-    async with asked() as it:
-        await it.beat(0, ["t"])
-        it.states.certain = False
-        (found,) = (await it.ask(DescribeShareGroupOffsetsRequest, groups=groups)).groups
-        codes = [each.error_code for topic in found.topics for each in topic.partitions]
-        assert codes == [ErrorCode.COORDINATOR_NOT_AVAILABLE] * 2
-        it.certain = False
-        (found,) = (await it.ask(DescribeShareGroupOffsetsRequest, groups=groups)).groups
-        assert (found.error_code, found.topics) == (ErrorCode.COORDINATOR_NOT_AVAILABLE, [])
 
 
 @on_virtual_time

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from types import SimpleNamespace
 
 import pytest
 
 from sprawl.handlers.forwarder import SplitRequest
+from sprawl.routing.isolation import Isolation
 from sprawl_protocol.errors import ErrorCode
 from tools.simulated_runtime import Simulation
 
@@ -29,7 +31,7 @@ def ask(answers: Sequence[ErrorCode], *, repeatable: bool) -> tuple[Answer, int]
             send=send,
             error_of=lambda answer: answer[1],
             refusal=lambda part, error: (part, int(error)),
-            clock=world.driver.runtime.clock,
+            forwarder=SimpleNamespace(clock=world.driver.runtime.clock, isolation=Isolation()),
             repeatable=lambda part: repeatable,
         )
         (told,) = world.run(spread.ask(["a"], 1.0))

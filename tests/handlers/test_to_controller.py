@@ -13,6 +13,7 @@ import pytest
 from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.served_by import ActiveController
 from sprawl.quorum.controller_client import ControllerClient
+from sprawl.routing.isolation import Isolation
 from sprawl.runtime.real.runtime import RealClock
 from sprawl.security.access import ANONYMOUS
 from sprawl.wire.client import ClientError
@@ -61,7 +62,7 @@ def answer(request: Request, version: int, problem: Exception | None = None) -> 
     context = RequestContext(version, "client", "127.0.0.1", ANONYMOUS, "PLAINTEXT", 1)
     follower: Any = SimpleNamespace(leading=False)
     nothing: Any = None
-    forwarder = Forwarder(1, follower, {}, nothing, link, RealClock(), any_node=False)
+    forwarder = Forwarder(1, follower, {}, nothing, link, RealClock(), Isolation(), any_node=False)
     waited: Any = ActiveController().route(here, forwarder)(context, request)
     response: Any = asyncio.run(waited)
     return type(response).parse(response.encode(version), version)

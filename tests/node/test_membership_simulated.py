@@ -262,8 +262,8 @@ def test_a_node_on_its_own_has_no_socket_for_gossip_until_there_is_another() -> 
 
 
 @pytest.mark.parametrize("controller_survives", [False, True])
-def test_the_last_of_three_nodes_goes_on_leading(controller_survives: bool) -> None:
-    """Producers with acks=1 are answered: no other node can lead while two of three voters are dead."""
+def test_refused_connections_give_no_lease(controller_survives: bool) -> None:
+    """A firewall that rejects packets looks the same as two dead voters."""
 
     async def trouble() -> None:
         leader, (first, second) = await followers(world)
@@ -272,9 +272,10 @@ def test_the_last_of_three_nodes_goes_on_leading(controller_survives: bool) -> N
             cluster.members[each].kill()
         node = cluster.members[survivor].node
         assert node is not None
+        await asyncio.sleep(2)
         for _ in range(100):
             await asyncio.sleep(0.1)
-            assert node.surely_leading, "no producer waits"
+            assert not node.surely_leading
 
     with Simulation(8, strict=False) as world:
         cluster = SimulatedCluster(world, 3, SLOW)

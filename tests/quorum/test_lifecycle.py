@@ -31,13 +31,8 @@ def lifecycle_with(controller: SlowController) -> BrokerLifecycle:
     present = SimpleNamespace(epoch=-1, active=True)
     quorum = SimpleNamespace(image=SimpleNamespace(brokers={1: present, 2: None}, offset=5))
     partitions = SimpleNamespace(applied_offset=5, leadership_confirmed=lambda: None, settled=_never)
-    probe = SimpleNamespace(majority_is_gone=_false)
-    parts: list[Any] = [SimpleNamespace(id=1), controller, quorum, FakeClock(), TIMES, partitions, probe]
+    parts: list[Any] = [SimpleNamespace(id=1), controller, quorum, FakeClock(), TIMES, partitions]
     return BrokerLifecycle(*parts)
-
-
-async def _false() -> bool:
-    return False
 
 
 async def _never(offset: int) -> None:
@@ -53,18 +48,17 @@ async def test_a_broker_whose_controller_is_slow_waits_for_its_word() -> None:
     await asyncio.sleep(slow + 0.9 * TIMES.lease)  # the second heartbeat is on its way, and the first is too old
     assert not lifecycle.surely_active
     before = asyncio.get_running_loop().time()
-    await lifecycle.until_sure()
+    await lifecycle.until_surely_active()
     assert lifecycle.surely_active
     assert asyncio.get_running_loop().time() - before <= slow
     beating.cancel()
 
 
 @on_virtual_time
-async def test_a_broker_that_hears_nothing_does_not_wait_for_ever() -> None:
+async def test_silence_gives_no_lease() -> None:
     lifecycle = lifecycle_with(SlowController(3600))
     beating = asyncio.create_task(lifecycle.run())
-    async with asyncio.timeout(2.1):
-        await lifecycle.until_sure()
+    await asyncio.sleep(2)
     assert not lifecycle.surely_active
     beating.cancel()
 

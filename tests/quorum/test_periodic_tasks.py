@@ -7,7 +7,9 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
+from sprawl.quorum.cluster_control import Heartbeats, HeartbeatTimes
 from sprawl.quorum.controller import PeriodicTasks
+from sprawl.quorum.handover import Handovers
 from tests.groups.fakes import on_virtual_time
 from tests.quorum.placed import at, placed, rules
 
@@ -37,7 +39,8 @@ async def test_dead_brokers_are_fenced_while_a_leader_does_not_answer() -> None:
         change_rest=AsyncMock(),
     )
     clock: Any = SimpleNamespace(monotonic=asyncio.get_running_loop().time)
-    tasks = PeriodicTasks(quorum, settings, clock, brokers, SimpleNamespace(forget=Mock(), tend=AsyncMock()), step_down)  # type: ignore[arg-type]
+    handovers = Handovers(quorum, Heartbeats(HeartbeatTimes(0.4, 9.0), 1, 0.1), step_down)
+    tasks = PeriodicTasks(quorum, settings, clock, brokers, SimpleNamespace(forget=Mock(), tend=AsyncMock()), handovers)  # type: ignore[arg-type]
     running = asyncio.create_task(tasks.run())
     quorum.on_leadership.call_args.args[0](True)
     await asked.wait()

@@ -44,14 +44,12 @@ class ShareStates:
         self.requests: list[Any] = []
         self.latency: Callable[[], float] = lambda: 0.0
         """Returns the seconds until an answer arrives."""
-        self.certain = True
-        """False once the node cannot reach the controller."""
         clock = FakeClock()
         self.led = LedPartitions(
             chosen.topic, self.log, lambda journal: ShareStateShard(journal, clock.wall_ms), lambda: 1
         )
         self.coordinator = ShareStateCoordinator(self.led, lambda: self.image, chosen.write_timeout_ms)
-        self._routes = ShareStateHandlers(self.coordinator, AllowAll(), lambda: self.certain).routes()
+        self._routes = ShareStateHandlers(self.coordinator, AllowAll()).routes()
         self.client = ShareStateClient(self, self._ask)
 
     async def __aenter__(self) -> ShareStates:

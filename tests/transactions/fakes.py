@@ -109,15 +109,12 @@ class TransactionCoordinating:
         self.led = LedPartitions(
             settings.topic,
             self.log,
-            lambda journal: TransactionShard(
-                journal, self.clock.wall_ms, self._take_id, self.sender, 0.05, lambda: self.surely_leading
-            ),
+            lambda journal: TransactionShard(journal, self.clock.wall_ms, self._take_id, self.sender, 0.05),
             lambda: 1,
             sweeps_of(settings),
             lambda: self.clock_in_doubt,
         )
-        self.surely_leading = True
-        self.coordinator = TransactionCoordinator(self.led, settings, self.clock.wall_ms, lambda: self.surely_leading)
+        self.coordinator = TransactionCoordinator(self.led, settings, self.clock.wall_ms)
 
     async def _take_id(self) -> int:
         self.last_id += 1

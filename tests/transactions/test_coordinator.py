@@ -43,42 +43,6 @@ async def test_the_transactional_id_and_the_timeout_are_checked() -> None:
         assert (await it.init(timeout_ms=900_000)).epoch == 0
 
 
-@on_virtual_time
-async def test_a_coordinator_that_may_have_a_successor_ends_no_producer() -> None:
-    """The successor knows the producer. INVALID_PRODUCER_ID_MAPPING would end it for good."""
-    async with TransactionCoordinating() as it:
-        elsewhere = ProducerIdentity(2000, 1)
-        requests = (
-            lambda: it.end(elsewhere, commit=True),
-            lambda: it.add(elsewhere, 0),
-            lambda: it.init(elsewhere),
-        )
-        known = await it.init()
-        await it.add(known, 0)
-        for surely_leading in (True, False):
-            it.surely_leading = surely_leading
-            codes = {await code_of(request()) for request in requests}
-            assert (codes == {ErrorCode.NOT_COORDINATOR}) is not surely_leading
-        with pytest.raises(ApiError) as refusal:
-            it.coordinator.missing(ID, known, frozenset({TransactionPartition("t", 0)}))
-        assert refusal.value.code is ErrorCode.NOT_COORDINATOR
-
-
-@on_virtual_time
-async def test_a_coordinator_that_may_have_a_successor_says_yes_to_nothing_old() -> None:
-    """The successor may have begun another transaction in this epoch. A yes for the last one would lose it."""
-    async with TransactionCoordinating() as it:
-        known = await it.init()
-        await it.add(known, 0)
-        it.surely_leading = False
-        assert await code_of(it.add(known, 0)) is ErrorCode.NOT_COORDINATOR
-        await it.end(known, commit=True)
-        await it.until_state("CompleteCommit")
-        assert await code_of(it.end(known, commit=True)) is ErrorCode.NOT_COORDINATOR
-        it.surely_leading = True
-        await it.end(known, commit=True)
-
-
 @pytest.mark.parametrize("commit", [True, False])
 @pytest.mark.parametrize("protocol", [V1, V2])
 @on_virtual_time

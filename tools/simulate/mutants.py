@@ -18,6 +18,7 @@ _PARTITION: Final = "sprawl.partitions.partition:Partition"
 _REPLICA: Final = "sprawl.partitions.replica:Replica"
 _WAITING: Final = "sprawl.partitions.waiting:WaitingRoom"
 _INSYNC: Final = "sprawl.partitions.insync:InSync"
+_PROOF: Final = "sprawl.partitions.leader_proof:LeaderProof"
 _FETCHER: Final = "sprawl.partitions.fetcher:ReplicaFetcher"
 _DELTA: Final = "sprawl.quorum.delta:_Delta"
 _RAFT: Final = "sprawl.quorum.raft:Raft"
@@ -67,6 +68,9 @@ _TASKS: Final = {**_TRANSACTIONS, "transactional": 0, "streams": 1, "partitions"
 _SHARES: Final = {**_TRANSACTIONS, "transactional": 0, "shared": 1, "partitions": 2}
 _LONG_SPLIT: Final = SimulatedFault(8.0, 25.0, FaultKind.SPLIT, 1)
 """Lasts until a new leader has overtaken the former one, which clients still reach."""
+_QUESTIONED: Final = {**_RECORDS, "questioned": True, "eager": False}
+_REJECTED: Final = {**_QUESTIONED, "faults": tuple(SimulatedFault(at, 2.0, FaultKind.REJECT, at) for at in (3, 14))}
+"""Each of two nodes in turn is replaced, while clients still reach it."""
 _SCHEMAS: Final = {**_TRANSACTIONS, "transactional": 0, "schemas": True}
 _COMPARISON: Final = "sprawl.gossip.sync_times:DiskComparison"
 _ONLY_LIMPS: Final = {
@@ -175,6 +179,47 @@ MUTANTS: Final = (
         "True and",
         kinds=(FaultKind.PAUSE, FaultKind.ISOLATION, FaultKind.SPLIT),
         world={**_RECORDS, "leader_acks": 1, "leader_acks_min_isr": 1},
+    ),
+    Mutant(
+        "lease-from-refused-connections",
+        "sprawl.quorum.lifecycle:BrokerLifecycle._heartbeat",
+        'log.debug("the controller did not answer a heartbeat, retrying: %s", problem)',
+        "self._confirm(self._clock.monotonic())",
+        kinds=(FaultKind.REJECT,),
+        world={**_REJECTED, "leader_acks": 1, "leader_acks_min_isr": 1},
+    ),
+    Mutant(
+        "coordinator-answers-without-a-proof",
+        "sprawl.coordinators.led_partitions:LedPartitions.proofs",
+        "return proofs",
+        "return []",
+        kinds=(FaultKind.REJECT,),
+        world=_REJECTED,
+    ),
+    Mutant(
+        "end-of-the-log-without-a-proof",
+        "sprawl.handlers.log_offsets:LogOffsetHandlers.list_offsets",
+        "if not proof.holds:",
+        "if False:",
+        kinds=(FaultKind.REJECT,),
+        world=_REJECTED,
+    ),
+    Mutant(
+        "silent-follower-counts-as-a-proof",
+        f"{_INSYNC}.is_followed_after",
+        "state.followed_after <= time",
+        "False",
+        kinds=(FaultKind.REJECT,),
+        world=_REJECTED,
+    ),
+    Mutant(
+        "coordinator-trusts-the-lease-after-a-hand-over",
+        f"{_REPLICA}._is_confirmed",
+        "self._clock.monotonic() < self._alone_again",
+        "False",
+        kinds=(FaultKind.COORDINATORS,),
+        world=_QUESTIONED,
+        also=Mutant("", "sprawl.quorum.handover:Handovers._ask", "await self._step_down(broker, partitions)", "pass"),
     ),
     Mutant(
         "wrong-offset-for-a-duplicate",
@@ -519,9 +564,9 @@ MUTANTS: Final = (
     ),
     Mutant(
         "records-shared-by-a-leader-with-a-successor",
-        f"{_REPLICA}.may_share_records",
-        "if self.surely_leads:",
-        "if True:",
+        f"{_PROOF}.holds",
+        "replica.has_led_until(self._arrived)",
+        "True",
         kinds=(FaultKind.SPLIT,),
         world={**_SHARES, "eager": True, "partitions": 3, "queue": {}, "faults": (_LONG_SPLIT,)},
     ),
