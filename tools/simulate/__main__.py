@@ -50,6 +50,7 @@ class Worlds:
     undelete: bool = False
     machines: bool = False
     limping: bool = False
+    firewalls: bool = False
 
     def plan(self, seed: int, only: list[int] | None = None) -> WorldPlan:
         return plan(
@@ -63,6 +64,7 @@ class Worlds:
             undelete=self.undelete,
             machines=self.machines,
             limping=self.limping,
+            firewalls=self.firewalls,
         )
 
     def command(self, seed: int, only: Iterable[int] | None = None) -> str:
@@ -70,7 +72,7 @@ class Worlds:
         pace = "" if self.pace is None else f" --pace {self.pace}"
         parts = " --diskless" * self.diskless + " --queues" * self.queues + " --undelete" * self.undelete
         parts += " --machines" * self.machines
-        parts += " --limping" * self.limping
+        parts += " --limping" * self.limping + " --firewalls" * self.firewalls
         narrowed = "" if only is None else " --only '" + ",".join(map(str, only)) + "'"
         return f"python -m tools.simulate --seed {seed} --seconds {self.seconds!r}{pace}{kinds}{parts}{narrowed}"
 
@@ -104,6 +106,10 @@ def main(
         bool, typer.Option("--machines", help="Only worlds in which nodes share machines or racks, and fail together.")
     ] = False,
     limping: Annotated[bool, typer.Option("--limping", help="Only worlds with disks that limp or hang.")] = False,
+    firewalls: Annotated[
+        bool,
+        typer.Option("--firewalls", help="Only worlds with firewalls and moving coordinators."),
+    ] = False,
     ledger: Annotated[Path | None, typer.Option(help="Append a line per seed to this file.")] = None,
     commit: Annotated[str, typer.Option(help="Name of the tested version, for the ledger.")] = "",
     verbose: Annotated[bool, typer.Option("--verbose", help="With --seed: print the logs of the nodes.")] = False,
@@ -122,28 +128,11 @@ def main(
     drawn = None if kinds is None else [FaultKind(each) for each in kinds.split(",")]
     if mutants:
         raise typer.Exit(_mutants(tuple(within or ["sprawl"]), first, seeds, jobs))
+    length = seconds or (hours * 3600 / seeds if hours is not None and seed is None else _USUAL_SECONDS)
+    worlds = Worlds(length, pace, drawn, diskless, queues, undelete, machines, limping, firewalls)
     if seed is not None:
-        length = seconds or _USUAL_SECONDS
         numbers = None if only is None else [int(each) for each in only.split(",") if each]
-        raise typer.Exit(
-            _one(
-                plan(
-                    seed,
-                    length,
-                    pace=pace,
-                    only=numbers,
-                    kinds=drawn,
-                    diskless=diskless,
-                    queues=queues,
-                    undelete=undelete,
-                    machines=machines,
-                    limping=limping,
-                ),
-                verbose=verbose,
-            )
-        )
-    length = seconds or (hours * 3600 / seeds if hours is not None else _USUAL_SECONDS)
-    worlds = Worlds(length, pace, drawn, diskless, queues, undelete, machines=machines, limping=limping)
+        raise typer.Exit(_one(worlds.plan(seed, numbers), verbose=verbose))
     note = None if ledger is None else partial(keep, ledger, commit)
     raise typer.Exit(_many(range(first, first + seeds), worlds, jobs, note, shrinking=not no_shrink))
 

@@ -8,7 +8,6 @@ so they see what is only wrong for a moment.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from typing import Final
 
 from sprawl.wire.client import ClientError, KafkaClient
@@ -174,11 +173,7 @@ class SimulatedCommitter:
         topic: str,
         partition: int,
         pause: float,
-        behind: Callable[[str], bool],
     ) -> None:
-        """`behind`: whether some node has not heard who coordinates a group now. One may believe that it still does,
-        and remember less than the one that does: Kafka promises no more."""
-        self._behind = behind
         self._runtime = runtime
         self._links = links
         self._group = group
@@ -205,16 +200,17 @@ class SimulatedCommitter:
             return
         if self._runtime.rng.random() < 0.5:
             await self._commit(client)
-        else:
-            await self._look(client)
+        elif not await self.look(client):
+            self._coordinator = ""
 
     async def settle(self) -> None:
         """Reads at the end until there is an answer. Raises `HistoryError`."""
         while True:
             try:
                 client = await self._client()
-                if client is not None and await self._look(client):
+                if client is not None and await self.look(client):
                     return
+                self._coordinator = ""
             except (ClientError, OSError):
                 self._coordinator = ""
             await asyncio.sleep(_PAUSE)
@@ -248,7 +244,7 @@ class SimulatedCommitter:
             self.acknowledged = wanted
             self.unknown.discard(wanted)
 
-    async def _look(self, client: KafkaClient) -> bool:
+    async def look(self, client: KafkaClient) -> bool:
         """Returns True if there was an answer. Raises `HistoryError` if an acknowledged record is missing."""
         before = self.acknowledged
         topic = OffsetFetchRequestTopics(name=self._topic, partition_indexes=[self._partition])
@@ -261,13 +257,9 @@ class SimulatedCommitter:
         )
         group = answer.groups[0]
         if group.error_code or group.topics[0].partitions[0].error_code:
-            self._coordinator = ""
             return False
         found = group.topics[0].partitions[0].committed_offset
         if found < before and found not in self.unknown:
-            if self._behind(self._group):
-                self._coordinator = ""
-                return False
             raise HistoryError(f"group {self._group}: offset {before} was committed, {found} is remembered")
         if found > self.sent:
             raise HistoryError(f"group {self._group}: offset {found} is remembered, which was never committed")

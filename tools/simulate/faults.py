@@ -19,6 +19,7 @@ from typing import Final
 
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.damage import DiskDamage
+from tools.simulate.firewalls import Firewalls
 from tools.simulate.machines import MachineFaults
 from tools.simulate.membership import VoterMembership
 from tools.simulate.rivals import Rivals
@@ -70,12 +71,18 @@ class FaultKind(Enum):
     MACHINE_CRASH = "machine-crash"
     MACHINE_CUT = "machine-cut"
     MACHINE_RESTART = "machine-restart"
+    REJECT = "reject"
+    MTU = "mtu"
+    LINK = "link"
+    COORDINATORS = "coordinators"
 
 
 OF_DISKLESS_TOPICS: Final = frozenset({FaultKind.STORE_CUT, FaultKind.CACHES_LOST, FaultKind.MOVES})
 """Faults that strike only worlds with diskless topics, or diskless topics only."""
 OF_MACHINES: Final = frozenset({FaultKind.MACHINE_CRASH, FaultKind.MACHINE_CUT, FaultKind.MACHINE_RESTART})
 """Faults that strike all nodes of a machine or a rack, in worlds with machines."""
+OF_FIREWALLS: Final = frozenset({FaultKind.REJECT, FaultKind.MTU, FaultKind.LINK, FaultKind.COORDINATORS})
+"""Faults that leave a former leader within the reach of clients, in worlds with firewalls."""
 AT_THE_END: Final = frozenset({FaultKind.RESTORE})
 """Faults that end their world. `run.py` carries them out."""
 LOSES_RECORDS: Final = frozenset({FaultKind.WIPE, FaultKind.VOTERS, FaultKind.CORRUPTION})
@@ -146,6 +153,7 @@ class Nemesis:
             world, cluster, self._damage.wipe_one, lambda member, _, length: self._lose_power([member], length)
         )
         machines = MachineFaults(cluster, self._lose_power, self._cut, self._start)
+        firewalls = Firewalls(cluster, self._one_of, self._membership.move_coordinators)
         self._names = [member.name for member in cluster.members.values()]
         """Joined nodes later are as good as any other; partitions are drawn among all."""
         self._acts: dict[FaultKind, Callable[[random.Random, float], Awaitable[bool]]] = {
@@ -189,6 +197,10 @@ class Nemesis:
             FaultKind.MACHINE_CRASH: machines.crash,
             FaultKind.MACHINE_CUT: machines.isolate,
             FaultKind.MACHINE_RESTART: machines.restart,
+            FaultKind.REJECT: firewalls.reject,
+            FaultKind.MTU: firewalls.drop_large_packets,
+            FaultKind.LINK: firewalls.cut_link,
+            FaultKind.COORDINATORS: firewalls.move_coordinators,
         }
 
     async def run(self, faults: Sequence[SimulatedFault]) -> None:

@@ -9,7 +9,6 @@ The members read nothing. The owner of a partition reads the committed offset an
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
@@ -68,11 +67,8 @@ class SimulatedGroup:
         names: list[str],
         partitions: int,
         times: GroupTimes,
-        behind: Callable[[str], bool],
     ) -> None:
-        """`behind`: whether some node has not heard who coordinates a group: one may remember less than is known."""
         self.partitions = partitions
-        self.behind = behind
         self.progress = [CommitProgress() for _ in range(partitions)]
         self.newest = -1
         """Generation that a member was given its share in."""
@@ -266,9 +262,6 @@ class _Member:
             return None
         found = answer.groups[0].topics[0].partitions[0].committed_offset
         if found < before and found not in progress.unknown:
-            if self._group.behind(GROUP):
-                self._coordinator.forget()
-                return None
             raise HistoryError(f"{GROUP}: offset {before} was committed for partition {partition}, {found} is known")
         for offset in [each for each, sent_in in progress.unknown.items() if sent_in < generation]:
             del progress.unknown[offset]  # too late for them now

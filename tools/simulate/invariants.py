@@ -298,10 +298,6 @@ class Invariants:
         topics = self._newest.topics.values() if self._newest is not None else ()
         return [each.replicas for topic in topics for each in topic.partitions if len(each.replicas) > 1]
 
-    def behind(self, group: str) -> bool:
-        """Returns True if a node does not know the group's coordinator yet. A former one may still answer."""
-        return self.agreed_epoch(group) is None
-
     def agreed_epoch(self, group: str) -> int | None:
         """Returns the leader epoch of the group's coordinator, or None if a node does not know it yet."""
         image = self._newest

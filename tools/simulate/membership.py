@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections.abc import Callable
 from typing import Final
 
 from sprawl.wire.client import ClientError, KafkaClient
@@ -30,6 +31,7 @@ _PATIENCE: Final = 3.0
 _TIMEOUT_MS: Final = 2000
 _TOPIC: Final = 2
 _SET: Final = 0
+_COORDINATOR_TOPICS: Final = ("__consumer_offsets", "__transaction_state", "__share_group_state")
 
 
 class VoterMembership:
@@ -59,6 +61,12 @@ class VoterMembership:
                 moved |= await operator.move(diskless=True) and await operator.elect()
             await asyncio.sleep(1)
         return moved
+
+    async def move_coordinators(self, rng: random.Random, node: int, before_request: Callable[[], None]) -> bool:
+        """Takes the partitions of groups, transactions and share groups from the node that leads them."""
+        async with _Operator(self._world, self._cluster, rng) as operator:
+            return await operator.move_coordinators(node, before_request)
+        return False
 
     async def elect(self, rng: random.Random, length: float) -> bool:
         """The preferred leaders lead again."""
@@ -112,6 +120,31 @@ class _Operator:
             expect=AlterPartitionReassignmentsResponse,
         )
         return not answer.error_code and not answer.responses[0].partitions[0].error_code
+
+    async def move_coordinators(self, node: int, before_request: Callable[[], None]) -> bool:
+        """Removes the node's replicas if enough others exist. Otherwise another replica becomes the preferred one."""
+        seen = await self._topics()
+        spare = [member.node_id for member in self._members if member.node_id != node]
+        topics = []
+        for topic in seen.topics:
+            moved = []
+            for partition in topic.partitions if topic.name in _COORDINATOR_TOPICS else ():
+                if partition.leader_id == node:
+                    replicas = dict.fromkeys(
+                        [*(each for each in partition.replica_nodes if each != node), *spare, node]
+                    )
+                    wanted = list(replicas)[: len(partition.replica_nodes)]
+                    moved.append(ReassignablePartition(partition_index=partition.partition_index, replicas=wanted))
+            if moved:
+                topics.append(ReassignableTopic(name=topic.name or "", partitions=moved))
+        request = AlterPartitionReassignmentsRequest(timeout_ms=_TIMEOUT_MS, topics=topics)
+        await self._client.request(request, expect=AlterPartitionReassignmentsResponse)
+        before_request()
+        await self._client.request(
+            ElectLeadersRequest(election_type=0, topic_partitions=None, timeout_ms=_TIMEOUT_MS),
+            expect=ElectLeadersResponse,
+        )
+        return bool(topics)
 
     def _is_diskless(self, topic: str) -> bool:
         nodes = [member.node for member in self._members if member.up]

@@ -44,6 +44,7 @@ from tools.simulate.faults import (
     AT_THE_END,
     LOSES_RECORDS,
     OF_DISKLESS_TOPICS,
+    OF_FIREWALLS,
     OF_MACHINES,
     FaultKind,
     Nemesis,
@@ -63,6 +64,7 @@ from tools.simulate.paces import PACES, WorldPace, draw
 from tools.simulate.restoration import check_restored, has_backup, lose_all_disks_and_restore
 from tools.simulate.schemas import SchemaClients
 from tools.simulate.sharers import SimulatedShareGroup
+from tools.simulate.stale_answers import StaleAnswers
 from tools.simulate.storage import CompactedTopic, WorldStorage
 from tools.simulate.streams_group import SimulatedStreams, streams_settings
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
@@ -100,6 +102,7 @@ _ORDERED: Final = 0.5
 _PAUSING: Final = 0.5
 _DELETING: Final = 0.5
 _MACHINES: Final = 0.1
+_FIREWALLS: Final = 0.2
 _LIMPING: Final = 0.15
 _ONLY_LIMPS: Final = 0.3
 """Share of the worlds of `--limping` without other faults."""
@@ -111,6 +114,8 @@ _OF_DISKLESS: Final = 4
 """Faults of diskless topics in a world, on average."""
 _OF_MACHINES: Final = 4
 """Faults of machines in a world, on average."""
+_OF_FIREWALLS: Final = 4
+"""Faults of firewalls in a world, on average."""
 _STORE_AWAY: Final = 600.0
 _WITHOUT_STORE: Final = 3
 """One of so many patient worlds has no store for ten minutes."""
@@ -197,6 +202,8 @@ class WorldPlan:
     layout: MachineLayout | None
     """None if each node has a machine of its own, and the racks go by turns."""
     limps: tuple[Limp, ...] = ()
+    questioned: bool = False
+    """True if clients ask every node, and judge stale answers."""
 
     @property
     def grace(self) -> float:
@@ -241,6 +248,8 @@ class WorldOutcome:
     """Times that the cluster named a partition whose records faults had taken."""
     steps_aside: int = 0
     """Times that a node stepped aside for a slow disk."""
+    judged_answers: int = 0
+    """Answers that the judge of stale answers has found fresh."""
 
 
 def plan(
@@ -255,12 +264,14 @@ def plan(
     undelete: bool = False,
     machines: bool = False,
     limping: bool = False,
+    firewalls: bool = False,
 ) -> WorldPlan:
     """`seconds`: on average over many seeds; or, where the `pace` is told, of this one. `only`: the numbers of the
     faults that are to happen. `kinds`: those that may be drawn; None: any. `diskless`: the world has diskless topics,
     and in some patient ones the store is away for ten minutes. `queues`: the world has a share group with an order by
     key, and a delay topic. `undelete`: the world has a topic that is deleted and undeleted. `machines`: nodes share
-    machines or racks. `limping`: disks limp or hang for long."""
+    machines or racks. `limping`: disks limp or hang for long. `firewalls`: nodes refuse or lose each other's packets,
+    and coordinators move."""
     rng = random.Random(f"plan {seed}")
     drawn = draw(rng)
     if pace is None:
@@ -285,7 +296,7 @@ def plan(
         "min.insync.replicas": "2",  # with 1, the loss of a single disk may be the loss of what was acknowledged
         "replica.selector.class": rng.choice([ReplicaSelector.LEADER.value, ReplicaSelector.RACK_AWARE.value]),
     } | drawn.settings(rng)
-    general = (kind for kind in FaultKind if kind not in OF_DISKLESS_TOPICS | OF_MACHINES | AT_THE_END)
+    general = (kind for kind in FaultKind if kind not in OF_DISKLESS_TOPICS | OF_MACHINES | OF_FIREWALLS | AT_THE_END)
     allowed = list(general) if kinds is None else sorted(set(kinds) - AT_THE_END, key=lambda kind: kind.value)
     chosen = [kind for kind in allowed if rng.random() > _QUIET_KINDS] or allowed
     faults = schedule(rng, seconds, chosen, rng.choice(drawn.faults), drawn.longest)
@@ -304,6 +315,9 @@ def plan(
         settings["sprawl.weight.ramp.step.ms"] = str(places.choice([1000, 60_000]))
         if kinds is None:
             faults += schedule(places, seconds, OF_MACHINES, seconds / _OF_MACHINES, drawn.longest)
+    walls = random.Random(f"firewalls {seed}")
+    if (walls.random() < _FIREWALLS or firewalls) and kinds is None:
+        faults += schedule(walls, seconds, OF_FIREWALLS, seconds / _OF_FIREWALLS, drawn.longest)
     last = random.Random(f"restore {seed}")
     if last.random() < _RESTORED if kinds is None else FaultKind.RESTORE in kinds:
         faults.append(SimulatedFault(seconds, 0.0, FaultKind.RESTORE, last.getrandbits(32)))
@@ -316,6 +330,7 @@ def plan(
     if lame.random() < _ONLY_LIMPS and limping:
         faults = []
     loses_records = any(fault.kind in LOSES_RECORDS for fault in faults)
+    questioned = any(fault.kind in OF_FIREWALLS for fault in faults)
     if only is not None:
         faults = [fault for number, fault in enumerate(faults) if number in only]
     partitions, latency = rng.randint(1, 4), rng.choice(_LATENCIES)
@@ -352,6 +367,7 @@ def plan(
         storage=storage,
         layout=layout,
         limps=draw_limps(lame, seconds) if has_limps else (),
+        questioned=questioned,
     )
 
 
@@ -444,9 +460,12 @@ class _Course:
                 TOPIC,
                 index,
                 plan.pace.commits,
-                self._invariants.behind,
             )
             for index in range(2)
+        ]
+        self._questions = [
+            StaleAnswers(self._runtime, self._names, plan.pace.commits, TOPIC, self._seen, self._committers)
+            for _ in range(plan.questioned)
         ]
         self._topic_settings = plan.storage.topic_settings | (TOPIC_SETTINGS if plan.tiered else {})
         if plan.diskless:
@@ -495,8 +514,7 @@ class _Course:
             for _ in range(plan.undone)
         ]
         self._groups: list[SimulatedGroup | SimulatedStreams] = [
-            SimulatedGroup(self._runtime, self._names, plan.partitions, self._group_times, invariants.behind)
-            for _ in range(plan.grouped)
+            SimulatedGroup(self._runtime, self._names, plan.partitions, self._group_times) for _ in range(plan.grouped)
         ]
         self._groups += [
             SimulatedStreams(self._runtime, self._names, plan.partitions, self._group_times, invariants.agreed_epoch)
@@ -508,7 +526,7 @@ class _Course:
         self._cluster.start()
         tasks = [asyncio.create_task(work) for work in (self._watch(), self._keep_running())]
         await _unless_one_ends(tasks, self._begin())
-        clients = (*self._producers, *self._readers, *self._committers, *self._groups)
+        clients = (*self._producers, *self._readers, *self._committers, *self._groups, *self._questions)
         tasks += [asyncio.create_task(client.run()) for client in clients]
         while_disturbed = (*self._fleeting, *self._leader_acks, *self._transfers, *self._share_groups, *self._schemas)
         while_disturbed += (*self._deletions, *self._delays, *self._undone, *self._compacted, self._limping)
@@ -529,6 +547,7 @@ class _Course:
                 await _unless_one_ends(tasks, self._until_backed_up())
         finally:
             self._outcome.steps_aside = self._limping.steps_aside
+            self._outcome.judged_answers = sum(questions.answers for questions in self._questions)
             self._outcome.fired = self._nemesis.fired
             self._outcome.acknowledged = sum(len(seen.acknowledged) for seen in self._seen)
             self._outcome.by_leader = sum(each.acknowledged for each in self._leader_acks)

@@ -172,7 +172,7 @@ class _Year:
         return ObjectStore(InMemory(self._buckets[url], runtime), runtime)
 
     async def story(self) -> None:
-        runtime, names, invariants = self._runtime, self._names, self._invariants
+        runtime, names = self._runtime, self._names
         await self._begin()
         seen = Seen()
         share_group = SimulatedShareGroup(runtime, names, _PAUSE / 4, {"share.key.order.mode": "strict"})
@@ -186,7 +186,7 @@ class _Year:
         residents = [
             *judged,
             SimulatedProducer(runtime, names, 0, seen, pause=_PAUSE, keys=5),
-            SimulatedGroup(runtime, names, 1, _TIMES, invariants.behind),
+            SimulatedGroup(runtime, names, 1, _TIMES),
         ]
         schemas = SchemaClients(runtime, self._cluster, _PAUSE)
         async with asyncio.TaskGroup() as group:
@@ -226,9 +226,7 @@ class _Year:
             ),
             SimulatedStreams(runtime, names, 1, _TIMES, self._invariants.agreed_epoch),
             SimulatedProducer(runtime, ["source1"], 0, Seen(), topic=_MIRRORED, pause=_PAUSE),
-            SimulatedCommitter(
-                runtime, ClientLinks(runtime, names), f"visit-{number}", "plain", 0, 5 * _PAUSE, self._invariants.behind
-            ),
+            SimulatedCommitter(runtime, ClientLinks(runtime, names), f"visit-{number}", "plain", 0, 5 * _PAUSE),
         ]
         with patch.object(streams_group, "GROUP", f"application-{number}"):
             await _for_a_while(visitors, _AWAKE)

@@ -161,6 +161,10 @@ class Link:
     jitter: float = 0.0002
     bandwidth: float = 1e9
     tcp_blocked: bool = False
+    tcp_rejected: bool = False
+    """True if a firewall answers each packet with a refusal, as a machine does where nothing listens."""
+    largest_segment: int | None = None
+    """Bytes. Larger TCP segments are dropped, as on a path whose MTU is too small."""
     tcp_loss: float = 0.0
     udp_blocked: bool = False
     udp_loss: float = 0.0
@@ -225,5 +229,6 @@ class Links:
     def heal(self) -> None:
         """Lift all blocks and losses; latencies stay."""
         for link in self._links.values():
-            link.tcp_blocked = link.udp_blocked = False
+            link.tcp_blocked = link.tcp_rejected = link.udp_blocked = False
+            link.largest_segment = None
             link.tcp_loss = link.udp_loss = link.udp_duplicates = link.udp_reordered = 0.0

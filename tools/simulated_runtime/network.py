@@ -144,7 +144,9 @@ class _TcpHandshake:
             self._fail(TimeoutError(errno.ETIMEDOUT, os.strerror(errno.ETIMEDOUT)))
             return
         link = self._fabric.links.between(self._source.name, self._target.name)
-        if not (link.tcp_blocked or scheduler.rng.random() < link.tcp_loss):
+        if link.tcp_rejected:
+            scheduler.after(link.delay(0, scheduler.rng), self._answer, None)
+        elif not (link.tcp_blocked or scheduler.rng.random() < link.tcp_loss):
             scheduler.after(link.delay(0, scheduler.rng), self._reached)
         scheduler.at(min(scheduler.now + self._pause, self._deadline), self._attempt)
         self._pause *= 2

@@ -84,10 +84,15 @@ class Pipe:
             return
         link = self._link
         lost = link.tcp_loss > 0.0 and scheduler.rng.random() < link.tcp_loss
-        if lost or link.tcp_blocked or not self._sink.node.up:
+        if link.tcp_rejected:
+            self._arriving = False
+            self.clear()
+            self._source.reset()
+            return
+        if lost or link.tcp_blocked or not self._sink.node.up or self._is_too_large(queue[0][1]):
             self._try_again()
             return
-        while queue and queue[0][0] <= scheduler.now:
+        while queue and queue[0][0] <= scheduler.now and not self._is_too_large(queue[0][1]):
             segment = queue.popleft()[1]
             if segment.__class__ is Mark:
                 self._sink.receive_mark(segment)
@@ -100,9 +105,13 @@ class Pipe:
             self._silent_since = None
             self._retry = _FIRST_RETRY
         if queue:
-            scheduler.at(queue[0][0], self._arrive)
+            scheduler.at(max(queue[0][0], scheduler.now), self._arrive)
         else:
             self._arriving = False
+
+    def _is_too_large(self, segment: Segment) -> bool:
+        largest = self._link.largest_segment
+        return largest is not None and not isinstance(segment, Mark) and len(segment) > largest
 
     def _try_again(self) -> None:
         if self._gave_up():
