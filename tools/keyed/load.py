@@ -100,9 +100,10 @@ class KeyedClients:
         *,
         seconds: float,
         grace_seconds: float,
+        uncounted_seconds: float = _UNCOUNTED_SECONDS,
     ) -> KeyedResult:
         """Runs the load once. Records may arrive until `grace_seconds` after the last one was due."""
-        counts = {"uncounted": round(load.rate * _UNCOUNTED_SECONDS), "counted": int(load.rate * seconds) + 1}
+        counts = {"uncounted": round(load.rate * uncounted_seconds), "counted": int(load.rate * seconds) + 1}
         self.order({**words, **counts, "grace_ms": round(grace_seconds * 1000)})
         self.answer("begin")
         began = time.monotonic()

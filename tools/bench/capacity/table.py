@@ -1,0 +1,95 @@
+"""Collects the rounds of all layouts and rates, and prints their medians."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass
+from itertools import pairwise
+from statistics import median
+
+from tools.bench.capacity.jvm import FINISHED_PART
+from tools.bench.capacity.layouts import Layout
+
+
+@dataclass(frozen=True, slots=True)
+class CapacityRound:
+    """Rates and times are converted to full speed. A time is infinite if the records did not arrive."""
+
+    layout: Layout
+    rate: int
+    consumed_p50: float
+    consumed_p99: float
+    used: float
+    """Part of the brokers' cores."""
+    compiling: float = 0.0
+    """Part of a JVM's CPU time."""
+
+    def __str__(self) -> str:
+        times = f"consumed after {self.consumed_p50:.1f} ms, 99% after {self.consumed_p99:.1f}"
+        return f"{self.layout}: {self.rate:,} a second, {times}; {self.used:.0%} of the cores"
+
+
+class CapacityTable:
+    def __init__(self, within_ms: float) -> None:
+        self._within_ms = within_ms
+        self._rounds: defaultdict[Layout, dict[int, list[CapacityRound]]] = defaultdict(dict)
+
+    def add(self, result: CapacityRound) -> None:
+        self._rounds[result.layout].setdefault(result.rate, []).append(result)
+
+    def latency(self, layout: Layout, rate: int) -> float:
+        return median(result.consumed_p50 for result in self._rounds[layout][rate])
+
+    def highest_rate(self, layout: Layout) -> float | None:
+        """Returns the rate at which the median passes the stated latency; None unless rates on both sides have run."""
+        for low, high in pairwise(sorted(self._rounds[layout])):
+            quick = self.latency(layout, low)
+            slow = self.latency(layout, high)
+            if quick <= self._within_ms < slow:
+                return low * math.pow(high / low, math.log(self._within_ms / quick) / math.log(slow / quick))
+        return None
+
+    def markdown(self) -> str:
+        highest = [self.highest_rate(layout) for layout in self._rounds]
+        cells = ["not reached" if rate is None else f"{round(rate, -2):,.0f}" for rate in highest]
+        return "\n".join(
+            [
+                "Milliseconds until consumed, as the median of the rounds with their range:\n",
+                *self._lines(_latency_cell),
+                _row(f"highest rate within {self._within_ms:g} ms", cells),
+                "\nUsed part of the brokers' cores:\n",
+                *self._lines(lambda rounds: f"{median(result.used for result in rounds):.2f}"),
+            ]
+        )
+
+    def json(self) -> str:
+        rounds = [result for by_rate in self._rounds.values() for results in by_rate.values() for result in results]
+        return json.dumps([asdict(result) for result in rounds])
+
+    def _lines(self, cell: Callable[[Sequence[CapacityRound]], str]) -> list[str]:
+        lines = [_row("records a second", [str(layout) for layout in self._rounds])]
+        lines.append("|---" * (1 + len(self._rounds)) + "|")
+        for rate in sorted({rate for by_rate in self._rounds.values() for rate in by_rate}):
+            cells = [cell(by_rate[rate]) if rate in by_rate else "" for by_rate in self._rounds.values()]
+            lines.append(_row(f"{rate:,}", cells))
+        return lines
+
+
+def _latency_cell(rounds: Sequence[CapacityRound]) -> str:
+    times = [result.consumed_p50 for result in rounds]
+    if math.isinf(median(times)):
+        return "falls behind"
+    compiling = median(result.compiling for result in rounds)
+    caveat = f", JVM still compiles ({compiling:.0%})" if compiling > FINISHED_PART else ""
+    return f"{_number(median(times))} ({_number(min(times))} to {_number(max(times))}){caveat}"
+
+
+def _number(milliseconds: float) -> str:
+    return f"{milliseconds:.1f}" if milliseconds < 10 else f"{milliseconds:.0f}"
+
+
+def _row(title: str, cells: Sequence[str]) -> str:
+    return f"| {' | '.join([title, *cells])} |"
