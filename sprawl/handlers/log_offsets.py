@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Iterator, Mapping
 from typing import Any, Final
 
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
@@ -95,10 +95,7 @@ class LogOffsetHandlers(ApiHandlers):
                 answered += 1
                 if answered % TURN == 0:
                     await sleep(0)
-        for answer, refusal in zip(unproven.values(), await prove_all([*unproven]), strict=True):
-            if refusal is not None:
-                answer.error_code = int(refusal.code)
-                answer.offset = answer.timestamp = answer.leader_epoch = -1
+        await _refuse_unless_proven(unproven)
         return response
 
     @api(
@@ -168,6 +165,13 @@ class LogOffsetHandlers(ApiHandlers):
         except ApiError as error:
             result.error_code = int(error.code)
         return result
+
+
+async def _refuse_unless_proven(answers: Mapping[LeaderProof, ListOffsetsPartitionResponse]) -> None:
+    for answer, refusal in zip(answers.values(), await prove_all([*answers]), strict=True):
+        if refusal is not None:
+            answer.error_code = int(refusal.code)
+            answer.offset = answer.timestamp = answer.leader_epoch = -1
 
 
 async def _find_offset(

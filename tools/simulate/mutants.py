@@ -198,8 +198,8 @@ MUTANTS: Final = (
     ),
     Mutant(
         "end-of-the-log-without-a-proof",
-        "sprawl.handlers.log_offsets:LogOffsetHandlers.list_offsets",
-        "if not proof.holds:",
+        "sprawl.handlers.log_offsets:_refuse_unless_proven",
+        "if refusal is not None:",
         "if False:",
         kinds=(FaultKind.REJECT,),
         world=_REJECTED,
