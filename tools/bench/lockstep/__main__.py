@@ -14,6 +14,7 @@ import time
 from collections import Counter
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -23,7 +24,7 @@ from tools.compiled import compiled_build, obstacle
 from tools.earlier_version import earlier_version
 
 _REPOSITORY: Final = Path(__file__).resolve().parents[3]
-_ROUNDS_OF_A_TURN: Final = 60
+_BATCHES_OF_A_TURN: Final = 720
 _COUNTED_ROUNDS: Final = 32
 _REST_SECONDS: Final = 2.0
 """Long enough for the writes that a node puts off."""
@@ -52,6 +53,7 @@ def measure_cpu(builds: list[MeasuredBuild], turns: int, batches: int) -> None:
             for build, earlier in zip(builds, before, strict=True)
         ]
 
+    rounds = 10 * max(_BATCHES_OF_A_TURN // batches // 10, 1)
     time.sleep(_REST_SECONDS)
     before = [build.nodes.cpu_seconds() for build in builds]
     time.sleep(_REST_SECONDS)
@@ -59,13 +61,13 @@ def measure_cpu(builds: list[MeasuredBuild], turns: int, batches: int) -> None:
     for _ in range(turns):
         began = time.monotonic()
         before = [build.nodes.cpu_seconds() for build in builds]
-        for _ in range(_ROUNDS_OF_A_TURN // 10):
+        for _ in range(rounds // 10):
             for build in builds:
                 build.run(10, batches)
         rests = (time.monotonic() - began) / _REST_SECONDS
         for build, used, resting in zip(builds, used_since(before), idle, strict=True):
             seconds = [busy - rest * rests for busy, rest in zip(used, resting, strict=True)]
-            build.microseconds.append([node / (_ROUNDS_OF_A_TURN * batches) * 1e6 for node in seconds])
+            build.microseconds.append([node / (rounds * batches) * 1e6 for node in seconds])
 
 
 def count(build: MeasuredBuild, batches: int) -> None:
@@ -77,19 +79,20 @@ def count(build: MeasuredBuild, batches: int) -> None:
     ]
 
 
-def print_totals(builds: list[MeasuredBuild], node: int, batches: int) -> None:
+def print_totals(builds: list[MeasuredBuild], nodes: slice, batches: int) -> None:
     print(f"{'':12}{'instructions':>13}{'calls':>8}{'CPU, µs':>10}  CPU of the first")
     for build in builds:
         counts = f"{'':21}"
         if build.functions:
-            instructions = sum(function.instructions for function in build.functions[node])
-            calls = sum(function.calls for function in build.functions[node])
+            functions = list(chain.from_iterable(build.functions[nodes]))
+            instructions = sum(function.instructions for function in functions)
+            calls = sum(function.calls for function in functions)
             counts = f"{instructions / _COUNTED_ROUNDS / batches:13.0f}{calls / _COUNTED_ROUNDS / batches:8.1f}"
         cpu = ""
         if build.microseconds:
             pairs = zip(build.microseconds, builds[0].microseconds, strict=True)
-            ratios = [own[node] / first[node] for own, first in pairs]
-            cpu = f"{statistics.median(turn[node] for turn in build.microseconds):10.1f}"
+            ratios = [sum(own[nodes]) / sum(first[nodes]) for own, first in pairs]
+            cpu = f"{statistics.median(sum(turn[nodes]) for turn in build.microseconds):10.1f}"
             cpu += f"  {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
         print(f"{build.name[-12:]:12}{counts}{cpu}")
 
@@ -112,7 +115,10 @@ def print_breakdown(builds: list[MeasuredBuild], node: int, batches: int, by: st
 
 def compare(shape_name: str, trees: dict[str, Path], scratch: Path, options: argparse.Namespace) -> None:
     shape = SHAPES[shape_name]
+    batches = options.batches or shape.batches
     settings = dict(setting.split("=", 1) for setting in options.set)
+    if shape.through_any:
+        settings["sprawl.routing"] = "any"
     with ExitStack() as running:
         started = {}
         for number, (name, tree) in enumerate(trees.items()):
@@ -128,17 +134,20 @@ def compare(shape_name: str, trees: dict[str, Path], scratch: Path, options: arg
         for _ in range(2):  # the first batches of a log and of a producer take other ways
             for build in builds:
                 build.run(4, PARTITIONS)
-                build.run(8, options.batches)
+                build.run(8, batches)
             time.sleep(_REST_SECONDS / 2)
         if options.turns:
-            measure_cpu(builds, options.turns, options.batches)
+            measure_cpu(builds, options.turns, batches)
         for build in builds:
-            count(build, options.batches)
+            count(build, batches)
     for node, role in enumerate(["leader", "follower"][: shape.replicas]):
         print(f"\n{shape_name}: {shape.about}; for one batch on the {role}")
-        print_totals(builds, node, options.batches)
+        print_totals(builds, slice(node, node + 1), batches)
         if options.by:
-            print_breakdown(builds, node, options.batches, options.by)
+            print_breakdown(builds, node, batches, options.by)
+    if shape.replicas > 2:
+        print(f"\n{shape_name}: for one batch in the whole cluster")
+        print_totals(builds, slice(None), batches)
 
 
 def main() -> None:
@@ -148,7 +157,7 @@ def main() -> None:
     parser.add_argument("--compiled", action="store_true", help="also the compiled build; counts show what is left")
     parser.add_argument("--tree", type=Path, action="append", default=[], help="one more directory with a build")
     parser.add_argument("--by", choices=["module", "function"], help="break the instructions down")
-    parser.add_argument("--batches", type=int, default=12, help="batches in a round")
+    parser.add_argument("--batches", type=int, help="batches in a round, in place of the shape's")
     parser.add_argument("--turns", type=int, default=6, help="turns for the CPU time; 0 only counts instructions")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of all nodes")
     options = parser.parse_args()

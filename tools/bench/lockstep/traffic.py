@@ -31,6 +31,10 @@ class TrafficShape:
     fetch_sessions: bool = True
     replicas: int = 1
     commits: bool = False
+    batches: int = 12
+    """Batches in a round."""
+    through_any: bool = False
+    """True if the clients use a follower, with `sprawl.routing=any`."""
 
 
 SHAPES: Final = {
@@ -38,6 +42,8 @@ SHAPES: Final = {
     "librdkafka": TrafficShape("one batch in a request, no sessions", request_per_batch=True, fetch_sessions=False),
     "follower": TrafficShape("as Java, and a second node follows all partitions", replicas=2),
     "commits": TrafficShape("as Java, and a commit of offsets after every poll", commits=True),
+    "lone": TrafficShape("one batch at a time, with three replicas", replicas=3, batches=1),
+    "any": TrafficShape("the same through a follower, with one address", replicas=3, batches=1, through_any=True),
 }
 
 
@@ -82,10 +88,11 @@ class LockstepTraffic:
         self._random = random.Random(1)
         self._ends = [0] * PARTITIONS
         self._rounds = 0
+        port += shape.through_any
         self._admin = _LockstepLine(port)
         self._producers = [_LockstepLine(port) for _ in range(_CLIENTS)]
         self._consumers = [_LockstepLine(port) for _ in range(_CLIENTS)]
-        self._create_topic(port)
+        self._create_topic()
         topics = [m.MetadataRequestTopic(name=_TOPIC)]
         self._topic_id = self._admin.ask(12, m.MetadataRequest(topics=topics)).topics[0].topic_id
         for producer in self._producers:
@@ -118,12 +125,12 @@ class LockstepTraffic:
                 if self._shape.commits and taken:
                     assert self._commit(_assigned(number)), "a commit of offsets was refused"
 
-    def _create_topic(self, port: int) -> None:
+    def _create_topic(self) -> None:
         def brokers() -> list[Any]:
-            return self._admin.ask(12, m.MetadataRequest(topics=[])).brokers
+            return self._admin.ask(0, m.DescribeClusterRequest()).brokers
 
         _wait_for("all nodes", lambda: len(brokers()) == self._shape.replicas)
-        replicas = [broker.node_id for broker in sorted(brokers(), key=lambda broker: broker.port != port)]
+        replicas = sorted(broker.broker_id for broker in brokers())  # the first node has the least id
         places = [m.CreatableReplicaAssignment(partition_index=p, broker_ids=replicas) for p in range(PARTITIONS)]
         topic = m.CreatableTopic(name=_TOPIC, num_partitions=-1, replication_factor=-1, assignments=places)
         created = self._admin.ask(7, m.CreateTopicsRequest(timeout_ms=60_000, topics=[topic])).topics[0]
