@@ -9,6 +9,8 @@ import pytest
 from sprawl.handlers.served_by import Coordinated
 from sprawl.node.services import APIS
 from sprawl.quorum.elections import Election, ElectionType, Reassignment
+from sprawl.reporting.alerts import Alerts, Readings
+from sprawl.reporting.conditions import built_in
 from sprawl.wire.client import ClientError
 from sprawl_protocol import messages as m
 from sprawl_protocol.api import ApiKey
@@ -271,12 +273,18 @@ def test_clients_are_served_within_20_seconds_while_the_network_stays_broken(fau
     play(trouble)
 
 
-def test_events_name_the_node_that_is_cut_off_and_its_return():
+def test_alert_and_events_name_the_node_that_is_cut_off_and_its_return():
     async def trouble(busy):
         first, second = (member for member in busy.members if member is not busy.controller)
         for link in links_of(busy, first, [second]):
             link.tcp_blocked = True
         await asyncio.sleep(15)
+        cuts = services_of(busy.controller).network.cuts
+        [change] = Alerts(built_in()).evaluate(
+            Readings(0.0, cut_off={max(cuts.cut_off): cuts.others(max(cuts.cut_off))})
+        )
+        assert change.alert.name == "SprawlNetworkCut"
+        assert all(f"broker {member.node_id}" in change.text(0.0) for member in (first, second))
         busy.cluster.world.links.heal()
         await busy.until(busy.is_whole, 40)
         (began,), (ended,) = await busy.events("cut-off"), await busy.events("cut-over")

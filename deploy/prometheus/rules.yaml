@@ -68,6 +68,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} brokers have stopped or cannot reach the controller: start them"
+      - alert: SprawlNetworkCut
+        expr: sprawl_broker_cut_off > 0
+        for: 0s
+        labels: {severity: critical}
+        annotations:
+          summary: "Broker {{ $labels.broker }} cannot exchange data with other brokers: check firewalls, routes and the MTU"
       - alert: SprawlTooFewReplicas
         expr: sum(sprawl_topics_with_too_few_replicas) > 0
         for: 1m

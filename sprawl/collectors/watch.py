@@ -252,6 +252,7 @@ class Watch:
         region, diskless = (None, None) if tiering is None else (tiering.second_region, tiering.diskless)
         leaderless, lost = self.cluster.leaderless(), set(self.cluster.lost())
         clock = self._runtime.clock
+        cuts = self._services.network.cuts
         return Readings(
             now=self._runtime.clock.monotonic(),
             under_replicated=ailments.under_replicated,
@@ -261,6 +262,7 @@ class Watch:
                 sorted(lost.intersection(chain.from_iterable(each.replicas for each in leaderless)))
             ),
             lost_brokers=tuple(sorted(lost)),
+            cut_off={broker: cuts.others(broker) for broker in sorted(cuts.cut_off)},
             too_few_replicas=self.cluster.too_few_replicas(),
             offline_replicas=ailments.offline,
             quorum_voters=len(self._services.quorum.voters),
@@ -389,6 +391,12 @@ class Watch:
             "1 for each broker whose disk is far slower than the others. (On the controller.)",
             ("broker",),
             lambda: [((str(disk.node),), 1) for disk in services.disks.slow_disks()],
+        )
+        registry.table(
+            "sprawl_broker_cut_off",
+            "1 for each broker that gives up its leaderships because of a cut of the network. (On the controller.)",
+            ("broker",),
+            lambda: [((str(broker),), 1) for broker in sorted(services.network.cuts.cut_off)],
         )
         registry.gauge(
             "sprawl_clock_in_doubt",

@@ -42,6 +42,8 @@ class Readings:
     homes_of_leaderless: tuple[int, ...] = ()
     """Brokers that are not active and have replicas of these partitions."""
     lost_brokers: tuple[int, ...] = ()
+    cut_off: Mapping[int, Sequence[int]] = field(default_factory=dict)
+    """Brokers behind a cut of the network, each with the brokers on the other side."""
     """Registered brokers without a session; known on the controller."""
     too_few_replicas: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     """Topics whose own `min.insync.replicas` is higher than their number of replicas: both, by topic; known on the

@@ -100,6 +100,16 @@ def broker_lost(readings: Readings) -> Iterator[ActiveCondition]:
         yield ActiveCondition(f"broker {broker}", broker, text, command)
 
 
+def network_cut(readings: Readings) -> Iterator[ActiveCondition]:
+    """Holds for each broker that gives up its leaderships, because it does not reach all others."""
+    for broker, others in readings.cut_off.items():
+        text = (
+            f"broker {broker} runs, but cannot exchange data with {_brokers(others)}, so other replicas lead its "
+            "partitions: check firewalls, routes and the MTU between their machines"
+        )
+        yield ActiveCondition(f"broker {broker}", broker, text)
+
+
 def client_throttled(readings: Readings) -> Iterator[ActiveCondition]:
     for client, seconds in readings.throttled.items():
         text = f"{client} is used up for {duration_text(seconds)}, and the client waits: raise it, or use less"
@@ -415,6 +425,7 @@ def built_in(filling: DiskFilling | None = None) -> list[AlertRule]:
         AlertRule("SprawlNoController", CRITICAL, 60.0, no_controller),
         AlertRule("SprawlNotStarted", CRITICAL, 300.0, not_started),
         AlertRule("SprawlBrokerLost", CRITICAL, 120.0, broker_lost),
+        AlertRule("SprawlNetworkCut", CRITICAL, 0.0, network_cut),
         AlertRule("SprawlClientThrottled", WARNING, 300.0, client_throttled),
         AlertRule("SprawlTooFewReplicas", WARNING, 60.0, too_few_replicas),
         AlertRule("SprawlClockWrong", CRITICAL, 30.0, clock_wrong),
