@@ -175,6 +175,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} bytes of {{ $labels.instance }} wait for their upload to the cloud tier: see its log"
+      - alert: SprawlBackupOld
+        expr: sprawl_backup_age_seconds > 1800 or sprawl_backup_age_seconds < 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "a restore from the bucket would lose {{ $value }} s of the records of {{ $labels.instance }} (-1: unknown): see its log"
       - alert: SprawlStoreNotTakingRecords
         expr: sprawl_journal_waiting_seconds > 10
         for: 0s

@@ -196,6 +196,8 @@ def _summary(plan: RestorePlan, groups: RestoredGroups, damages: list[str], node
         "new_cluster_id": None,
         "backup_written": _time_text(backup.time_ms),
         "known_until": _time_text(min((time_ms for time_ms in times if time_ms is not None), default=None)),
+        "complete_until": _time_text(None if (complete := backup.completeness) is None else complete.until_ms),
+        "topics_without_backup": backup.left_out,
         "topics": len(plan.topics),
         "groups": len(groups.groups),
         "unreadable_group_records": groups.unreadable,

@@ -198,6 +198,16 @@ class Session:
         loads: list[dict[str, Any]] = await self.http("GET", "/v1/load")
         return loads
 
+    async def backup(self) -> dict[str, Any] | None:
+        """Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`."""
+        if await self._http_address(None) is None:
+            return None
+        try:
+            backup: dict[str, Any] = await self.http("GET", "/v1/backup")
+        except OlderNodeError:
+            return None
+        return backup
+
     async def verdicts(self, group: str | None = None) -> list[dict[str, Any]] | None:
         """Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`."""
         if await self._http_address(None) is None:

@@ -28,14 +28,16 @@ from sprawl.groups.health.verdict import Verdict
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.handlers.encoded_metadata import plain
 from sprawl.handlers.forwarder import NOBODY, ask_controller, envelope_of, result_of
-from sprawl.handlers.local_queries import ALERTS, DELIVERIES, LOAD, SEGMENTS, TRAFFIC, VERDICTS, WAITING
+from sprawl.handlers.local_queries import ALERTS, BACKUP, DELIVERIES, LOAD, SEGMENTS, TRAFFIC, VERDICTS, WAITING
 from sprawl.node.services import APIS, Services
 from sprawl.operations.alerts import merged, unwatched_alert
+from sprawl.operations.backup import NO_BACKUP, backup_row
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.loads import inactive_row, load_row
 from sprawl.operations.offsets import Partition, known_offsets
 from sprawl.operations.port_probe import is_port_closed
 from sprawl.operations.retries import patiently, refusal_of
+from sprawl.quorum.cluster_state import STATE_TOPICS
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation
@@ -353,6 +355,25 @@ class CallerQueries:
             load_row(node, answers.get(node), is_silent=node in silent) if node in nodes else inactive_row(node)
             for node in sorted({*nodes, *self._cluster.registered_nodes()})
         ]
+
+    async def backup(self) -> dict[str, Any]:
+        """Raises `ApiError` if the caller may not describe the cluster."""
+        cluster, services = self._cluster, self._cluster.services
+        nodes = cluster.active_nodes() if services.tiers.service is not None else [services.identity.node_id]
+        answers, missing = await cluster.by_node(nodes, self._caller, BACKUP)
+        if services.tiers.service is None:
+            return dict(NO_BACKUP)
+        self.missed.update(await self.silent(missing) if missing else ())
+        image, leaderless, left_out = services.image(), list[str](), list[str]()
+        visible = {health.topic.name for health in await cluster.visible.all(self._caller)}
+        async for name, topic in in_turns(image.topics.items()):
+            if name in STATE_TOPICS:
+                continue
+            if not services.settings.topic(image, name).is_backed_up:
+                left_out += [name] if name in visible else []
+            elif any(partition.leader < 0 for partition in topic.partitions):
+                leaderless.append(f"a partition of {name if name in visible else 'another topic'}")
+        return backup_row(answers, nodes, leaderless, left_out)
 
     async def verdicts(self, group: str | None = None) -> list[dict[str, Any]]:
         """Leaves out groups whose coordinator does not answer, or is of an earlier release."""

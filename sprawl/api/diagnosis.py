@@ -81,7 +81,7 @@ class DiagnosisRoutes(HttpRoutes):
         ),
     )
     async def examine_cluster(self, call: ApiCall) -> list[dict[str, Any]]:
-        """Problems of the cluster, the worst first; at least one finding for each check."""
+        """Problems of the cluster, the worst first; at least one finding for each check that applies."""
         return [asdict(finding) for finding in await self.findings(call)]
 
     async def findings(self, call: ApiCall) -> list[Finding]:

@@ -50,8 +50,13 @@ class TierMetrics:
         registry.gauge("sprawl_tier_usable", "1: the object store is usable.", lambda: float(tiering.usable))
         registry.gauge(
             "sprawl_tier_backup_age_seconds",
-            "Age of this node's part of the cluster's backup; -1: never written.",
+            "Age of this node's metadata and offsets in the bucket; -1: never written.",
             lambda: tiering.backup_age,
+        )
+        registry.gauge(
+            "sprawl_backup_age_seconds",
+            "Age of the oldest record that the bucket lacks, of this node's partitions; -1: unknown.",
+            lambda: -1.0 if (backup := tiering.backup).unknown else backup.age_seconds,
         )
         registry.gauge(
             "sprawl_tier_damaged_segments",

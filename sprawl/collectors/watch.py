@@ -295,6 +295,7 @@ class Watch:
             if scaling.advice is None
             else ClusterSize(scaling.nodes, scaling.advice.nodes, scaling.advice.reason),
             tier_lag=None if self.tiers is None else self.tiers.lag_bytes(),
+            backup=None if tiering is None else tiering.backup,
             second_region_lag=None if region is None else region.behind.bytes,
             journal_waits=0.0 if diskless is None else diskless.writer.waiting_seconds,
             certificates=self._certificates(),

@@ -69,6 +69,12 @@ class TierConfig:
         "Time between two updates of the cluster's backup in the bucket. New topics are in it within 4 seconds.",
         at_least(100),
     )
+    sprawl_tier_backup_age_ms: int = setting(
+        LONG,
+        900_000,
+        "Time within which new records of tiered topics reach the bucket; -1: only when their segment is closed.",
+        at_least(-1),
+    )
     sprawl_tier_verify_interval_ms: int = setting(
         LONG,
         2_592_000_000,

@@ -189,7 +189,7 @@ class TopicConfig(_Derives):
     remote_log_delete_on_disable: bool = setting(
         BOOLEAN, False, "Deletes the uploaded records when `remote.storage.enable` is set to false."
     )
-    remote_storage_enable: bool = setting(BOOLEAN, False, "Uploads closed segments to the cloud tier.")
+    remote_storage_enable: bool = setting(BOOLEAN, False, "Uploads the records to the cloud tier.")
     retention_bytes: int = setting(
         LONG, -1, "The oldest segments are deleted if a partition is larger than this; -1: no limit."
     )
@@ -439,6 +439,12 @@ class TopicConfig(_Derives):
     @property
     def copy_lag_bytes(self) -> int:
         return self.local_bytes if self.remote_copy_lag_bytes == -1 else self.remote_copy_lag_bytes
+
+    @cached_property
+    def is_backed_up(self) -> bool:
+        """True if records reach the bucket within `sprawl.tier.backup.age.ms`."""
+        is_prompt = 0 in (self.copy_lag_ms, self.copy_lag_bytes) and not self.remote_log_copy_disable
+        return self.diskless_enable or (self.remote_storage_enable and is_prompt)
 
     @cached_property
     def log_append_time(self) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import asdict, replace
 from functools import partial
 from typing import Any, Final
 
@@ -11,6 +12,7 @@ from sprawl.client_metrics.service import ClientTelemetry
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.local_queries import (
     ALERTS,
+    BACKUP,
     BEFORE_SEEK,
     DELIVERIES,
     LAG_HISTORY,
@@ -78,6 +80,7 @@ class MonitoringFeature(NodeFeature):
         clock = node.runtime.clock
         activity = TopicActivityQueries(lambda: records.partitions, node.image, self.history, access, clock)
         self._node, self._authorizer = node, access
+        self._tiers = tiers
         self.verdicts = VerdictQueries(access)
         unread = UnreadQueries(records.partitions.find, tiers.segments, transactions.service.coordinator, node.runtime)
         self._for_nodes: Mapping[str, Callable[[Mapping[str, Any]], Awaitable[Any]]] = {
@@ -94,6 +97,7 @@ class MonitoringFeature(NodeFeature):
             LAG_SECONDS: history.lag_seconds,
             ALERTS: history.alerts,
             LOAD: history.load,
+            BACKUP: self._backup,
             REBALANCES: local.rebalances,
             REBALANCE_NOW: local.rebalance,
             BEFORE_SEEK: local.before_seek,
@@ -104,6 +108,11 @@ class MonitoringFeature(NodeFeature):
             TOPIC_WRITERS: activity.writers,
         }.items():
             rpc.add(name, method, any_node=True)
+
+    async def _backup(self, requester: Requester, _: Mapping[str, Any]) -> dict[str, Any] | None:
+        """Returns the fields of `NodeBackup`; None without a cloud tier. Raises `ApiError`."""
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        return None if self._tiers.service is None else asdict(replace(self._tiers.service.backup, left_out=()))
 
     async def _answer_node(self, name: str, requester: Requester, arguments: Mapping[str, Any]) -> Any:
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)

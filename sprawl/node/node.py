@@ -321,14 +321,16 @@ class BrokerNode:
     async def stop(self) -> None:
         """Finishes requests in progress, then closes everything, so that the next start has nothing to recover.
 
-        Leaders are handed over first. Producers get their answers once their records are safe. Then groups and
-        partitions close, which answers waiting members and fetches. Connections close next, and the layers below them
-        last.
+        The newest records are uploaded first, and leaders are handed over. Producers get their answers once their
+        records are safe. Then groups and partitions close, which answers waiting members and fetches. Connections close
+        next, and the layers below them last.
         """
         self.ready = False
         await self._undo.aclose()
 
     async def _leave(self, services: Services, membership: Membership) -> None:
+        if services.tiers.service is not None and not self._failure.done():
+            await services.tiers.service.upload_before_stop()
         handing_over = [self._hand_over(services)] if self._config.controlled_shutdown_enable else []
         await asyncio.gather(*handing_over, membership.stop())
 

@@ -83,6 +83,13 @@ class ClusterQueries(Protocol):
         """
         ...
 
+    async def backup(self) -> dict[str, Any] | None:
+        """Returns the backup's age, as `GET /v1/backup` does; None if the cluster has none to tell.
+
+        Raises `ClusterRefusedError`.
+        """
+        ...
+
     async def verdicts(self, group: str | None = None) -> list[dict[str, Any]] | None:
         """Returns the verdicts on a group or on all, as `GET /v1/verdicts` does; None if the cluster has none to tell.
 

@@ -84,6 +84,8 @@ class Facts:
     """Fenced brokers whose port is not closed."""
     loads: Sequence[Mapping[str, Any]] = ()
     """Load of each node, as `GET /v1/load` returns it."""
+    backup: Mapping[str, Any] | None = None
+    """Age of the backup, as `GET /v1/backup` returns it. None without a cloud tier, and in a quick examination."""
     unknown: Mapping[str, str] = field(default_factory=dict)
     """Checks whose facts could not be had, and why."""
     denied: Collection[str] = ()
@@ -138,6 +140,7 @@ CHECKS: Final = (
     "lag",
     "settings",
     "load",
+    "backup",
     "alerts",
 )
 _TOLD_MOST: Final = 5
@@ -157,6 +160,7 @@ _SAME: Final = {
     _SLOW_DISK: "disk",
     "SprawlTooFewReplicas": "settings",
     _OVERLOADED: "load",
+    "SprawlBackupOld": "backup",
     **dict.fromkeys(ALERTS.values(), "lag"),
 }
 """Alerts about problems that a check finds, too."""
@@ -185,6 +189,7 @@ PAGES: Final = {
     "lag": "docs/operations.md#a-consumer-is-behind",
     "settings": "docs/operations.md#a-setting-is-at-risk",
     "load": "docs/alerts.md#sprawlnodeoverloaded",
+    "backup": "docs/tiers.md#the-age-of-the-backup",
     "alerts": "docs/alerts.md#alerts",
     "unknown": "docs/admin.md#doctor",
 }
@@ -197,7 +202,9 @@ def is_well(findings: Iterable[Finding], bad: Collection[Level], checks: Collect
 
 
 def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
-    """Returns at least one finding for each check that was not skipped. `most_lag` limits the lag of all groups."""
+    """Returns at least one finding for each check that was not skipped; for `backup` only with a cloud tier.
+
+    `most_lag` limits the lag of all groups."""
     found = [*_brokers(facts), *_partitions(facts), *_damage(facts), *_controller(facts), *_clocks(facts)]
     found += [
         *_disks(facts),
@@ -206,12 +213,13 @@ def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
         *_settings(facts),
         *_features(facts),
         *_loads(facts),
+        *_backup(facts),
     ]
     found += _machines(facts)
     found += [*_slow_disks(facts), *_bypassed_acls(facts)]
     found += _alerts(facts, {each.check for each in found if each.level in (Level.CRITICAL, Level.WARNING)})
     found += [_unknown(facts, check, why) for check, why in facts.unknown.items()]
-    judged = {*facts.skipped, *(each.check for each in found)}
+    judged = {*facts.skipped, "backup", *(each.check for each in found)}
     found += [Finding(check, Level.OK, "-", "nothing found") for check in CHECKS if check not in judged]
     order = list(Level)
     found.sort(key=lambda each: (order.index(each.level), CHECKS.index(each.check), each.subject))
@@ -603,6 +611,26 @@ def _loads(facts: Facts) -> Iterator[Finding]:
             yield Finding("load", level, str(node), load_sentence(load), remedy, PAGES["load"])
         else:
             yield Finding("load", Level.OK, str(node), load_sentence(load))
+
+
+def _backup(facts: Facts) -> Iterator[Finding]:
+    """Tells the age even if it is low, because a restore would lose that much."""
+    backup, page = facts.backup, PAGES["backup"]
+    if backup is None:
+        return
+    if backup["unknown"]:
+        level, told = Level.UNKNOWN, f"the age of the backup is unknown: {backup['unknown']}"
+    else:
+        age = duration_text(max(backup["age_seconds"], 1))
+        level, told = Level.OK, f"a restore from the bucket would lose the last {age} at most ({backup['oldest']})"
+    if backup["overdue"]:
+        level, told = Level.WARNING, f"{told}. The bucket is further behind than sprawl.tier.backup.age.ms allows"
+    remedy = "if this lasts, look for errors of the store in the brokers' logs, and for a hanging transaction"
+    yield Finding("backup", level, "-", told, *((None, None) if level is Level.OK else (remedy, page)))
+    if topics := backup["topics_without_backup"]:
+        told = "not in the backup, because the cloud tier is off, or its uploads are off or delayed"
+        left_out = Finding("backup", Level.ADVICE, _listed(topics), told, "for each", page)
+        yield left_out.then_run(f"sprawl-admin config alter topic {topics[0]} --set remote.storage.enable=true")
 
 
 def _alerts(facts: Facts, found: Container[str]) -> Iterator[Finding]:

@@ -124,6 +124,7 @@ async def facts_of(
         unknown["clocks"] = "the controller does not tell its time"
     alerts = await told("alerts", cluster.alerts(), ())
     loads = None if quick or alerts is None else await told("load", cluster.loads(), ())
+    backup = None if quick or alerts is None else await told("backup", cluster.backup(), None)
     verdicts = None if alerts is None else await told("lag", cluster.verdicts(), None)
     if settings is None:
         settings = await told("settings", topic_settings(cluster, {each.topic for each in placed}, BEARING), {})
@@ -151,6 +152,7 @@ async def facts_of(
         silent=silent,
         hung=await _hung(cluster, brokers),
         loads=loads or (),
+        backup=backup if backup is not None and backup["enabled"] else None,
         unknown=unknown,
         denied=denied,
         features=[] if silent else await told("settings", list_features(cluster), []),

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
+from sprawl.reporting.backup import NodeBackup
 from sprawl.reporting.node_load import NodeLoad, SmallBatches
 from sprawl.reporting.slow_disk import SlowDisk
 from sprawl.runtime.durations import duration_text
@@ -86,6 +87,8 @@ class Readings:
     """Known on the controller."""
     tier_lag: int | None = None
     """Bytes of closed segments that are not in the cloud tier yet."""
+    backup: NodeBackup | None = None
+    """None without a cloud tier."""
     table_lags: Mapping[str, tuple[float, float]] = field(default_factory=dict)
     """Seconds for which records wait for their table, and the target, by topic."""
     link_lags: Mapping[str, float] = field(default_factory=dict)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final
 
 from sprawl.reporting.alerts import CLUSTER, NODE, ActiveCondition, AlertCondition, AlertRule, Readings, Severity
+from sprawl.reporting.backup import left_out_sentence
 from sprawl.reporting.client_harm import HarmKind
 from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, overload_text
 from sprawl.reporting.slow_disk import sync_time_text
@@ -278,6 +279,19 @@ class CopyLagging:
             )
 
 
+def backup_old(readings: Readings) -> Iterator[ActiveCondition]:
+    """Holds if the backup's age is overdue or unknown."""
+    backup = readings.backup
+    if backup is None or backup.target_seconds is None or not (backup.is_overdue or backup.unknown):
+        return
+    told = f"a restore from the bucket would lose the last {duration_text(backup.age_seconds)} of {backup.oldest}"
+    if not backup.is_overdue:
+        told = f"the age of the backup is unknown, because {backup.unknown}"
+    besides = f". Besides, {left_out_sentence(backup.left_out)}" if backup.left_out else ""
+    remedy = "look for errors of the store in the node's log, and for a hanging transaction"
+    yield ActiveCondition(NODE, backup.age_seconds if backup.is_overdue else -1, f"{told}{besides}: {remedy}")
+
+
 def table_late(readings: Readings) -> Iterator[ActiveCondition]:
     for topic, (waiting, target) in readings.table_lags.items():
         if waiting > _LATE_TABLE_FACTOR * target:
@@ -442,6 +456,7 @@ def built_in(filling: DiskFilling | None = None) -> list[AlertRule]:
         AlertRule("SprawlPartitionHot", WARNING, 300.0, partition_hot),
         AlertRule("SprawlSizeAdvised", WARNING, 60.0, size_advised),
         AlertRule("SprawlTierLagging", WARNING, 900.0, CopyLagging(lambda now: now.tier_lag, "cloud tier")),
+        AlertRule("SprawlBackupOld", WARNING, 120.0, backup_old),
         AlertRule("SprawlStoreNotTakingRecords", CRITICAL, 0.0, journal_waiting),
         AlertRule(
             "SprawlSecondRegionLagging",

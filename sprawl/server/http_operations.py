@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.api.acls import AclRoutes, QuotaRoutes
 from sprawl.api.asking import ClusterClient
+from sprawl.api.backup import BackupRoutes
 from sprawl.api.balancing import BalancerRoutes, ForecastRoutes
 from sprawl.api.clusters import ClusterRoutes
 from sprawl.api.configs import ConfigRoutes
@@ -70,6 +71,7 @@ ROUTES: Final = (
     QuotaRoutes,
     HistoryRoutes,
     LoadRoutes,
+    BackupRoutes,
     DiskRoutes,
     AlertRoutes,
     LinkRoutes,

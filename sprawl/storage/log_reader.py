@@ -32,11 +32,12 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class ClosedPart:
-    """A closed part of a log with the facts that a copy needs."""
+    """A part of a log that no longer changes, with the facts that a copy needs."""
 
     segment: Segment
     position: int
-    """Position in the segment's file at which the part begins. It ends where the segment does."""
+    """Position in the segment's file at which the part begins."""
+    size: int
     base_offset: int
     end_offset: int
     """Exclusive."""
@@ -48,13 +49,19 @@ class ClosedPart:
     """All aborted transactions that have records in it, wherever their markers are. This is complete if the part is
     below the last stable offset."""
 
-    @property
-    def size(self) -> int:
-        return self.segment.size - self.position
-
     async def read(self, at: int, size: int) -> Buffer:
         """`at` counts from the part's beginning. Raises `OSError`, `ValueError` once the segment is gone."""
         return await self.segment.file.read(self.position + at, min(size, self.size - at))
+
+
+@dataclass(frozen=True, slots=True)
+class SegmentEnd:
+    """The end of a segment at one moment. A copy can end there while the segment grows."""
+
+    segment: Segment
+    position: int
+    offset: int
+    producers: bytes | None
 
 
 class LogReader:
@@ -202,19 +209,41 @@ class LogReader:
         return await self._from_files(lambda: self._closed_part(offset, until))
 
     async def _closed_part(self, offset: int, until: int) -> ClosedPart | None:
-        segment, state = self.next_closed(offset, until), self._state
+        segment = self.next_closed(offset, until)
         if segment is None:
             return None
+        producers = self._state.index.producers_at(segment.next_offset)
+        return await self._part(offset, SegmentEnd(segment, segment.size, segment.next_offset, producers))
+
+    def active_end(self) -> SegmentEnd:
+        """Writes the records that wait in memory to the active segment, and returns its end."""
+        self._log.write_pending()
+        active = self._state.segments.active
+        producers = self._state.producers.as_of(active.next_offset).dump()
+        return SegmentEnd(active, active.size, active.next_offset, producers)
+
+    async def part_before(self, offset: int, end: SegmentEnd) -> ClosedPart | None:
+        """Returns the batches from `offset` up to an `active_end` below the last stable offset. Returns None if its
+        segment has been replaced or deleted since."""
+
+        async def read() -> ClosedPart | None:
+            return await self._part(offset, end) if self._state.segments.has([end.segment]) else None
+
+        return await self._from_files(read)
+
+    async def _part(self, offset: int, end: SegmentEnd) -> ClosedPart:
+        segment, state = end.segment, self._state
         base = max(offset, segment.base_offset)
         position = 0 if base == segment.base_offset else await self._files.position_of(segment, base)
         return ClosedPart(
             segment,
             position,
+            end.position - position,
             base,
-            segment.next_offset,
-            state.epochs.within(base, segment.next_offset),
-            state.index.producers_at(segment.next_offset),
-            tuple(state.aborted.overlapping(base, segment.next_offset)),
+            end.offset,
+            state.epochs.within(base, end.offset),
+            end.producers,
+            tuple(state.aborted.overlapping(base, end.offset)),
         )
 
     async def batches_at(

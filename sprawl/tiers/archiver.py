@@ -11,6 +11,8 @@ local retention waits for it. The steps of a round:
    objects after the grace time, then end their records.
 4. Upload closed segments that are ripe (`is_ripe`) and below the last stable offset, because their transactions are
    decided then. Several are uploaded at once and published in order (`ordered_uploads.py`); only one after a failure.
+   Upload the beginning of the active segment, too, before the backup gets too old (`backup_age.py`). The segment stays
+   open, so the disk gets no small files.
 5. Upload damaged segments again (`segment_repair.py`), compact (`compacting.py`), and join small ones (`joining.py`).
 """
 
@@ -20,8 +22,8 @@ import asyncio
 import itertools
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
@@ -29,14 +31,17 @@ from typing import Any, Final
 from sprawl.config.topics import TopicConfig
 from sprawl.objects.errors import StoreError
 from sprawl.partitions.partition import Partition
+from sprawl.quorum.cluster_state import STATE_TOPICS
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime.pauses import pause_after
-from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.tasks import cancel_all, side_by_side
+from sprawl.runtime.turns import in_turns
 from sprawl.storage.epochs import LeaderEpochs
 from sprawl.storage.log import Log
-from sprawl.storage.log_reader import ClosedPart
+from sprawl.storage.log_reader import ClosedPart, SegmentEnd
 from sprawl.storage.log_retention import GroupWait, expired, wait_of
 from sprawl.storage.segment import Segment
+from sprawl.tiers.backup_age import BackupAges
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Catalog, Entry, SegmentState
 from sprawl.tiers.compacting import TierCompaction
@@ -45,7 +50,7 @@ from sprawl.tiers.manifest import BadSegment
 from sprawl.tiers.ordered_uploads import OrderedUploads, Turn
 from sprawl.tiers.records import RecordKind
 from sprawl.tiers.segment_repair import TierSegmentRepair
-from sprawl.tiers.segments import object_name
+from sprawl.tiers.segments import TierSegment, object_name
 from sprawl.tiers.uploads import Uploads
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
@@ -56,6 +61,16 @@ _LEAST_PAUSE: Final = 0.5
 _MOST_PAUSE: Final = 60.0
 _DELETION_PAUSE: Final = 60.0
 """Seconds after a failed deletion of objects. Uploads go on meanwhile, because the disk waits for them only."""
+_PART_OF_AGE: Final = 0.9
+"""Part of `sprawl.tier.backup.age.ms` after which an upload begins. The rest is for the upload itself."""
+_STOP_UPLOAD_SECONDS: Final = 5.0
+_STOP_RECORD_SECONDS: Final = 1.0
+"""Times of a stopping node: for its last uploads, and for their records in the tier's topic."""
+_AT_ONCE_AT_STOP: Final = 64
+"""Partitions at a time. Fewer of them upload, the others sync or wait."""
+_STABLE_SECONDS: Final = 1.0
+_LOOK_SECONDS: Final = 0.02
+"""A stopping node waits for open transactions and for replicas, and looks that often."""
 
 
 class Superseded(Exception):
@@ -97,6 +112,7 @@ class ArchiverDependencies:
     """Seconds between two checks of retention."""
     upload_seconds: float
     """Longest time of an upload. Older unfinished uploads may be deleted."""
+    ages: BackupAges
     unwritten: Callable[[Log], int | None] = lambda log: None
     """See `RetentionLimits`."""
     joining: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -116,6 +132,8 @@ class Archiver:
         self._not_before = 0.0
         self._next_retention = 0.0
         self._next_deletion = 0.0
+        self._active_end: SegmentEnd | None = None
+        """The end of the next upload from the active segment. The upload waits until the records before are stable."""
 
     @property
     def _catalog(self) -> Catalog:
@@ -133,6 +151,7 @@ class Archiver:
         return (
             self._claimed != partition.leader_epoch
             or self._next_closed(catalog.end_offset) is not None
+            or (self._is_aging() if self._active_end is None else self._is_stable(self._active_end))
             or self._clock.monotonic() >= self._next_retention
             or (catalog.first is not None and self._is_deletable(catalog.first))
             or self._dependencies.repair.due(self._key)
@@ -163,15 +182,16 @@ class Archiver:
     async def _round(self) -> None:
         partition = self.partition
         epoch = partition.leader_epoch
-        if self._claimed != epoch:
-            await self._write(epoch, RecordKind.CLAIM)
-            await self._reconcile(epoch)
-            self._claimed = epoch
+        await self._claim(epoch)
         self._move_start()
         await partition.log.start.until_stored()  # or a restart would look for records that the tier has deleted
         await self._trim(epoch)
-        if self._next_closed(self._catalog.end_offset) is not None:
+        if self._active_end is None and self._is_aging():
+            await self._note_active_end()
+        if self._has_part(self._catalog.end_offset):
             await self._upload(epoch)
+        if self._active_end is not None and self._is_stable(self._active_end):
+            self._active_end = None
         if self._dependencies.repair.due(self._key) and self._leads(epoch):
             async with self._dependencies.slots, asyncio.timeout(self._dependencies.upload_seconds):
                 await self._dependencies.repair.repair(self.partition, self._catalog, epoch)
@@ -179,6 +199,14 @@ class Archiver:
             await self._compact(epoch)
         if self._may_join() and self._leads(epoch):
             await self._join(epoch)
+
+    async def _claim(self, epoch: int) -> None:
+        if self._claimed != epoch:
+            self._active_end = None  # the log may have been truncated since
+            await self._write(epoch, RecordKind.CLAIM)
+            await self._reconcile(epoch)
+            self._dependencies.ages.disputed.discard(self._key)
+            self._claimed = epoch
 
     def _leads(self, epoch: int) -> bool:
         return self.partition.leading and self.partition.leader_epoch == epoch
@@ -202,6 +230,7 @@ class Archiver:
         )
         if split is not None:
             if here.damaged is not None or not self.partition.config.unclean_leader_election_enable:
+                self._dependencies.ages.disputed.add(self._key)
                 raise Disputed(self.partition, split, catalog.end_offset)
             log.error("%s: the tier diverges from the leader at offset %d; cutting the tier", self.partition, split)
             await self._write(epoch, RecordKind.CUT, offset=split)
@@ -244,8 +273,7 @@ class Archiver:
             )
         if self._is_given_up:
             return max(start, here.local_start_offset)
-        end = catalog.end_offset
-        untiered = sum(segment.size for segment in here.segments if segment.next_offset > end)
+        untiered = untiered_bytes(here.segments.all, catalog.chain)
         lacking = self._dependencies.unwritten(here)
         start = start_after_retention(catalog.chain, untiered, config, now_ms, start, lacking, wait_of(here))
         return min(start, self.partition.high_watermark)
@@ -311,21 +339,97 @@ class Archiver:
         ripe = closed is not None and is_ripe(closed, here.segments.all, config, self._clock.agreed_ms())
         return closed if ripe else None
 
+    @property
+    def _uploads_active_segment(self) -> bool:
+        config = self.partition.config
+        is_wanted = self._dependencies.ages.target_seconds is not None and config.is_backed_up
+        is_exempt = config.diskless_enable or self.partition.topic in STATE_TOPICS  # the bucket has these in other ways
+        return is_wanted and not is_exempt and self.partition.log.is_steady()
+
+    def _is_aging(self) -> bool:
+        """Returns True if the bucket lacks records that are old, or of unknown age."""
+        ages = self._dependencies.ages
+        if ages.target_seconds is None or not self._uploads_active_segment:
+            return False
+        age = ages.age(self.partition)
+        return age is None or age > _PART_OF_AGE * ages.target_seconds
+
+    async def _note_active_end(self) -> None:
+        """Syncs the log, or a power failure could leave the tier with records that the leader lacks."""
+        here = self.partition.log
+        end = here.reader.active_end()
+        self._dependencies.ages.note_upload(self.partition, here.log_end_offset)
+        await here.make_stable()
+        self._active_end = end
+
+    def _is_stable(self, end: SegmentEnd) -> bool:
+        return end.offset <= self.partition.last_stable_offset
+
+    def _has_part(self, uploaded: int) -> bool:
+        if self._next_closed(uploaded) is not None:
+            return True
+        end, start = self._active_end, max(uploaded, self.partition.log.log_start_offset)
+        if end is None or not self._uploads_active_segment:
+            return False
+        return self._is_stable(end) and end.position > 0 and start < end.offset
+
+    async def _next_part(self, uploaded: int) -> ClosedPart | None:
+        """Returns the part behind that offset: the rest of a closed segment, or else of the active one."""
+        reader, start = self.partition.log.reader, max(uploaded, self.partition.log.log_start_offset)
+        if not self._has_part(uploaded):
+            return None
+        if self._next_closed(uploaded) is not None or self._active_end is None:
+            return await reader.closed_part(start, self.partition.last_stable_offset)
+        return await reader.part_before(start, self._active_end)
+
     async def _upload(self, epoch: int) -> None:
-        here, uploaded = self.partition.log, self._catalog.end_offset
+        uploaded = self._catalog.end_offset
         async with OrderedUploads() as ordered:
-            while self._next_closed(uploaded) is not None and self._leads(epoch) and not ordered.broken:
+            while self._has_part(uploaded) and self._leads(epoch) and not ordered.broken:
                 await self._dependencies.slots.acquire()
                 with ExitStack() as slot:
                     slot.callback(self._dependencies.slots.release)
-                    start = max(uploaded, here.log_start_offset)
-                    part = await here.reader.closed_part(start, self.partition.last_stable_offset)
+                    part = await self._next_part(uploaded)
                     if part is None:
                         return
                     ordered.send(partial(self._copy, part, epoch), then=slot.pop_all().close)
                     uploaded = part.end_offset
                 if self._failures:
                     return  # after a failure, one upload shows if the store works again
+
+    @property
+    def waiting_bytes(self) -> int:
+        """Returns about the bytes that a stopping node should upload; 0 if there are none."""
+        if not self._uploads_active_segment or self._dependencies.ages.age(self.partition) == 0:
+            return 0
+        return max(untiered_bytes(self.partition.log.segments.all, self._catalog.chain), 1)
+
+    async def store_rest(self, stored: list[TierSegment]) -> None:
+        """Uploads all stable records for a stopping node, and adds their segments to `stored`. No round may run.
+
+        Raises as `_round`."""
+        epoch = self.partition.leader_epoch
+        await self._claim(epoch)
+        await self._note_active_end()
+        deadline = self._clock.monotonic() + _STABLE_SECONDS
+        while self._active_end is not None and not self._is_stable(self._active_end):
+            if self._clock.monotonic() >= deadline:
+                break
+            await sleep(_LOOK_SECONDS)
+        uploaded = self._catalog.end_offset
+        async with self._dependencies.slots:
+            while self._leads(epoch) and (part := await self._next_part(uploaded)) is not None:
+                stored.append(await self._dependencies.uploads.store(self.partition, part, epoch))
+                uploaded = part.end_offset
+
+    def lacks_after(self, stored: Sequence[TierSegment]) -> bool:
+        return (stored[-1].end_offset if stored else self._catalog.end_offset) < self.partition.log.log_end_offset
+
+    async def announce(self, stored: list[TierSegment]) -> None:
+        """Publishes the segments of `store_rest`, so that the next leader need not upload them. Raises as `_round`."""
+        for segment in stored:
+            if not await self._dependencies.uploads.announce(self.partition, segment, self._claimed):
+                return
 
     async def _copy(self, part: ClosedPart, epoch: int, turn: Turn) -> None:
         async with asyncio.timeout(self._dependencies.upload_seconds):
@@ -348,6 +452,17 @@ def is_ripe(segment: Segment, segments: Sequence[Segment], config: TopicConfig, 
     return least_bytes > 0 and sum(behind) >= least_bytes
 
 
+def untiered_bytes(segments: Sequence[Segment], chain: Sequence[Entry]) -> int:
+    """Returns the bytes of a log behind the tier's end, which may be within a segment. They may be too few if a
+    segment of the tier begins before that one."""
+    end = chain[-1].end_offset if chain else -1
+    behind = [segment for segment in segments if segment.next_offset > end]
+    if not behind:
+        return 0
+    in_both = itertools.takewhile(lambda entry: entry.end_offset > behind[0].base_offset, reversed(chain))
+    return sum(segment.size for segment in behind) - min(sum(entry.segment.size for entry in in_both), behind[0].size)
+
+
 @dataclass(frozen=True, slots=True)
 class _Extent:
     size: int
@@ -357,7 +472,7 @@ class _Extent:
 
 def start_after_retention(
     chain: Sequence[Entry],
-    untiered_bytes: int,
+    untiered: int,
     config: TopicConfig,
     now_ms: int,
     log_start: int,
@@ -366,7 +481,7 @@ def start_after_retention(
 ) -> int:
     """Returns the new start of the log; `log_start` if nothing is past retention.
 
-    `untiered_bytes`: size of the log behind the tier's end. It counts for the log's size, but is not deleted here.
+    `untiered`: size of the log behind the tier's end. It counts for the log's size, but is not deleted here.
     `lacking`: the first offset that the topic's table lacks.
     """
     if not config.deletes or not chain:
@@ -374,7 +489,7 @@ def start_after_retention(
     extents = _extents(chain, now_ms)
     end = extents[-1].next_offset
     count = expired(
-        [*extents, _Extent(untiered_bytes, now_ms, end + 1)],
+        [*extents, _Extent(untiered, now_ms, end + 1)],
         retention_ms=config.retention_ms,
         retention_bytes=config.retention_bytes,
         now_ms=now_ms,
@@ -429,6 +544,7 @@ class Archivers:
         self._interval = interval
         self._archivers: dict[TopicIdPartition, Archiver] = {}
         self._rounds: dict[TopicIdPartition, asyncio.Task[None]] = {}
+        self._is_stopping = False
 
     async def run(self) -> None:
         """Ends with the node."""
@@ -451,11 +567,45 @@ class Archivers:
             archiver = self._archivers.get(key)
             if archiver is None or archiver.partition is not partition:
                 archiver = self._archivers[key] = Archiver(partition, self._dependencies)
-            if key not in self._rounds and archiver.due:
+            if not self._is_stopping and key not in self._rounds and archiver.due:
                 task = self._rounds[key] = asyncio.create_task(archiver.round(), name=f"tier {partition}")
                 task.add_done_callback(partial(self._ended, key))
+
+    async def upload_before_stop(self) -> None:
+        """Ends all rounds, and uploads the newest records of as many partitions as the time allows, the smallest
+        first."""
+        self._is_stopping = True
+        await cancel_all(self._rounds.values())
+        self.look()
+        sizes = {archiver: archiver.waiting_bytes async for archiver in in_turns(list(self._archivers.values()))}
+        stored = {archiver: list[TierSegment]() for archiver in sorted(sizes, key=sizes.__getitem__) if sizes[archiver]}
+        await _each_within(_STOP_UPLOAD_SECONDS, stored, Archiver.store_rest)
+        lacking = [str(archiver.partition) for archiver, segments in stored.items() if archiver.lacks_after(segments)]
+        if lacking:
+            log.warning(
+                "stopping while the bucket lacks records of %d partitions, such as %s", len(lacking), lacking[0]
+            )
+        await _each_within(_STOP_RECORD_SECONDS, stored, Archiver.announce)
 
     def _ended(self, key: TopicIdPartition, task: asyncio.Task[None]) -> None:
         self._rounds.pop(key, None)
         if not task.cancelled() and task.exception() is not None:
             log.critical("%s: archiver failed; this is a bug, please report it", key, exc_info=task.exception())
+
+
+async def _each_within(
+    seconds: float,
+    stored: Mapping[Archiver, list[TierSegment]],
+    step: Callable[[Archiver, list[TierSegment]], Awaitable[None]],
+) -> None:
+    """Takes one step of a stop for each partition. A partition that fails keeps no other from it."""
+
+    async def take(archiver: Archiver) -> None:
+        try:
+            await step(archiver, stored[archiver])
+        except (Superseded, *ROUND_ERRORS) as problem:
+            log.info("%s: last upload not finished, left to the next leader: %r", archiver.partition, problem)
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await side_by_side(list(stored), take, _AT_ONCE_AT_STOP)

@@ -270,15 +270,31 @@ class LogExtent:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeBody:
-    extents: tuple[LogExtent, ...]
+class Completeness:
+    """The bucket has all records of some topics that their leader got before a time."""
+
+    until_ms: int
+    topics: frozenset[UUID]
+    target_ms: int
+    """`sprawl.tier.backup.age.ms`."""
 
     def to_json(self) -> dict[str, Any]:
-        return {
-            "logs": [
-                [str(each.key[0]), each.key[1], each.leader_epoch, each.start, each.committed] for each in self.extents
-            ]
-        }
+        return {"until": self.until_ms, "topics": sorted(map(str, self.topics)), "target": self.target_ms}
+
+    @classmethod
+    def from_json(cls, fields: Mapping[str, Any]) -> Self:
+        return cls(int(fields["until"]), frozenset(map(UUID, fields["topics"])), int(fields["target"]))
+
+
+@dataclass(frozen=True, slots=True)
+class NodeBody:
+    extents: tuple[LogExtent, ...]
+    complete: Completeness | None = None
+    """For the logs in `extents`. None: unknown, as in a second region and in backups up to version 0.3.0."""
+
+    def to_json(self) -> dict[str, Any]:
+        logs = [[str(each.key[0]), each.key[1], each.leader_epoch, each.start, each.committed] for each in self.extents]
+        return {"logs": logs} | ({} if self.complete is None else {"complete": self.complete.to_json()})
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
@@ -286,7 +302,8 @@ class NodeBody:
             tuple(
                 LogExtent((UUID(topic_id), int(partition)), int(epoch), int(start), int(committed))
                 for topic_id, partition, epoch, start, committed in fields["logs"]
-            )
+            ),
+            Completeness.from_json(fields["complete"]) if "complete" in fields else None,
         )
 
 

@@ -7,12 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from operator import attrgetter
+from typing import Any, Final, TypeVar
 
+from sprawl.config.broker import BrokerConfig
+from sprawl.config.topics import TopicConfig
 from sprawl.objects.errors import MALFORMED_JSON, Corrupt, NotFound
 from sprawl.objects.probe import read_marker
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
+from sprawl.quorum.cluster_state import STATE_TOPICS
 from sprawl.quorum.image import SCHEMAS_TOPIC, TopicIdPartition
 from sprawl.tiers.backup import (
     BACKUP,
@@ -22,8 +26,10 @@ from sprawl.tiers.backup import (
     SCHEMAS,
     TIER,
     BackedPartition,
+    BackedTopic,
     BadBackup,
     ClusterBody,
+    Completeness,
     GroupsBody,
     LogExtent,
     NoBackup,
@@ -37,6 +43,8 @@ from sprawl.tiers.backup import (
 )
 
 B = TypeVar("B")
+_IN_SECTIONS: Final = ("__consumer_offsets", SCHEMAS_TOPIC)
+_UNTIL: Final = attrgetter("until_ms")
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,12 +64,40 @@ class Backup:
     """Time of each extent. Records that were committed later may be behind its end, also before `time_ms`."""
     schemas: bytes | None = None
     """The batches of the topic `_schemas` in `cluster`. None if the backup has no section for that topic."""
+    complete: Mapping[TopicIdPartition, Completeness | None] = field(default_factory=dict)
+    """For each log, from the same section as its extent."""
+
+    @property
+    def left_out(self) -> list[str]:
+        """Returns the topics of users whose uploads are off or delayed."""
+        return sorted(
+            topic.name for topic in self.cluster.topics if topic.name not in STATE_TOPICS and not _is_backed_up(topic)
+        )
+
+    @property
+    def completeness(self) -> Completeness | None:
+        """Returns the oldest statement about the topics that are not `left_out`, and about the committed offsets. None
+        if a partition has no statement."""
+        known = [statement for statement in self.complete.values() if statement is not None]
+        statements = sorted(known, key=_UNTIL)[-1:]
+        for topic in self.cluster.topics:
+            has_records = topic.name not in STATE_TOPICS and _is_backed_up(topic)
+            for index in range(len(topic.leader_epochs)) if has_records or topic.name in _IN_SECTIONS else ():
+                statement = self.complete.get((topic.id, index))
+                if statement is None or (has_records and topic.id not in statement.topics):
+                    return None
+                statements.append(statement)
+        return min(statements, key=_UNTIL, default=None)
 
     def may_lack_topic_of(self, stored_ms: int) -> bool:
         """Returns True if an object of an unknown topic belongs to a new topic, and not to a deleted one.
 
         `stored_ms` is the object's time. Equal times count, because S3 has whole seconds only."""
         return stored_ms >= self.topics_ms
+
+
+def _is_backed_up(topic: BackedTopic) -> bool:
+    return TopicConfig.accepted(topic.configs, BrokerConfig.of({})).is_backed_up
 
 
 async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
@@ -86,18 +122,21 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
     extents: dict[TopicIdPartition, LogExtent] = {}
     extents_ms: dict[TopicIdPartition, int] = {}
     groups: dict[int, GroupsBody] = {}
+    complete: dict[TopicIdPartition, Completeness | None] = {}
     for name, section in sections.items():
         if name.startswith(TIER):
             tier |= {backed.key: backed for backed in body_of(section, TierBody.from_json).partitions}
         elif name.startswith(NODE):
-            for extent in body_of(section, NodeBody.from_json).extents:
+            node = body_of(section, NodeBody.from_json)
+            for extent in node.extents:
                 known = extents.get(extent.key)
                 if known is None or (extent.leader_epoch, extent.committed) > (known.leader_epoch, known.committed):
                     extents[extent.key], extents_ms[extent.key] = extent, section.time_ms
+                    complete[extent.key] = node.complete
         elif name.startswith(GROUPS) and any(section.is_of(topic.id) for topic in cluster.topics):
             groups[int(name.removeprefix(GROUPS))] = body_of(section, GroupsBody.from_json)
     time_ms = max(section.time_ms for section in sections.values())
-    backup = Backup(cluster_id, time_ms, cluster, tier, extents, groups, names[CLUSTER], extents_ms)
+    backup = Backup(cluster_id, time_ms, cluster, tier, extents, groups, names[CLUSTER], extents_ms, complete=complete)
     if SCHEMAS in sections:
         return _with_schemas(backup, body_of(sections[SCHEMAS], SchemasBody.from_json), names[SCHEMAS])
     return backup

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from asyncio.tasks import sleep
 from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass, replace
@@ -42,6 +43,7 @@ from sprawl.tiers.backup import (
     BackedTopic,
     BadBackup,
     ClusterBody,
+    Completeness,
     FutureBackup,
     GroupsBody,
     LogExtent,
@@ -51,6 +53,7 @@ from sprawl.tiers.backup import (
     TierBody,
     section_key,
 )
+from sprawl.tiers.backup_age import BackupAges
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Entry
 from sprawl.tiers.catalogs import Catalogs
@@ -66,6 +69,8 @@ _SOON_SECONDS: Final = 1.0
 """Time until new topics, added partitions and changed settings are in the backup."""
 _SOON_AGAIN_SECONDS: Final = 3.0
 """Time after which further changes follow, because a list of many topics takes long to write."""
+_STATEMENT_MS: Final = 60_000
+"""An idle node renews its `Completeness` that often."""
 _READ_BYTES: Final = 256 * 1024
 _SCHEMAS_NOW_SECONDS: Final = 3.0
 """Longest time for which a registration waits for the backup."""
@@ -159,8 +164,14 @@ class Backups:
         groups: GroupRecords,
         interval: float,
         surely_leading: Callable[[], bool],
+        ages: BackupAges | None,
     ) -> None:
-        """`interval`: seconds between two rounds. `surely_leading`: see `Replica`."""
+        """`interval`: seconds between two rounds. `surely_leading`: see `Replica`. `ages` is None for a second
+        region, which gets segments later."""
+        self._ages = ages
+        self._complete: Completeness | None = None
+        """The statement in this node's section."""
+        self._in_round = asyncio.Lock()
         self._bucket = bucket
         self._cluster_id = bucket.cluster_id
         self._store = bucket.store
@@ -183,8 +194,8 @@ class Backups:
 
     async def run(self) -> None:
         """Ends with the node. Raises `ForeignBucket`."""
+        left = min(_SOON_SECONDS, self._interval)  # the backup's age is unknown until the first round
         while True:
-            left = self._interval * (0.5 + self._runtime.rng.random() / 2)
             pause = _SOON_SECONDS
             while left > 0:
                 await sleep(min(left, pause))
@@ -194,6 +205,7 @@ class Backups:
                     await self.round(topics_only=True)
                     pause = _SOON_AGAIN_SECONDS
             await self.round()
+            left = self._interval * (0.5 + self._runtime.rng.random() / 2)
 
     def _has_news(self) -> bool:
         """Returns True if a restore would lack a topic or a partition, although the bucket may have its records. Also
@@ -211,7 +223,11 @@ class Backups:
 
     async def round(self, *, topics_only: bool = False) -> None:
         """Raises `ForeignBucket`."""
-        image = self._quorum.image
+        async with self._in_round:
+            await self._round(topics_only=topics_only)
+
+    async def _round(self, *, topics_only: bool) -> None:
+        image, began = self._quorum.image, self._runtime.clock.monotonic()
         try:
             await self._still_ours()
             there = await self._look_what_is_there()
@@ -222,7 +238,7 @@ class Backups:
             await self._write_all(there, topics_only=topics_only)
             self._seen = image
             if not topics_only:
-                self._bucket.counters.last_backup = self._runtime.clock.monotonic()
+                self._bucket.counters.last_backup = began
         except ForeignBucket:
             raise
         except (StoreError, BadBackup) as problem:
@@ -340,8 +356,25 @@ class Backups:
                 )
                 for partition in self._partitions()
                 if partition.replica.established and partition.topic != METADATA_TOPIC
-            )
+            ),
+            self._completeness(),
         )
+
+    def _completeness(self) -> Completeness | None:
+        """Repeats the last statement while the new one says little more, so that an idle node writes seldom."""
+        if self._ages is None:
+            return None
+        clock = self._runtime.clock
+        part = self._ages.of_node(self._bucket.counters.backup_age(clock.monotonic()))
+        if part.unknown:
+            return None
+        until_ms = min(self._sure_ms, clock.agreed_ms() - math.ceil(part.age_seconds * 1000))
+        target_ms = -1 if part.target_seconds is None else round(part.target_seconds * 1000)
+        step_ms = _STATEMENT_MS if target_ms < 0 else min(_STATEMENT_MS, target_ms // 4)
+        last = self._complete
+        if last is None or last.topics != self._ages.covered or not 0 <= until_ms - last.until_ms < step_ms:
+            self._complete = Completeness(until_ms, self._ages.covered, target_ms)
+        return self._complete
 
     # -- writing ----------------------------------------------------------------------------------------------
 

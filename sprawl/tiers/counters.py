@@ -35,3 +35,7 @@ class TierCounters:
     """Hot segments that were fetched to this node's disk as a whole."""
     released_segments: int = 0
     """Hot segments that cooled down and were released."""
+
+    def backup_age(self, now: float) -> float:
+        """Returns the seconds since `last_backup`; -1 if there was none."""
+        return self.last_backup if self.last_backup < 0 else now - self.last_backup

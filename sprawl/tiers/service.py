@@ -28,6 +28,7 @@ from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.replica_reader import ReplicaReader
 from sprawl.quorum.image import ConfigKind, TopicIdPartition
 from sprawl.quorum.lifecycle import BrokerLifecycle
+from sprawl.reporting.backup import NodeBackup
 from sprawl.routing.common_topic import TopicDependencies
 from sprawl.routing.keyed_log import KeyedLog
 from sprawl.runtime import Runtime
@@ -35,6 +36,7 @@ from sprawl.storage.cleaner import CleanerSettings
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager
 from sprawl.tiers.archiver import ArchiverDependencies, Archivers, divergence
+from sprawl.tiers.backup_age import BackupAges
 from sprawl.tiers.backups import Backups, BucketContents, Catalogued, GroupRecords
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.cache import ChunkCache
@@ -60,6 +62,8 @@ log = logging.getLogger(__name__)
 _PROBE_PAUSE: Final = 15.0
 _SHORT_PROBE_PAUSE: Final = 2.0
 """Diskless topics wait for a store that is back."""
+_LAST_BACKUP_SECONDS: Final = 2.0
+_LEAST_BACKUP_SECONDS: Final = 0.25
 _MONTH: Final = 30 * 86_400
 _PLACED_SHARE: Final = 0.5
 """Share of the cache for segments that are read often. The rest is for chunks that were read last."""
@@ -116,6 +120,11 @@ class TierService:
         """Leads the diskless partitions of this node; None if it leads none."""
         self._first_backups: Backups | None = None
         """Writes the backup in the first region; None while the store is not usable."""
+        self._uploading: Archivers | None = None
+        age_ms, look_ms = config.sprawl_tier_backup_age_ms, config.remote_log_manager_task_interval_ms
+        self._ages = BackupAges(
+            partitions, self.catalogs, runtime.clock, look_ms / 1000, None if age_ms < 0 else age_ms / 1000
+        )
         self._started = 0.0
         self._probed_store = asyncio.Event()
         """Set while the store has all features that the tier needs, and is this cluster's."""
@@ -202,9 +211,12 @@ class TierService:
 
     @property
     def backup_age(self) -> float:
-        """Seconds since this node's part of the backup was last up to date; -1 if it never was."""
-        last = self.counters.last_backup
-        return last if last < 0 else self._runtime.clock.monotonic() - last
+        """Seconds since this node's sections of the backup were last up to date; -1 if they never were."""
+        return self.counters.backup_age(self._runtime.clock.monotonic())
+
+    @property
+    def backup(self) -> NodeBackup:
+        return self._ages.of_node(self.backup_age)
 
     @property
     def cached_bytes(self) -> int:
@@ -231,6 +243,7 @@ class TierService:
         """Ends with the node."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._topic.run())
+            tasks.create_task(self._ages.run())
             tasks.create_task(self._condensing().run())
             if self.diskless is not None:
                 tasks.create_task(self.diskless.run())
@@ -244,10 +257,11 @@ class TierService:
         config, bucket = self._config, self._bucket(self._store, self.counters)
         deleted_topics = DeletedTopics(bucket, lambda: self._quorum.image, config.sprawl_tier_orphan_grace_ms)
         interval_ms, rate = config.sprawl_tier_verify_interval_ms, config.sprawl_tier_verify_bytes_per_second
-        self._first_backups = self._backups(bucket, self._contents)
+        self._first_backups = self._backups(bucket, self._contents, self._ages)
+        self._uploading = self._archivers(bucket)
         try:
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._archivers(bucket).run())
+                tasks.create_task(self._uploading.run())
                 tasks.create_task(deleted_topics.run())
                 tasks.create_task(self._first_backups.run())
                 tasks.create_task(TierScrubber(interval_ms, rate, bucket, self._led, self._found_damaged).run())
@@ -261,13 +275,26 @@ class TierService:
                     tasks.create_task(self.second_region.run())
         except* ForeignBucket as lost:
             self._probed_store.clear()
-            self._first_backups = None
+            self._first_backups = self._uploading = None
             log.error("cloud tier: uploads and deletions stopped: %s", lost.exceptions[0])
 
     async def back_up_schemas(self) -> None:
         """Lets new schemas reach the bucket before the first records of diskless topics that name them."""
         if self._first_backups is not None and self.diskless is not None:
             await self._first_backups.write_schemas_now()
+
+    async def upload_before_stop(self) -> None:
+        """Brings the bucket up to date while this node still leads, for at most 8 seconds."""
+        uploading, backups = self._uploading, self._first_backups
+        if uploading is None or backups is None or self._ages.target_seconds is None:
+            return
+        await uploading.upload_before_stop()
+        try:
+            async with asyncio.timeout(_LAST_BACKUP_SECONDS):
+                await self._ages.look()
+                await backups.round()
+        except (TimeoutError, ForeignBucket) as problem:
+            log.warning("stopping without a last backup of metadata and offsets: %r", problem)
 
     async def stop(self) -> None:
         if self._fetching is not None:
@@ -332,11 +359,15 @@ class TierService:
             asyncio.Semaphore(config.sprawl_tier_uploads_max),
             config.log_retention_check_interval_ms / 1000,
             config.sprawl_tier_upload_timeout_ms / 1000,
+            self._ages,
             self._unwritten,
         )
         return Archivers(self._partitions, dependencies, config.remote_log_manager_task_interval_ms / 1000)
 
-    def _backups(self, bucket: TierBucket, contents: BucketContents) -> Backups:
+    def _backups(self, bucket: TierBucket, contents: BucketContents, ages: BackupAges | None = None) -> Backups:
+        interval = self._config.sprawl_tier_backup_interval_ms / 1000
+        if self._ages.target_seconds is not None:
+            interval = min(interval, max(self._ages.target_seconds / 4, _LEAST_BACKUP_SECONDS))
         return Backups(
             bucket,
             self._owned_partitions,
@@ -344,8 +375,9 @@ class TierService:
             self._quorum,
             self._partitions,
             self._group_records,
-            self._config.sprawl_tier_backup_interval_ms / 1000,
+            interval,
             self._surely_leading,
+            ages,
         )
 
     def _described(self, topic_id: UUID) -> tuple[int, Mapping[str, str]]:

@@ -53,12 +53,29 @@ class Uploads:
 
     async def copy(self, partition: Partition, part: ClosedPart, leader_epoch: int, turn: Turn) -> bool:
         """Publishes a part of the log on the disk. Raises as `publish`."""
-        segment = TierSegment(
-            self.new_id(), part.base_offset, part.end_offset, part.size, part.segment.max_timestamp, part.epochs
-        )
-        aborted = AbortedBatches(part.aborted)
+        segment, aborted = self._segment_of(part), AbortedBatches(part.aborted)
         return await self.publish(
             partition, segment, self._pieces(part), part.producers, leader_epoch, aborted, turn=turn
+        )
+
+    async def store(self, partition: Partition, part: ClosedPart, leader_epoch: int) -> TierSegment:
+        """Uploads a part without any record, for a stopping node: the tier's topic may have lost its leaders already.
+
+        A restore finds the objects anyway (`later_segments.py`). Without `announce`, the cluster deletes them as
+        orphans later. Raises as `publish`."""
+        segment, aborted = self._segment_of(part), AbortedBatches(part.aborted)
+        return await self._put(partition, segment, self._pieces(part), part.producers, leader_epoch, aborted)
+
+    async def announce(self, partition: Partition, stored: TierSegment, leader_epoch: int) -> bool:
+        """Publishes a result of `store`. Returns and raises as `publish`."""
+        key = (partition.topic_id, partition.index)
+        if await self._void(RecordKind.COPY_STARTED, key, leader_epoch, segment=stored):
+            return False
+        return await self._finish(partition, stored, leader_epoch)
+
+    def _segment_of(self, part: ClosedPart) -> TierSegment:
+        return TierSegment(
+            self.new_id(), part.base_offset, part.end_offset, part.size, part.segment.max_timestamp, part.epochs
         )
 
     async def publish(
@@ -83,7 +100,22 @@ class Uploads:
         key = (partition.topic_id, partition.index)
         if await self._void(RecordKind.COPY_STARTED, key, leader_epoch, segment=segment):
             return False
-        name = object_name(*key, segment)
+        finished = await self._put(partition, segment, pieces, producers, leader_epoch, aborted)
+        if turn is not None:
+            await turn()
+        return await self._finish(partition, finished, leader_epoch, replaces, dated)
+
+    async def _put(
+        self,
+        partition: Partition,
+        segment: TierSegment,
+        pieces: AsyncIterator[Buffer],
+        producers: bytes | None,
+        leader_epoch: int,
+        aborted: AbortedBatches,
+    ) -> TierSegment:
+        """Puts batches and manifest. Returns the segment with its true size and checksum."""
+        name = object_name(partition.topic_id, partition.index, segment)
         builder = ManifestBuilder(segment.base_offset, segment.end_offset, self.chunk_bytes, segment.epochs, aborted)
         info = await self._bucket.store.put_stream(name + LOG, self._looked_at(pieces, builder), if_absent=True)
         manifest = builder.finish(self._origin(partition, leader_epoch), segment, producers)
@@ -91,15 +123,18 @@ class Uploads:
             raise BadSegment(f"the store has other bytes of {name + LOG}: {info.size} of {manifest.segment.size}")
         packed = await self._runtime.in_thread(manifest.pack)
         await self._bucket.store.put(name + MANIFEST, packed, if_absent=True)
-        finished = replace(manifest.segment, manifest_crc32c=crc32c(packed))
-        if turn is not None:
-            await turn()
+        return replace(manifest.segment, manifest_crc32c=crc32c(packed))
+
+    async def _finish(
+        self, partition: Partition, finished: TierSegment, leader_epoch: int, replaces: str = "", dated: int = -1
+    ) -> bool:
+        key = (partition.topic_id, partition.index)
         if partition.leader_epoch != leader_epoch or not partition.leading:
             return False
         if await self._void(
             RecordKind.COPY_FINISHED, key, leader_epoch, segment=finished, replaces=replaces, dated=dated
         ):
-            await self._bucket.delete_segment(name)
+            await self._bucket.delete_segment(object_name(*key, finished))
             return False
         self._bucket.counters.copied_segments += 1
         self._bucket.counters.copied_bytes += finished.size

@@ -20,8 +20,10 @@ from sprawl.objects.contract import ListedObject
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import TopicIdPartition
+from sprawl.reporting.backup import OVERDUE_FACTOR
 from sprawl.runtime import Runtime
-from sprawl.tiers.backup import BackedPartition
+from sprawl.runtime.durations import duration_text
+from sprawl.tiers.backup import BACKUP, BackedPartition, Completeness
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.manifest import BadSegment, Manifest
 from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
@@ -36,6 +38,7 @@ class Trouble(Enum):
     HOLE = "hole"
     """Offsets between two segments that neither has."""
     ORPHANED = "orphaned"
+    TOO_OLD = "too old"
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +75,17 @@ def check_list(backup: Backup, there: Mapping[str, ListedObject], *, orphans_bef
         TierFinding(Trouble.ORPHANED, each.key, None, -1, -1, f"{each.size} bytes without a segment") for each in old
     ]
     return TierVerdict(tuple(findings), len(unknown_objects) - len(old))
+
+
+def check_age(complete: Completeness | None, now_ms: int) -> list[TierFinding]:
+    """An unknown age is no finding, because a cluster of an older version and a second region tell none."""
+    if complete is None or not 0 <= OVERDUE_FACTOR * complete.target_ms < now_ms - complete.until_ms:
+        return []
+    what = (
+        f"a restore may lose the last {duration_text((now_ms - complete.until_ms) / 1000)}. If the cluster runs, "
+        "`sprawl-admin cluster doctor` tells why"
+    )
+    return [TierFinding(Trouble.TOO_OLD, BACKUP, None, -1, -1, what)]
 
 
 def still_spoken_of(findings: Iterable[TierFinding], backup: Backup) -> tuple[TierFinding, ...]:

@@ -25,7 +25,7 @@ from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.later_segments import find_later_segments
 from sprawl.tiers.restorable import read_restorable
 from sprawl.tiers.segments import ROOT
-from sprawl.tiers.verify import TierFinding, Trouble, check_list, read_through, still_spoken_of
+from sprawl.tiers.verify import TierFinding, Trouble, check_age, check_list, read_through, still_spoken_of
 
 log = logging.getLogger(__name__)
 
@@ -47,6 +47,8 @@ class BucketReport:
     unsettled: int
     findings: tuple[TierFinding, ...]
     journals: JournalsVerdict
+    age_seconds: float | None
+    """The bucket has all older records of the topics that it backs up. None if the backup does not tell."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +71,8 @@ async def verify(
     """
     before = runtime.clock.wall_ms() - int(orphan_seconds * 1000)
     backup, there = await _look(store, await _first_backup(store, runtime, before))
+    now_ms, complete = runtime.clock.wall_ms(), backup.completeness
+    age = None if complete is None else max(now_ms - complete.until_ms, 0) / 1000
     verdict = check_list(backup, there, orphans_before_ms=before)
     findings = [*verdict.findings]
     total = sum(backed.segment.size for partition in backup.tier.values() for backed in partition.segments)
@@ -92,9 +96,10 @@ async def verify(
     known = {finding.partition for finding in findings}
     journals = await _verify_journals(store, backup, there, deep=deep)
     findings += [finding for finding in journals.findings if finding.partition not in known]
+    findings += check_age(complete, now_ms)
     count = sum(len(partition.segments) for partition in backup.tier.values())
     findings.sort(key=lambda finding: (finding.trouble.value, finding.object, finding.start))
-    return BucketReport(backup, count, len(there), total, read, verdict.unsettled, tuple(findings), journals)
+    return BucketReport(backup, count, len(there), total, read, verdict.unsettled, tuple(findings), journals, age)
 
 
 async def _look(store: ObjectStore, backup: Backup) -> tuple[Backup, dict[str, ListedObject]]:

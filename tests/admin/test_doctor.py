@@ -75,7 +75,9 @@ def test_lost_majority_comes_first_and_no_leader_is_promised() -> None:
 
 def test_a_healthy_cluster_has_every_check_passed() -> None:
     findings = diagnose(WELL, most_lag=100)
-    assert [(each.check, each.level) for each in findings] == [(check, Level.OK) for check in CHECKS]
+    assert [(each.check, each.level) for each in findings] == [
+        (check, Level.OK) for check in CHECKS if check != "backup"
+    ]
 
 
 LATE = VoterLag(2, 60_000)
@@ -238,7 +240,9 @@ def test_a_running_cluster_is_examined_in_every_respect(cluster: Cluster) -> Non
     words = ["cluster", "doctor", "-b", cluster.bootstrap_servers, "--timeout", "60"]
     done = CliRunner().invoke(cli.app, words)
     rows = json.loads(done.stdout)
-    assert {row["check"] for row in rows} == {*CHECKS} - {"alerts", "load"}, "only nodes with HTTP have alerts"
+    assert {row["check"] for row in rows} == {*CHECKS} - {"alerts", "load", "backup"}, (
+        "only nodes with HTTP have alerts"
+    )
     assert not [row for row in rows if row["level"] == "unknown"], "everything is served"
     critical = [row for row in rows if row["level"] == "critical" and row["check"] != "disk"]
     assert not critical

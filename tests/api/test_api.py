@@ -410,7 +410,7 @@ async def test_the_doctor_examines_the_cluster_as_its_caller(tmp_path: Path) -> 
         findings = await api.get("/v1/doctor")
         [advice] = [each for each in findings if each["subject"] == "risky"]
         assert advice["message"].startswith("unclean.leader.election.enable=true")
-        assert {each["check"] for each in findings} == set(CHECKS)
+        assert {each["check"] for each in findings} == {*CHECKS} - {"backup"}
         assert not [each for each in findings if each["level"] == "unknown"], "everything is served"
         quick = await api.get("/v1/doctor?checks=quick")
         assert quick == [each for each in findings if each["check"] not in NOT_QUICK]

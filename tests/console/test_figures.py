@@ -43,3 +43,11 @@ def test_only_long_parts_of_a_long_message_begin_folded():
 def test_a_change_of_a_schema_comes_without_far_lines():
     lines = [[" ", "same"]] * 30 + [["+", "new"]] + [[" ", "same"]] * 2
     assert computed("aroundChanges(value)", lines, "views/schemas.mjs") == [["…", 26], *lines[26:]]
+
+
+def test_an_unknown_age_of_the_backup_is_no_figure():
+    backup = {"age_seconds": 300, "oldest": "orders-0", "overdue": False, "topics_without_backup": ["payments"]}
+    tone, figure, explanation = computed("backupAge(value)", backup, "views/overview.mjs")
+    assert (tone, figure, explanation.endswith("Not in the backup: payments.")) == ("", "5 minutes", True)
+    unknown = backup | {"age_seconds": None, "unknown": "broker 2 does not tell its part"}
+    assert computed("backupAge(value)", unknown, "views/overview.mjs")[:2] == ["warn", "unknown"]

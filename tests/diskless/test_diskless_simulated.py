@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from typing import Any, Final
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -14,6 +15,7 @@ from sprawl.diskless.objects import ROOT, number_in
 from sprawl.diskless.tails import seal
 from sprawl.objects.probe import MARKER, Marker
 from sprawl.operations.errors import ClusterRefusedError
+from sprawl.tiers.backups import Backups
 from sprawl.tiers.journal_catalog import JournalCatalog
 from sprawl.tiers.segments import MANIFEST
 from sprawl.tiers.verify import Trouble
@@ -104,8 +106,8 @@ def test_journal_objects_go_once_their_records_are_in_segments() -> None:
         await it.stop_producing()
         await it.until(lambda: not journal_records(it))
         puts = it.bucket.puts
-        await asyncio.sleep(60)
-        assert it.bucket.puts == puts, "a node without new records puts nothing"
+        await asyncio.sleep(120)
+        assert it.bucket.puts <= puts + 3, "a node without new records only renews the backup's age, once a minute"
         it.cluster.members[1].restart()
         await it.read_back()
 
@@ -396,12 +398,16 @@ async def holes(it: TieredWorld) -> list[tuple[int, int]]:
     return [(each.start, each.end) for each in report.findings]
 
 
-def test_a_restore_with_a_gap_is_refused_and_keeps_all_other_records_if_the_loss_is_accepted() -> None:
+def test_a_restore_with_a_gap_is_refused_and_keeps_all_other_records_if_the_loss_is_accepted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def story(it: TieredWorld) -> None:
         await it.start(configs=DISKLESS)
         it.produce()
         await it.until(lambda: it.tier_end() > 0)
-        await it.until(lambda: it.tiering(1).counters.backups > 3)
+        began = it.tiering(1).counters.last_backup
+        await it.until(lambda: it.tiering(1).counters.last_backup > began)
+        monkeypatch.setattr(Backups, "round", AsyncMock())  # the backup does not learn of later segments
         await it.acknowledged(len(it.seen.acknowledged) + 100)
         end = it.tier_end()
         await it.until(lambda: it.tier_end() > end)

@@ -11,6 +11,7 @@ import pytest
 from sprawl.objects.errors import AccessDenied
 from sprawl.runtime import Runtime
 from sprawl.tiers.archiver import Archiver, ArchiverDependencies
+from sprawl.tiers.backup_age import BackupAges
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
 from sprawl.tiers.catalogs import Catalogs
@@ -58,6 +59,7 @@ def archiver_of(
         asyncio.Semaphore(1),
         retention_seconds=1.0,
         upload_seconds=10.0,
+        ages=BackupAges(lambda: [tier.partition], tier.catalogs, runtime.clock, 1.0, None),
     )
     return Archiver(tier.partition, dependencies)
 

@@ -112,8 +112,10 @@ class TieredWorld:
 
     # -- load -----------------------------------------------------------------------------------------------
 
-    def produce(self, pause: float = 0.02) -> None:
-        producer = SimulatedProducer(self.world.driver.runtime, self.operator.names, 0, self.seen, pause=pause)
+    def produce(self, pause: float = 0.02, keys: int = 0) -> None:
+        producer = SimulatedProducer(
+            self.world.driver.runtime, self.operator.names, 0, self.seen, pause=pause, keys=keys
+        )
         self._producing = asyncio.create_task(producer.run())
 
     async def acknowledged(self, count: int) -> None:

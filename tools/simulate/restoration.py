@@ -61,7 +61,8 @@ async def lose_all_disks_and_restore(cluster: SimulatedCluster, rng: random.Rand
     if damages := [each for each in found["damages"] if each.startswith(("journal/", "topics/", f"{TOPIC}-"))]:
         raise HistoryError(f"the bucket lacks records: {damages}")
     first.start()
-    return [each for each in found["partitions"] if each["topic"] == TOPIC]
+    promise = {"complete_until": None if TOPIC in found["topics_without_backup"] else found["complete_until"]}
+    return [each | promise for each in found["partitions"] if each["topic"] == TOPIC]
 
 
 def check_restored(partition: dict[str, Any], seen: Seen, found: list[tuple[int, int]], ahead: float) -> None:
@@ -74,6 +75,11 @@ def check_restored(partition: dict[str, Any], seen: Seen, found: list[tuple[int,
     until = partition["known_until"]
     known = math.inf if until is None else datetime.fromisoformat(until).timestamp() - ahead
     later = {each[3] for each in seen.journal if each[0] == "ack" and each[1] > known}
+    if (complete := partition.get("complete_until")) is not None:
+        promised = datetime.fromisoformat(complete).timestamp() - ahead
+        for value in (each[3] for each in seen.journal if each[0] == "ack" and each[1] < promised):
+            if seen.acknowledged[value] >= end:
+                raise HistoryError(f"{partition['id']}: record {value} is older than the backup's age, but missing")
     for value, offset in seen.acknowledged.items():
         if start <= offset < end and there.get(offset) != value:
             raise HistoryError(f"{partition['id']}: restored up to {end}, but record {value} is not at offset {offset}")

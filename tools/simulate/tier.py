@@ -16,6 +16,7 @@ from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 SETTINGS: Final = {
     "remote.log.storage.system.enable": "true",
     "sprawl.tier.url": "s3://shared/prefix",
+    "sprawl.tier.backup.age.ms": "3000",
     "sprawl.tier.delete.grace.ms": "3000",
     "sprawl.tier.orphan.grace.ms": "10000",
     "sprawl.tier.upload.timeout.ms": "30000",

@@ -104,10 +104,11 @@ def _show(findings: Sequence[Finding], checks: Sequence[str] = CHECKS) -> None:
         typer.echo(f"  next: {visible(each.remedy)}")
         typer.echo(f"  page: {each.docs}\n")
     for finding in findings:
-        if finding.check in ("machines", "load") and finding.level is Level.OK:
+        if finding.check in ("machines", "load", "backup") and finding.level is Level.OK:
             typer.echo(f"{visible(finding.title)}: {visible(finding.message)}")
     checked = {finding.check for finding in findings}
-    if unchecked := [check for check in checks if check not in checked]:
+    not_concerned = {"backup"} if "alerts" in checked else set()  # a broker serves HTTP, so there is no cloud tier
+    if unchecked := [check for check in checks if check not in checked | not_concerned]:
         typer.echo(f"not checked, because no broker serves HTTP to this machine: {', '.join(unchecked)}")
     ailing = {finding.check for finding in findings if finding.level is not Level.OK}
     if well := [check for check in CHECKS if check in checked - ailing]:

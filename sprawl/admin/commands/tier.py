@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -52,7 +53,7 @@ def tier_verify(
     ] = 7200.0,
     output: OutputOption = None,
 ) -> None:
-    """Compare the objects in the bucket with the cluster's backup. Exit code 7: there are findings.
+    """Compare the objects in the bucket with the cluster's backup, and show its age. Exit code 7: there are findings.
 
     Example: `sprawl-admin tier verify --from s3://bucket/prefix --deep`
     """
@@ -70,6 +71,12 @@ def tier_verify(
             lambda store, runtime: verify(store, runtime, deep=deep, orphan_seconds=orphans, progress=progress),
         )
     show(_summary(url, report), output, "findings")
+    if report.age_seconds is None:
+        typer.echo(
+            "the age of the backup is unknown: a topic, a leader or a node is new, a node has version 0.3.0 "
+            "or older, or this is a second region",
+            err=True,
+        )
     if report.journals.missing:
         typer.echo(
             "there are no journals, as in a copy in a second region: the newest records of diskless topics are missing",
@@ -99,6 +106,8 @@ def _summary(url: str, report: BucketReport) -> dict[str, Any]:
         "url": url,
         "cluster_id": backup.cluster_id,
         "backup_written": datetime.fromtimestamp(backup.time_ms / 1000, UTC).isoformat(timespec="seconds"),
+        "age_seconds": None if report.age_seconds is None else math.ceil(report.age_seconds),
+        "topics_without_backup": backup.left_out,
         "segments": report.segments,
         "objects": report.objects,
         "bytes": report.bytes,

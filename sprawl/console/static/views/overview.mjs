@@ -4,7 +4,7 @@ import { Chart } from "../chart.mjs";
 import { html } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Empty, Fact, Facts, Heading, Loaded, Panel, Silent } from "../parts.mjs";
-import { count, plural, rate } from "../text.mjs";
+import { count, duration, plural, rate } from "../text.mjs";
 import { FIRING, audible, toldOf } from "./alerts.mjs";
 import { BrokerTable } from "./brokers.mjs";
 import { Findings, urgent, useIncidents } from "./findings.mjs";
@@ -26,7 +26,7 @@ export function verdict(cluster, brokers, alerts) {
   const silent = (brokers ?? []).filter((each) => each.state === "silent").map((each) => each.id);
   if (silent.length) {
     const headline = silent.length === 1 ? `Broker ${silent[0]} does not answer` : `Brokers ${silent.join(", ")} do not answer`;
-    return ["bad", headline, "Clients wait for its partitions. If this lasts, other brokers lead them in some seconds. See whether its process hangs, or its network is cut."];
+    return ["bad", headline, "Clients wait for its partitions. If this lasts, other brokers lead them, as long as a majority of the voters runs. See whether its process hangs, or its network is cut."];
   }
   if (alerts?.length) return [alerts[0].severity === "critical" ? "bad" : "warn", toldOf(alerts[0]), ""];
   if (cluster.under_replicated_partitions) {
@@ -55,6 +55,26 @@ export function TrafficChart({ topic = "" }) {
           <${Silent} brokers=${traffic.missing} />`;
       }}
     <//>
+  <//>`;
+}
+
+/** Returns [tone, figure, explanation] for the answer of /v1/backup. */
+export function backupAge(backup) {
+  const names = backup.topics_without_backup;
+  const more = names.length > 5 ? ` and ${count(names.length - 5)} more` : "";
+  const without = names.length ? ` Not in the backup: ${names.slice(0, 5).join(", ")}${more}.` : "";
+  if (backup.age_seconds === null) return ["warn", "unknown", `The age is unknown: ${backup.unknown}.${without}`];
+  const age = duration(Math.max(backup.age_seconds, 1));
+  return [backup.overdue ? "bad" : "", age, `A restore from the bucket would lose the last ${age} at most (${backup.oldest}).${without}`];
+}
+
+function Backup() {
+  const { data, error } = useLive("/v1/backup", 15);
+  if (!data?.enabled) return null;
+  const [tone, figure, explanation] = backupAge(error ? { ...data, age_seconds: null, unknown: "the node does not answer" } : data);
+  return html`<${Panel} title="Backup">
+    <${Facts}><${Fact} label="Age" tone=${tone}>${figure}<//><//>
+    <p>${explanation}</p>
   <//>`;
 }
 
@@ -90,5 +110,6 @@ export function Overview() {
     <//>
     <${TrafficChart} />
     <${Panel} title="Brokers"><${Loaded} live=${brokers} what="brokers">${(rows) => html`<${BrokerTable} rows=${rows} />`}<//><//>
+    <${Backup} />
     <${Load} />`;
 }

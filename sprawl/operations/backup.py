@@ -1,0 +1,46 @@
+"""Tells the age of the cluster's backup, and the topics that it leaves out, as `GET /v1/backup` does."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+import msgspec
+
+from sprawl.reporting.backup import NodeBackup
+
+NO_BACKUP: Final[Mapping[str, Any]] = {
+    "enabled": False,
+    "age_seconds": None,
+    "unknown": "the cluster has no cloud tier",
+    "oldest": None,
+    "target_seconds": None,
+    "overdue": False,
+    "topics_without_backup": [],
+}
+
+
+def backup_row(
+    answers: Mapping[int, Any], needed: Iterable[int], leaderless: Iterable[str], left_out: Iterable[str]
+) -> dict[str, Any]:
+    """Joins the answers of the nodes. A node without a cloud tier answers None.
+
+    `needed`: the nodes that must answer. `leaderless`: tiered partitions without a leader, whose age no node knows.
+    """
+    parts = {node: msgspec.convert(answer, NodeBackup) for node, answer in answers.items() if answer is not None}
+    unknown = [f"broker {node} does not tell its part" for node in sorted(needed) if node not in parts]
+    unknown += [f"{name} has no leader" for name in leaderless]
+    unknown += [f"broker {node}: {part.unknown}" for node, part in sorted(parts.items()) if part.unknown]
+    oldest = max(parts.values(), key=lambda part: part.age_seconds, default=None)
+    if oldest is None:
+        return dict(NO_BACKUP)
+    more = f", and {len(unknown) - 1} more" if len(unknown) > 1 else ""
+    return {
+        "enabled": True,
+        "age_seconds": None if unknown else round(oldest.age_seconds, 1),
+        "unknown": unknown[0] + more if unknown else None,
+        "oldest": None if unknown else oldest.oldest,
+        "target_seconds": oldest.target_seconds,
+        "overdue": any(part.is_overdue for part in parts.values()),
+        "topics_without_backup": sorted(left_out),
+    }
