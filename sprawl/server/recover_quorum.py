@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import SECRET_FILE, secret_in
@@ -13,12 +14,13 @@ from sprawl.node.quorum_recovery import RecoveryPlan, RecoveryRefusedError, plan
 from sprawl.quorum.cluster_state import STATE_TOPICS
 from sprawl.quorum.image import TIER_TOPIC
 from sprawl.quorum.survivors import PartitionFate, SurvivingPartition
-from sprawl.quorum.voters import ReplicaKey
+from sprawl.quorum.voters import Address, ReplicaKey
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
 from sprawl.server.data_directory import directories_of_machine, private_files, read_secret
 from sprawl.server.joining import newcomer_connections
 from sprawl.wire.client import ClientError
+from sprawl.wire.peers import CONNECT_SECONDS, REFUSED_COOL_DOWN
 from sprawl_protocol.identifiers import text_of
 
 
@@ -99,23 +101,40 @@ async def _check_lost(config: BrokerConfig, runtime: Runtime, plan: RecoveryPlan
         return
     peers = newcomer_connections(config, runtime, secret_in(read_secret(path), path))
 
-    async def answers(key: ReplicaKey) -> bool:
+    async def runs(key: ReplicaKey) -> bool | None:
+        """Returns None if a process listens there, but does not prove its identity."""
         address = plan.address_of(key.node_id)
-        try:
-            return address is not None and (await peers.identity_at(*address)).directory_id == text_of(key.directory_id)
-        except ClientError:
+        if address is None or not await _accepts_connections(runtime, address):
             return False
+        for _ in range(2):  # the second attempt begins with TLS if the first did not
+            with suppress(ClientError):
+                return (await peers.identity_at(*address)).directory_id == text_of(key.directory_id)
+            await sleep(REFUSED_COOL_DOWN)
+        return None
 
     try:
-        answered = await asyncio.gather(*map(answers, plan.lost))
+        verdicts = dict(zip(plan.lost, await asyncio.gather(*map(runs, plan.lost)), strict=True))
     finally:
         await peers.close()
-    if running := [str(key.node_id) for key, answer in zip(plan.lost, answered, strict=True) if answer]:
+    if running := [str(key.node_id) for key, verdict in verdicts.items() if verdict]:
         raise RecoveryRefusedError(
             f"these nodes still run: {', '.join(running)}. Stop them. To keep their records, add "
             f"--keep {','.join(running)}"
         )
-    say("  None of them answers at its last address.")
+    if unknown := [key.node_id for key, verdict in verdicts.items() if verdict is None]:
+        say(f"  Warning: a process listens at the last address of {_listed(unknown)}. Check that it is no lost node.")
+    else:
+        say("  None of them answers at its last address.")
+
+
+async def _accepts_connections(runtime: Runtime, address: Address) -> bool:
+    try:
+        async with asyncio.timeout(CONNECT_SECONDS):
+            transport, _ = await runtime.network.connect(asyncio.Protocol, address.host, address.port)
+    except OSError:  # a timeout, too
+        return False
+    transport.abort()
+    return True
 
 
 def _listed(numbers: Iterable[int]) -> str:
