@@ -189,7 +189,7 @@ def _notes_of_replicas(image: MetadataImage, partitions: Collection[SurvivingPar
         before = len(Move.of(part.topic.partitions[part.index]).target)
         if len(part.replicas) < before and not part.topic.is_own:
             wanted[part.topic.id] = max(before, wanted.get(part.topic.id, 0))
-    return [_note(_FORMER_REPLICAS, topic_id.hex, str(count)) for topic_id, count in wanted.items()]
+    return [note_former_replicas(topic_id, count) for topic_id, count in wanted.items()]
 
 
 def _change(image: MetadataImage, part: SurvivingPartition) -> PartitionChangeRecord:
@@ -219,8 +219,17 @@ def given_up_directories(image: MetadataImage) -> Collection[str]:
 
 
 def former_replicas(image: MetadataImage) -> dict[UUID, int]:
-    """Returns the number of replicas that a topic had before a recovery, until it has as many again."""
+    """Returns the number of replicas that a topic had before a recovery or a restore, until it has as many again."""
     return {UUID(topic_id): int(count) for topic_id, count in image.config(_KIND, _FORMER_REPLICAS).items()}
+
+
+def former_replicas_of(image: MetadataImage, topic_id: UUID) -> int:
+    """Returns 0 for a topic that lacks no replicas."""
+    return int(image.config(_KIND, _FORMER_REPLICAS).get(topic_id.hex, 0))
+
+
+def note_former_replicas(topic_id: UUID, count: int) -> ConfigRecord:
+    return _note(_FORMER_REPLICAS, topic_id.hex, str(count))
 
 
 def forget_former_replicas(topic_id: UUID) -> ConfigRecord:

@@ -10,7 +10,7 @@ Pure: an image and `now` (seconds) in, actions with their reasons out. `healing_
 - Replicas that share a machine or a rack without need are spread whenever a node joins or returns, and by each new
   controller. They were placed while other machines were missing, or had stepped aside for a slow disk.
 - Internal topics get as many replicas as there are nodes for, and two of three must be in sync (`own_topics.py`).
-- Topics that lost replicas with a majority of the voters get them again as nodes join (`quorum/survivors.py`).
+- Topics that lost replicas with most or all machines get them again as nodes join (`quorum/survivors.py`).
 
 Nothing else moves replicas, so manual placements stay until then. Only a few partitions move at a time. The ring
 chooses the target nodes (`placement/dht.py`). If their disks are full or slow, other nodes get the replicas.
@@ -220,7 +220,7 @@ class Healing:
                 if coming := best_homes(
                     fit if recovered.isdisjoint(old) else newcomers, present, count - len(old), held
                 ):
-                    reason = f"had {count} replicas before the quorum was recovered"
+                    reason = f"had {count} replicas before the cluster was recovered"
                     yield MovePartition(Reassignment(topic.name, partition.index, old + coming), old, reason)
 
     def _crowded(

@@ -30,6 +30,7 @@ from sprawl.quorum.cluster_state import RESTORED_SETTINGS, lost_names, schema_id
 from sprawl.quorum.image import METADATA_TOPIC, SCHEMAS_TOPIC, ConfigKind, MetadataImage, TopicIdPartition, TopicImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.quorum.records import encode
+from sprawl.quorum.survivors import former_replicas_of
 from sprawl.tiers.backup import (
     BACKUP,
     CLUSTER,
@@ -135,7 +136,7 @@ def _backed_topic(image: MetadataImage, topic: TopicImage) -> BackedTopic:
         topic.name,
         topic.id,
         tuple(partition.leader_epoch for partition in topic.partitions),
-        max(len(partition.replicas) for partition in topic.partitions),
+        max(former_replicas_of(image, topic.id), *(len(partition.replicas) for partition in topic.partitions)),
         image.config(ConfigKind.TOPIC, topic.name),
     )
 

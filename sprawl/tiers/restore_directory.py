@@ -23,6 +23,7 @@ from sprawl.quorum.image import (
     INTERNAL_TOPICS,
     METADATA_TOPIC,
     METADATA_TOPIC_ID,
+    SCHEMAS_TOPIC,
     TIER_TOPIC,
     ConfigKind,
     MetadataImage,
@@ -38,6 +39,7 @@ from sprawl.quorum.records import (
     TopicRecord,
 )
 from sprawl.quorum.snapshots import MetadataSnapshotId, Snapshot, partition_record, write_snapshot
+from sprawl.quorum.survivors import note_former_replicas
 from sprawl.quorum.voters import ReplicaKey, Voters
 from sprawl.runtime import Runtime
 from sprawl.storage.log import Log
@@ -137,6 +139,8 @@ def _image(runtime: Runtime, plan: RestorePlan, restored: Restored, identity: Id
         epochs = [each.leader_epoch for each in topic.partitions]
         homes = _Homes(identity, restored.others, topic.topic.replicas)
         records += _topic(topic.topic.name, topic.topic.id, epochs, topic.topic.configs, homes)
+        if len(homes.of(0)) < topic.topic.replicas and topic.topic.name != SCHEMAS_TOPIC:
+            records.append(note_former_replicas(topic.topic.id, topic.topic.replicas))
     taken = {topic.topic.id for topic in plan.topics}
     own = _Homes(identity, restored.others, _REPLICAS)
     records += _topic(TIER_TOPIC, new_uuid(runtime.token_bytes, taken), [0] * PARTITIONS, CONFIGS, own)

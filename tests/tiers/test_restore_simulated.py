@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from unittest import mock
 
 import pytest
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
+from sprawl.config.identity import SECRET_FILE, establish, open_kept_twice
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.quorum.image import TIER_TOPIC, ConfigKind
 from sprawl.tiers.backups import Backups
@@ -142,3 +143,29 @@ def test_a_replaced_leader_of_the_tiers_topic_deletes_no_segments_of_its_success
         await world.read_back()
 
     tell(5, story, nodes=3, settings=RARELY)
+
+
+def test_restored_topic_gets_its_former_replicas_as_nodes_join() -> None:
+    async def story(world: TieredWorld) -> None:
+        await world.start(replicas=3)
+        world.produce()
+        await world.until(lambda: world.tier_end() > 0 and world.tiering(1).backup_age >= 0)
+        await world.stop_producing()
+        await asyncio.sleep(5)
+        first, *others = world.cluster.members.values()
+        for member in others:
+            member.crash()
+            member.machine.disk.wipe()
+        report = await lose_disk_and_restore(world)
+        assert [(row["replicas"], row["replicas_before"]) for row in report["partitions"]] == [(1, 3)]
+        secret = first.machine.runtime.files.read_bytes(f"{DIRECTORY}/{SECRET_FILE}")
+        for member in others:
+            runtime = member.machine.boot()
+            runtime.files.make_dirs(DIRECTORY)
+            with closing(open_kept_twice(runtime, DIRECTORY)) as state:
+                establish(state, runtime, node_id=member.node_id, cluster_id=report["new_cluster_id"])
+            runtime.files.write_atomic(f"{DIRECTORY}/{SECRET_FILE}", secret)
+            member.start()
+        await world.until(lambda: len(world.replicas()) == 3 and len(world.leader.replica.insync.isr) == 3)
+
+    tell(9, story, nodes=3, limit=100)
