@@ -7,17 +7,17 @@ import math
 import pytest
 
 from tools.bench.capacity.jvm import CompilerWatch
-from tools.bench.capacity.layouts import Layout
+from tools.bench.capacity.layouts import ClusterLayout
 from tools.bench.capacity.quotas import CpuQuotas, QuotasUnavailableError
 from tools.bench.capacity.table import CapacityRound, CapacityTable
 
 
 def test_a_layout_names_machines_cores_and_broker():
-    assert Layout.parse("alone") == Layout(1, 1)
-    assert Layout.parse("4:any") == Layout(3, 4, is_any=True)
-    assert str(Layout.parse("2:kafka")) == "3 machines, 2 cores each, Kafka"
+    assert ClusterLayout.parse("alone") == ClusterLayout(1, 1)
+    assert ClusterLayout.parse("4:any") == ClusterLayout(3, 4, is_any=True)
+    assert str(ClusterLayout.parse("2:kafka")) == "3 machines, 2 cores each, Kafka"
     with pytest.raises(ValueError, match="'4:other' is no layout"):
-        Layout.parse("4:other")
+        ClusterLayout.parse("4:other")
 
 
 def test_quotas_need_the_cpu_controller(tmp_path):
@@ -50,11 +50,11 @@ def test_compiling_counts_since_the_last_look(tmp_path):
 
 def test_the_table_has_medians_and_says_what_is_missing():
     table = CapacityTable(within_ms=100)
-    sprawl = Layout.parse("1")
+    sprawl = ClusterLayout.parse("1")
     for rate, times in ((1000, (40, 50, 90)), (4000, (200,)), (8000, (math.inf,))):
         for time in times:
             table.add(CapacityRound(sprawl, rate, time, time, 0.9))
-    table.add(CapacityRound(Layout.parse("1:kafka"), 1000, 5, 9, 0.5, compiling=0.2))
+    table.add(CapacityRound(ClusterLayout.parse("1:kafka"), 1000, 5, 9, 0.5, compiling=0.2))
     assert table.markdown().splitlines()[4:8] == [
         "| 1,000 | 50 (40 to 90) | 5.0 (5.0 to 5.0), JVM still compiles (20%) |",
         "| 4,000 | 200 (200 to 200) |  |",

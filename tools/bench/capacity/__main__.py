@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from tools.bench.capacity.jvm import FINISHED_PART, CompilerWatch
-from tools.bench.capacity.layouts import TOPIC, Layout, RunningLayout, running
+from tools.bench.capacity.layouts import TOPIC, ClusterLayout, RunningLayout, running
 from tools.bench.capacity.quotas import SMALLEST_QUOTA, CpuQuotas, QuotasUnavailableError
 from tools.bench.capacity.table import CapacityRound, CapacityTable
 from tools.bench.kafka_dist import KafkaUnavailableError, obtain
@@ -49,7 +49,7 @@ class CapacityMeter:
         self._clients = clients
         self._slower: int = options.slower
         self._load = KeyedLoad(partitions=options.partitions, producers=options.producers, consumers=options.consumers)
-        self._cores_at_rest: dict[Layout, float] = {}
+        self._cores_at_rest: dict[ClusterLayout, float] = {}
 
     def warm(self, cluster: RunningLayout) -> None:
         """Runs traffic at full speed: once for Sprawl and the clients' JVM, and for Kafka until it has compiled."""
@@ -113,7 +113,7 @@ class CapacityMeter:
             uncounted_seconds=_UNCOUNTED_SECONDS,
         )
 
-    def _cores(self, layout: Layout) -> float:
+    def _cores(self, layout: ClusterLayout) -> float:
         """Returns the real cores that stand for all cores of the layout."""
         return layout.machines * layout.cores / self._slower
 
@@ -149,7 +149,7 @@ def _options() -> argparse.Namespace:
     if not 1 <= options.slower <= 1 / SMALLEST_QUOTA:
         parser.error(f"--slower must be from 1 to {1 / SMALLEST_QUOTA:.0f}, because the kernel has no smaller quota")
     try:
-        options.layouts = list(dict.fromkeys(map(Layout.parse, options.layouts)))
+        options.layouts = list(dict.fromkeys(map(ClusterLayout.parse, options.layouts)))
     except ValueError as problem:
         parser.error(str(problem))
     return options

@@ -26,7 +26,7 @@ _START_SECONDS: Final = 300
 
 
 @dataclass(frozen=True, slots=True)
-class Layout:
+class ClusterLayout:
     machines: int
     """Each machine has a replica of each partition."""
     cores: int
@@ -35,7 +35,7 @@ class Layout:
     is_kafka: bool = False
 
     @classmethod
-    def parse(cls, text: str) -> Layout:
+    def parse(cls, text: str) -> ClusterLayout:
         """Raises `ValueError`."""
         match = _SYNTAX.fullmatch(text)
         if match is None:
@@ -51,7 +51,7 @@ class Layout:
 
 @dataclass(frozen=True, slots=True)
 class RunningLayout:
-    layout: Layout
+    layout: ClusterLayout
     bootstrap: str
     """All brokers. With `sprawl.routing=any`, each client stays with the node that it picks."""
     brokers: Sequence[psutil.Process]
@@ -88,7 +88,7 @@ class _PretendedMachine(SprawlServer):
 
 @contextmanager
 def running(
-    layout: Layout, directory: Path, dist: KafkaDist, settings: Mapping[str, str], partitions: int
+    layout: ClusterLayout, directory: Path, dist: KafkaDist, settings: Mapping[str, str], partitions: int
 ) -> Iterator[RunningLayout]:
     """Starts the cluster, creates `TOPIC`, and kills the cluster in the end. `settings` are for Sprawl."""
     directory.mkdir()
@@ -105,7 +105,9 @@ def running(
         yield cluster
 
 
-def _start_kafka(layout: Layout, directory: Path, dist: KafkaDist, stack: ExitStack) -> tuple[RunningLayout, Contender]:
+def _start_kafka(
+    layout: ClusterLayout, directory: Path, dist: KafkaDist, stack: ExitStack
+) -> tuple[RunningLayout, Contender]:
     kafka = KafkaCluster(dist, directory, layout.machines)
     stack.callback(kafka.kill)
     kafka.start()
@@ -116,7 +118,7 @@ def _start_kafka(layout: Layout, directory: Path, dist: KafkaDist, stack: ExitSt
 
 
 def _start_sprawl(
-    layout: Layout, directory: Path, settings: Mapping[str, str], stack: ExitStack
+    layout: ClusterLayout, directory: Path, settings: Mapping[str, str], stack: ExitStack
 ) -> tuple[RunningLayout, Contender]:
     secret = directory / "secret"
     secret.touch(0o600)

@@ -11,14 +11,14 @@ from itertools import pairwise
 from statistics import median
 
 from tools.bench.capacity.jvm import FINISHED_PART
-from tools.bench.capacity.layouts import Layout
+from tools.bench.capacity.layouts import ClusterLayout
 
 
 @dataclass(frozen=True, slots=True)
 class CapacityRound:
     """Rates and times are converted to full speed. A time is infinite if the records did not arrive."""
 
-    layout: Layout
+    layout: ClusterLayout
     rate: int
     consumed_p50: float
     consumed_p99: float
@@ -35,15 +35,15 @@ class CapacityRound:
 class CapacityTable:
     def __init__(self, within_ms: float) -> None:
         self._within_ms = within_ms
-        self._rounds: defaultdict[Layout, dict[int, list[CapacityRound]]] = defaultdict(dict)
+        self._rounds: defaultdict[ClusterLayout, dict[int, list[CapacityRound]]] = defaultdict(dict)
 
     def add(self, result: CapacityRound) -> None:
         self._rounds[result.layout].setdefault(result.rate, []).append(result)
 
-    def latency(self, layout: Layout, rate: int) -> float:
+    def latency(self, layout: ClusterLayout, rate: int) -> float:
         return median(result.consumed_p50 for result in self._rounds[layout][rate])
 
-    def highest_rate(self, layout: Layout) -> float | None:
+    def highest_rate(self, layout: ClusterLayout) -> float | None:
         """Returns the rate at which the median passes the stated latency; None unless rates on both sides have run."""
         for low, high in pairwise(sorted(self._rounds[layout])):
             quick = self.latency(layout, low)
