@@ -143,7 +143,8 @@ class BrokerConfig(
         STRING,
         Routing.DIRECT,
         "`direct`: clients connect to the partition leaders; `any`: clients use the address to which they "
-        "connected first, and every node answers all requests.",
+        "connected first, and every node answers all requests. `listener.name.NAME.sprawl.routing` sets it for one "
+        "listener.",
         enum=Routing,
     )
     sprawl_host: str = setting(
@@ -405,7 +406,7 @@ class BrokerConfig(
         for problem in (self.consumer_group_problem(), self.share_group_problem(), self.streams_group_problem()):
             if problem is not None:
                 raise self._error(*problem)
-        _ = self.endpoints, self.logins, self.http_listeners, self.seeds, self.listener_limits
+        _ = self.endpoints, self.logins, self.http_listeners, self.seeds, self.listener_limits, self.any_node_listeners
         if self.openid is not None and not PATH_PREFIX.test(self.redirect_prefix):
             raise self._error("sprawl.openid.redirect.url", f"before /v1/ there may only be {PATH_PREFIX.words}.")
 
@@ -506,6 +507,12 @@ class BrokerConfig(
             name_of,
             insecure=self.sprawl_insecure,
         )
+
+    @cached_property
+    def any_node_listeners(self) -> frozenset[str]:
+        """Returns the names of the listeners with `sprawl.routing=any`. Raises `ConfigError`."""
+        names = (each.name for each in self.all_endpoints)
+        return frozenset(name for name in names if self.for_listener(name).sprawl_routing is Routing.ANY)
 
     @cached_property
     def listener_limits(self) -> Mapping[str, ListenerLimits]:

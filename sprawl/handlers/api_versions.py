@@ -7,7 +7,7 @@ cluster. It lists only APIs with a handler.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from typing import Final
 
 from sprawl.handlers.api import APIS, Access, ApiHandlers, Callers, api
@@ -49,15 +49,15 @@ class ApiVersionsHandlers(ApiHandlers):
         image: Callable[[], MetadataImage],
         node_id: int,
         *,
-        any_node: bool = False,
+        any_node_listeners: Container[str] = (),
         unfinished: bool = False,
     ) -> None:
-        """`served` returns the APIs for a client, by its software. With `any_node`, each node answers for
+        """`served` returns the APIs for a client, by its software. On `any_node_listeners`, each node answers for
         all. `unfinished`: announces versions, too, that Kafka calls unstable."""
         self._served = served
         self._image = image
         self._node_id = node_id
-        self._any_node = any_node
+        self._any_node_listeners = any_node_listeners
         self._unfinished = unfinished
         self._ranges: dict[ApiKey, ApiVersion] = {}
         """Announced versions, by API. Each new connection asks for all of them."""
@@ -79,7 +79,7 @@ class ApiVersionsHandlers(ApiHandlers):
                 context.connection.login.refuse_versions()
             return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
         image = self._image()
-        if version >= _IDENTITY_SINCE and self._misrouted(request, image):
+        if version >= _IDENTITY_SINCE and self._misrouted(context, request, image):
             return ApiVersionsResponse(error_code=ErrorCode.REBOOTSTRAP_REQUIRED)
         if context.peer is None:
             software = f"{request.client_software_name} {request.client_software_version}"
@@ -113,11 +113,12 @@ class ApiVersionsHandlers(ApiHandlers):
         served = (key for key in self._served(software) if APIS[key].callers is not Callers.NODES)
         return [key for key in served if not context.to_controller or key in CONTROLLER_APIS]
 
-    def _misrouted(self, request: ApiVersionsRequest, image: MetadataImage) -> bool:
+    def _misrouted(self, context: RequestContext, request: ApiVersionsRequest, image: MetadataImage) -> bool:
         """Returns True if the client names another cluster or node than the one it has reached (KIP-1242)."""
         if request.cluster_id is None:
             return False
-        return request.cluster_id != image.cluster_id or not (self._any_node or request.node_id == self._node_id)
+        is_right_node = request.node_id == self._node_id or context.listener in self._any_node_listeners
+        return request.cluster_id != image.cluster_id or not is_right_node
 
     def _range_of(self, key: ApiKey) -> ApiVersion:
         versions = self._ranges.get(key)

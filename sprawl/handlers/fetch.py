@@ -133,13 +133,15 @@ class ConsumerFetch(PendingFetch):
         super().__init__(node, context, request, session)
         self.with_aborted = request.isolation_level == READ_COMMITTED
         self._is_counted = is_counted
+        self._nearest = node.nearest if is_counted and not context.passed_on else None
+        """A consumer behind one address cannot choose a replica."""
         self._rights_version = node.authorizer.version
         self._agree_on_terms()
 
     def _agree_on_terms(self) -> None:
         """Tells the session all that answers depend on, beside its partitions. Any client may name any session."""
         node, context = self.node, self.context
-        choice = int(node.clock.monotonic() / _CHOICE_SECONDS) if node.nearest and self.request.rack_id else 0
+        choice = int(node.clock.monotonic() / _CHOICE_SECONDS) if self._nearest and self.request.rack_id else 0
         client = context.principal, context.principal.groups, context.client_host, context.api_version
         self.session.agree_on((self.with_aborted, self._rights_version, client, choice))
 
@@ -169,7 +171,7 @@ class ConsumerFetch(PendingFetch):
 
     def _admit(self, wanted: Wanted) -> Partition | None:
         """Checks the consumer's rights and place. Returns None if the consumer must go elsewhere. Raises `ApiError`."""
-        node, context, place, partition = self.node, self.context, wanted.place, wanted.partition
+        context, place, partition = self.context, wanted.place, wanted.partition
         wanted.leadership = UNCHECKED
         if partition is None or not partition.leading:
             partition = self._look_up(wanted)
@@ -177,13 +179,13 @@ class ConsumerFetch(PendingFetch):
         partition.check_epoch(place.current_leader_epoch)
         if place.last_fetched_epoch >= 0 and _diverged(self, wanted, partition):
             return None
-        if node.nearest is not None and partition.leading and context.api_version >= _ANY_REPLICA_SINCE:
-            chosen = node.nearest.of(partition, self.request.rack_id, place.fetch_offset)
+        if self._nearest is not None and partition.leading and context.api_version >= _ANY_REPLICA_SINCE:
+            chosen = self._nearest.of(partition, self.request.rack_id, place.fetch_offset)
             if chosen is not None:
                 self.put_verdict(wanted).preferred_read_replica = chosen
                 self.is_urgent = True
                 return None
-        if node.nearest is None and partition.replica.established:
+        if self._nearest is None and partition.replica.established:
             if place.last_fetched_epoch < 0:
                 wanted.leadership = partition.replica.insync
         elif place.fetch_offset < partition.high_watermark:

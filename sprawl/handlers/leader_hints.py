@@ -68,10 +68,12 @@ class LeaderHints:
         return list(endpoints.values())
 
     def _leader(self, context: RequestContext, name: str, topic_id: UUID, index: int) -> tuple[int, int, Routes]:
-        """Returns -1 for leader and epoch if the partition has no leader that the client can reach."""
+        """Returns -1 for leader and epoch if the partition has no leader that the client can reach.
+
+        Only the node that the client is connected to knows the client's listener."""
         image, routes = self._image(), self._endpoints.routes(context)
         topic = image.topics.get(name) if name else image.topics_by_id.get(topic_id)
-        if topic is None or not 0 <= index < len(topic.partitions):
+        if context.passed_on or topic is None or not 0 <= index < len(topic.partitions):
             return -1, -1, routes
         partition = topic.partitions[index]
         shown = routes.shown_as(self._endpoints.isolation.leader_of(topic, index))

@@ -12,7 +12,7 @@ import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from sprawl.config.broker import BrokerConfig, Routing
+from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.listeners import PROTOCOLS, ListenerEndpoint
 from sprawl.quorum.addresses import HOST_LABEL, START_LABEL, WEIGHT_LABEL
@@ -159,7 +159,7 @@ class Listeners:
         endpoint = self._config.endpoints[0]
         if endpoint.host not in _WILDCARDS:
             return Address(endpoint.host, self.port)
-        if self._config.sprawl_routing is Routing.DIRECT:
+        if endpoint.name not in self._config.any_node_listeners:
             return Address(endpoint.advertised_host, endpoint.advertised_port or self.port)
         return Address(self._config.sprawl_host, self.port)
 

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from typing import Any
 
-from sprawl.config.broker import BrokerConfig, Routing
+from sprawl.config.broker import BrokerConfig
 from sprawl.coordinators.topic import WaitUntilApplied
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.brokers import BrokerHandlers
@@ -51,7 +51,7 @@ class MetadataFeature(NodeFeature):
         self.internal_rpc.add(HANDOVER, handover.serve, any_node=True)
         self.internal_rpc.add(RESERVE_NODE_IDS, self._reserve_node_ids, any_node=True)
         self.endpoints = Endpoints(
-            node.image, any_node=config.sprawl_routing is Routing.ANY, advertised=_advertised(config)
+            node.image, any_node_listeners=config.any_node_listeners, advertised=_advertised(config)
         )
         self.leader_hints = LeaderHints(node.image, self.endpoints)
         self.topic_dependencies = TopicDependencies(

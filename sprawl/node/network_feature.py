@@ -17,7 +17,6 @@ from asyncio.tasks import sleep
 from collections.abc import Coroutine, Mapping
 from typing import Any, Final
 
-from sprawl.config.broker import Routing
 from sprawl.handlers.reassignments import HANDOVER
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
@@ -112,7 +111,7 @@ class NetworkFeature(NodeFeature):
         node = self._node
         since = node.runtime.clock.monotonic() - node.config.broker_session_timeout_ms / 1000
         lost = {broker for broker, failed_at in self._isolation.unreachable.items() if failed_at <= since}
-        if not lost or node.config.sprawl_routing is not Routing.ANY:
+        if not lost or not node.config.any_node_listeners:
             return False
         return any(partition.leader in lost for _, partition in all_partitions(node.image()))
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any, Final
 
-from sprawl.config.broker import BrokerConfig, Routing
+from sprawl.config.broker import BrokerConfig
 from sprawl.config.cluster import ReplicaSelector
 from sprawl.config.topics import TopicConfig
 from sprawl.coordinators.topic import CoordinatorNode
@@ -184,7 +184,7 @@ class RecordsFeature(NodeFeature):
         node, config, access = self._node, self._node.config, self._metadata.authorizer
         runtime, image, node_id = node.runtime, node.image, node.identity.node_id
         nearest = None
-        if self._by_rack and config.sprawl_routing is not Routing.ANY:
+        if self._by_rack and any(each.name not in config.any_node_listeners for each in config.endpoints):
             nearest = NearestReplica(node_id, image, Congestion(node.digests).of)
         self._fetch = FetchHandlers(
             self.router,

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from sprawl.config.broker import Routing
 from sprawl.handlers.api import APIS as APIS  # complete here, because this module imports all handlers
 from sprawl.handlers.api import Api, Callers, audited
 from sprawl.handlers.api_versions import ApiVersionsHandlers
@@ -114,31 +113,40 @@ class Services(NodeParts):
         The declarations of the handlers (`sprawl.handlers.api`) decide which APIs exist and who may call them. `served`
         returns all served API keys, including those of these routes.
         """
-        any_node = self.config.sprawl_routing is Routing.ANY
+        any_node_listeners = self.config.any_node_listeners
         routes: dict[ApiKey, Handler] = {}
         families = (
             ApiVersionsHandlers(
                 lambda software: self.monitoring.client_telemetry.announced(served(), software),
                 self.image,
                 self.identity.node_id,
-                any_node=any_node,
+                any_node_listeners=any_node_listeners,
                 unfinished=self.config.unstable_api_versions_enable,
             ),
             EnvelopeHandlers(routes, self.metadata.internal_rpc, self.quorum),
             *self._handlers,
         )
-        forwarder = self.forwarder(any_node=any_node)
 
         def wrapped(declared: Api, own: Handler) -> Handler:
             return proven(declared, audited(declared, own, self.metadata.audit), self.groups.coordinators)
 
-        for family in families:
-            routes.update(family.routes_through(forwarder, wrapped))
+        def routes_with(*, any_node: bool) -> dict[ApiKey, Handler]:
+            forwarder = self.forwarder(any_node=any_node)
+            found: dict[ApiKey, Handler] = {}
+            for family in families:
+                found.update(family.routes_through(forwarder, wrapped))
+            if any_node:
+                for feature in self.features:
+                    found.update(feature.any_node_routes(forwarder))
+            return found
+
+        all_are_any = all(endpoint.name in any_node_listeners for endpoint in self.config.endpoints)
+        routes.update(routes_with(any_node=all_are_any))
+        if any_node_listeners and not all_are_any:
+            for key, handler in routes_with(any_node=True).items():
+                routes[key] = _by_listener(any_node_listeners, handler, routes[key])
         missing = APIS.keys() - routes.keys() - {declared.key for _, declared in LoginHandlers.apis()}
         assert not missing, f"no feature has handlers for {missing}"
-        if any_node:
-            for feature in self.features:
-                routes.update(feature.any_node_routes(forwarder))
         return routes
 
     def forwarder(self, *, any_node: bool) -> Forwarder:
@@ -152,6 +160,10 @@ class Services(NodeParts):
             self.metadata.endpoints.isolation,
             any_node=any_node,
         )
+
+
+def _by_listener(any_node_listeners: Container[str], any_node: Handler, direct: Handler) -> Handler:
+    return lambda context, request: (any_node if context.listener in any_node_listeners else direct)(context, request)
 
 
 def bootstrap_routes(bootstrap: Bootstrap) -> dict[ApiKey, Handler]:

@@ -3,7 +3,7 @@
 With `sprawl.routing=direct`, as in Kafka, a client gets the addresses that brokers advertise for the client's own
 listener. Brokers without such a listener are not reachable for it. With `any`, all brokers have one address: the one
 that this node advertises, or else the one through which the client connected. Every node behind that address answers
-for all.
+for all. Each listener has its own routing.
 
 With `any`, clients see a single broker. Several clients (librdkafka up to 2.0, kafkajs) keep one broker per address,
 and would search for the others forever. The visible broker is the registered one with the least id, alive or not. Its
@@ -13,7 +13,7 @@ the true leaders, in DescribeCluster and DescribeTopicPartitions.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass
 
 from sprawl.quorum.image import BrokerImage, MetadataImage
@@ -53,18 +53,18 @@ class Endpoints:
         self,
         image: Callable[[], MetadataImage],
         *,
-        any_node: bool = False,
+        any_node_listeners: Container[str] = (),
         advertised: Mapping[str, AdvertisedAddress] | None = None,
     ) -> None:
-        """`advertised`: the addresses that this node advertises, by listener; used with `any_node` only."""
+        """`advertised`: the addresses that this node advertises, by listener; used on `any_node_listeners` only."""
         self.isolation = Isolation()
         self._image = image
-        self._any_node = any_node
+        self._any_node_listeners = any_node_listeners
         self._advertised = advertised or {}
 
     def of(self, broker: BrokerImage, client: RequestContext) -> AdvertisedAddress | None:
         """Returns None if the client cannot reach the broker."""
-        if self._any_node:
+        if client.listener in self._any_node_listeners:
             return self._advertised.get(client.listener) or AdvertisedAddress(*client.local_address)
         for listener in broker.listeners:
             if listener.name == client.listener:
@@ -74,7 +74,7 @@ class Endpoints:
     def routes(self, client: RequestContext) -> Routes:
         """Returns the brokers that the client needs in order to reach partitions and groups."""
         reachable = self.reachable(client)
-        if not self._any_node or not reachable:
+        if client.listener not in self._any_node_listeners or not reachable:
             return Routes(reachable, reachable, None)
         representative = min(self._image().brokers)
         return Routes(reachable, {representative: next(iter(reachable.values()))}, representative)

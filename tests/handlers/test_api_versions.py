@@ -25,7 +25,7 @@ IMAGE = MetadataImage("the-cluster", offset=42, features={"metadata.version": 29
 
 
 def handlers(*, any_node: bool = False) -> ApiVersionsHandlers:
-    return ApiVersionsHandlers(lambda _: SERVED, lambda: IMAGE, 1, any_node=any_node)
+    return ApiVersionsHandlers(lambda _: SERVED, lambda: IMAGE, 1, any_node_listeners=["PLAINTEXT"] if any_node else [])
 
 
 async def answer(version: int, *, any_node: bool = False, **fields: Any) -> Any:

@@ -37,7 +37,8 @@ CAME_IN = ("10.1.1.1", 9092)
 
 def endpoints(served: Served, *, advertised: bool = True) -> Endpoints:
     quorum = served.member.quorum
-    return Endpoints(lambda: quorum.image, any_node=True, advertised={"PLAINTEXT": PROXY} if advertised else {})
+    addresses = {"PLAINTEXT": PROXY} if advertised else {}
+    return Endpoints(lambda: quorum.image, any_node_listeners=["PLAINTEXT"], advertised=addresses)
 
 
 def context(version: int = 0) -> RequestContext:
