@@ -71,6 +71,13 @@ _LONG_SPLIT: Final = SimulatedFault(8.0, 25.0, FaultKind.SPLIT, 1)
 _QUESTIONED: Final = {**_RECORDS, "questioned": True, "eager": False}
 _REJECTED: Final = {**_QUESTIONED, "faults": tuple(SimulatedFault(at, 2.0, FaultKind.REJECT, at) for at in (3, 14))}
 """Each of two nodes in turn is replaced, while clients still reach it."""
+_HANDED_OVER: Final = {
+    **_QUESTIONED,
+    "nodes": 5,
+    "settings": {"broker.heartbeat.interval.ms": "3000", "min.insync.replicas": "2"},
+    "faults": tuple(SimulatedFault(at, 0.8, FaultKind.COORDINATORS, at) for at in range(4, 25, 3)),
+}
+"""Moves remove the former coordinators, whose leases last for seconds."""
 _SCHEMAS: Final = {**_TRANSACTIONS, "transactional": 0, "schemas": True}
 _COMPARISON: Final = "sprawl.gossip.sync_times:DiskComparison"
 _ONLY_LIMPS: Final = {
@@ -214,12 +221,11 @@ MUTANTS: Final = (
     ),
     Mutant(
         "coordinator-trusts-the-lease-after-a-hand-over",
-        f"{_REPLICA}._is_confirmed",
-        "self._clock.monotonic() < self._alone_again",
-        "False",
+        f"{_REPLICA}.has_led_until",
+        "self.surely_leads or",
+        "self._surely_leading() or",
         kinds=(FaultKind.COORDINATORS,),
-        world=_QUESTIONED,
-        also=Mutant("", "sprawl.quorum.handover:Handovers._ask", "await self._step_down(broker, partitions)", "pass"),
+        world=_HANDED_OVER,
     ),
     Mutant(
         "wrong-offset-for-a-duplicate",
@@ -569,6 +575,7 @@ MUTANTS: Final = (
         "True",
         kinds=(FaultKind.SPLIT,),
         world={**_SHARES, "eager": True, "partitions": 3, "queue": {}, "faults": (_LONG_SPLIT,)},
+        also=Mutant("", f"{_REPLICA}.is_deserted", "self.insync is not None and", "False and"),
     ),
     # -- transactions
     Mutant(

@@ -57,19 +57,21 @@ class StaleAnswers:
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._raise_epochs())
             for name in self._names:
+                group.create_task(self._raise_epochs(name))
                 group.create_task(self._question(name))
 
-    async def _raise_epochs(self) -> None:
+    async def _raise_epochs(self, name: str) -> None:
+        """Asks one node, so that a new coordinator writes at once, however long the former one takes to refuse."""
         links = ClientLinks(self._runtime, self._names)
         find = FindCoordinatorRequest(key_type=_TRANSACTION, coordinator_keys=[_TRANSACTIONAL_ID])
         request = InitProducerIdRequest(transactional_id=_TRANSACTIONAL_ID, transaction_timeout_ms=60_000)
         while True:
             with suppress(ClientError):
-                (found,) = (await (await links.any()).request(find, expect=FindCoordinatorResponse)).coordinators
-                if not found.error_code:
-                    answer = await (await links.to(found.host)).request(request, 4, expect=InitProducerIdResponse)
+                client = await links.to(name)
+                (found,) = (await client.request(find, expect=FindCoordinatorResponse)).coordinators
+                if found.host == name:
+                    answer = await client.request(request, 4, expect=InitProducerIdResponse)
                     if not answer.error_code:
                         self._producer = answer.producer_id, answer.producer_epoch
             await self._rest()
