@@ -22,7 +22,7 @@ class Firewalls:
         self,
         cluster: SimulatedCluster,
         choose: Callable[[random.Random], SimulatedMember],
-        move_coordinators: Callable[[random.Random, int, Callable[[], None]], Awaitable[bool]],
+        move_coordinators: Callable[[random.Random, Callable[[int], None]], Awaitable[bool]],
     ) -> None:
         """`choose` draws a node. `move_coordinators`: see `VoterMembership`."""
         self._cluster = cluster
@@ -45,17 +45,17 @@ class Firewalls:
 
     async def move_coordinators(self, rng: random.Random, length: float) -> bool:
         """Moves the coordinators away from a node. Half of the time, the controller's packets to this node are lost
-        from the moment of the request on, so that the node neither hands over nor learns of the move."""
-        member = self._choose(rng)
+        soon after the request, so that the node neither hands over nor learns of the move."""
         links, is_deaf = self._cluster.world.links, rng.random() < 0.5
         async with asyncio.TaskGroup() as group:
 
-            def cut() -> None:
+            def cut(node: int) -> None:
+                member = self._cluster.members[node]
                 deaf = [links.between(other.name, member.name) for other in self._others(member) if _controls(other)]
                 if is_deaf:
                     group.create_task(_for_a_while(deaf, _LONGER * length, tcp_blocked=True))
 
-            return await self._move_coordinators(rng, member.node_id, cut)
+            return await self._move_coordinators(rng, cut)
 
     def links_of(self, member: SimulatedMember, others: Sequence[SimulatedMember] | None = None) -> list[Link]:
         """Returns the links in both directions between a node and other nodes; by default, all of them."""

@@ -31,6 +31,8 @@ _PATIENCE: Final = 3.0
 _TIMEOUT_MS: Final = 2000
 _TOPIC: Final = 2
 _SET: Final = 0
+_SOON: Final = 0.05
+"""Seconds in which a move of a small partition ends."""
 _COORDINATOR_TOPICS: Final = ("__consumer_offsets", "__transaction_state", "__share_group_state")
 
 
@@ -62,10 +64,10 @@ class VoterMembership:
             await asyncio.sleep(1)
         return moved
 
-    async def move_coordinators(self, rng: random.Random, node: int, before_request: Callable[[], None]) -> bool:
-        """Takes the partitions of groups, transactions and share groups from the node that leads them."""
+    async def move_coordinators(self, rng: random.Random, moving: Callable[[int], None]) -> bool:
+        """Takes all coordinators from one node. `moving` gets that node just after the moves have begun."""
         async with _Operator(self._world, self._cluster, rng) as operator:
-            return await operator.move_coordinators(node, before_request)
+            return await operator.move_coordinators(moving)
         return False
 
     async def elect(self, rng: random.Random, length: float) -> bool:
@@ -121,14 +123,18 @@ class _Operator:
         )
         return not answer.error_code and not answer.responses[0].partitions[0].error_code
 
-    async def move_coordinators(self, node: int, before_request: Callable[[], None]) -> bool:
+    async def move_coordinators(self, moving: Callable[[int], None]) -> bool:
         """Removes the node's replicas if enough others exist. Otherwise another replica becomes the preferred one."""
         seen = await self._topics()
+        internal = [topic for topic in seen.topics if topic.name in _COORDINATOR_TOPICS]
+        leaders = [partition.leader_id for topic in internal for partition in topic.partitions]
+        if not leaders or (node := self._rng.choice(leaders)) < 0:
+            return False
         spare = [member.node_id for member in self._members if member.node_id != node]
         topics = []
-        for topic in seen.topics:
+        for topic in internal:
             moved = []
-            for partition in topic.partitions if topic.name in _COORDINATOR_TOPICS else ():
+            for partition in topic.partitions:
                 if partition.leader_id == node:
                     replicas = dict.fromkeys(
                         [*(each for each in partition.replica_nodes if each != node), *spare, node]
@@ -139,12 +145,13 @@ class _Operator:
                 topics.append(ReassignableTopic(name=topic.name or "", partitions=moved))
         request = AlterPartitionReassignmentsRequest(timeout_ms=_TIMEOUT_MS, topics=topics)
         await self._client.request(request, expect=AlterPartitionReassignmentsResponse)
-        before_request()
+        await asyncio.sleep(self._rng.random() * _SOON)
+        moving(node)
         await self._client.request(
             ElectLeadersRequest(election_type=0, topic_partitions=None, timeout_ms=_TIMEOUT_MS),
             expect=ElectLeadersResponse,
         )
-        return bool(topics)
+        return True
 
     def _is_diskless(self, topic: str) -> bool:
         nodes = [member.node for member in self._members if member.up]
