@@ -74,10 +74,15 @@ _REJECTED: Final = {**_QUESTIONED, "faults": tuple(SimulatedFault(at, 2.0, Fault
 _HANDED_OVER: Final = {
     **_QUESTIONED,
     "nodes": 5,
-    "settings": {"broker.heartbeat.interval.ms": "3000", "min.insync.replicas": "2"},
-    "faults": tuple(SimulatedFault(at, 0.8, FaultKind.COORDINATORS, at) for at in range(4, 25, 3)),
+    "settings": {
+        "broker.heartbeat.interval.ms": "4000",
+        "broker.session.timeout.ms": "20000",
+        "replica.lag.time.max.ms": "500",
+        "replica.fetch.wait.max.ms": "100",
+    },
+    "faults": tuple(SimulatedFault(at, 1.2, FaultKind.COORDINATORS, at) for at in range(4, 25, 4)),
 }
-"""Moves remove the former coordinators, whose leases last for seconds."""
+"""Former coordinators leave the in-sync replicas before their leases end."""
 _SCHEMAS: Final = {**_TRANSACTIONS, "transactional": 0, "schemas": True}
 _COMPARISON: Final = "sprawl.gossip.sync_times:DiskComparison"
 _ONLY_LIMPS: Final = {
