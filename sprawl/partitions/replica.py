@@ -267,9 +267,9 @@ class Replica:
 
     @property
     def min_isr(self) -> int:
-        """min.insync.replicas, as far as there are so many replicas."""
+        """min.insync.replicas, but at most the number of replicas before the present move, as in Kafka."""
         assert self.insync is not None, "only a leader asks"
-        return min(self.log.config.min_insync_replicas, len(self.insync.followers) + 1)
+        return min(self.log.config.min_insync_replicas, len(self.insync.followers) + 1 - len(self._adding))
 
     def settle_when_safe(self, commit: Commit, *, all_replicas: bool) -> None:
         """Settles the commit of appended records once they are as safe as the producer asked for: committed, or,

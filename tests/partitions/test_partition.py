@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -138,6 +139,13 @@ async def test_a_new_leader_expects_that_a_gap_is_filled(tmp_path: Path) -> None
         assert refused.value.code is ErrorCode.NOT_ENOUGH_REPLICAS, "send it again"
         for sequence in (1, 2):
             await send(led, producer_id=7, producer_epoch=0, base_sequence=sequence).wait()
+
+
+async def test_acks_all_goes_on_while_the_only_replica_gets_a_second_one(tmp_path):
+    async with partition(tmp_path, min_insync_replicas="2") as led:
+        led.lead(replace(image(3, (1, 2), (1,), epoch=1), adding_replicas=(2,)))
+        await send(led).wait()
+        assert led.high_watermark == 1
 
 
 async def test_acks_all_is_refused_with_too_few_in_sync_replicas(tmp_path: Path) -> None:
