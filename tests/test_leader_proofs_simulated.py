@@ -129,6 +129,7 @@ def test_node_behind_a_rejecting_firewall_answers_nothing_from_its_state(seconds
         reject(busy, victim)
         await asyncio.sleep(seconds)
         end = m.EndTxnRequest(transactional_id=name, producer_id=77, producer_epoch=0, committed=True)
+        everything = {"name": TOPIC, "partitions": [{"partition_index": index, "offset": -1}]}
         expected = [
             (position(group), 7, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS),
             (m.HeartbeatRequest(group_id=group, member_id="gone"), 3, ErrorCode.NOT_COORDINATOR),
@@ -136,6 +137,7 @@ def test_node_behind_a_rejecting_firewall_answers_nothing_from_its_state(seconds
             (end, 3, ErrorCode.NOT_COORDINATOR),
             (m.DescribeTransactionsRequest(transactional_ids=[name]), 0, ErrorCode.NOT_COORDINATOR),
             (end_of(index), 7, ErrorCode.NOT_LEADER_OR_FOLLOWER),
+            (filled(m.DeleteRecordsRequest, {"topics": [everything]}), 2, ErrorCode.NOT_LEADER_OR_FOLLOWER),
             (produce(index, 1), 12, ErrorCode.NOT_LEADER_OR_FOLLOWER),
         ]
         clients = [ClientLinks(busy.runtime, [victim.name]) for _ in expected]
@@ -164,6 +166,7 @@ def test_isolated_node_names_no_leader_and_closes_connections_that_keep_asking()
         assert (row.leader_id, row.error_code) == (-1, ErrorCode.LEADER_NOT_AVAILABLE)
         found = await client.request(m.FindCoordinatorRequest(key=group), 3)
         assert found.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
+        assert "sends clients on" in "".join(victim.node.faults())
         await asyncio.sleep(2)
         await client.request(metadata, 12)
         with pytest.raises(ClientError):

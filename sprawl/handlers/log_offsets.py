@@ -131,6 +131,7 @@ class LogOffsetHandlers(ApiHandlers):
                 raise ApiError(ErrorCode.POLICY_VIOLATION, f"{partition}: cleanup.policy is compact, without delete")
             if partition.config.sprawl_delete_protection:
                 raise ApiError(ErrorCode.POLICY_VIOLATION, f"{partition}: sprawl.delete.protection is true")
+            await LeaderProof(partition.replica).wait()  # a successor may have further records to delete
             start = partition.delete_records(before)
             async with asyncio.timeout(timeout_ms / 1000 if timeout_ms > 0 else _DELETION_SECONDS):
                 await partition.until_deleted(start)

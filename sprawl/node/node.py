@@ -151,6 +151,8 @@ class BrokerNode:
         """Yields faults because of which clients may fail, though the node serves them."""
         if self._services is not None and self._services.logs.full:
             yield "the disk is full, and writes are refused"
+        if self._services is not None and self._services.metadata.endpoints.isolation.is_isolated:
+            yield "this node does not reach the controller or other leaders, and sends clients on"
         if self._listeners.admission.full:
             yield self._listeners.admission.full
         if self._config.uses_tls:
