@@ -7,7 +7,7 @@ import math
 import pytest
 
 from tools.bench.capacity.jvm import CompilerWatch
-from tools.bench.capacity.layouts import ClusterLayout
+from tools.bench.capacity.layouts import ClusterLayout, NodesEstimate
 from tools.bench.capacity.quotas import CpuQuotas, QuotasUnavailableError
 from tools.bench.capacity.table import CapacityRound, CapacityTable
 
@@ -61,3 +61,10 @@ def test_the_table_has_medians_and_says_what_is_missing():
         "| 8,000 | falls behind |  |",
         "| highest rate within 100 ms | 2,000 | not reached |",
     ]
+
+
+def test_the_estimate_of_the_nodes_stands_beside_the_measurement():
+    table = CapacityTable(within_ms=100)
+    for estimate in (NodesEstimate([0.4, 0.5, None], has_alert=False), NodesEstimate([0.5, 0.5, 1.1], has_alert=True)):
+        table.add(CapacityRound(ClusterLayout.parse("1"), 1000, 50, 90, 0.9, estimate=estimate))
+    assert table.markdown().endswith("| 1,000 | 50% full, 2,000; alert in 1 of 2 rounds |")

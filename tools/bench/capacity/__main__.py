@@ -16,6 +16,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import partial
@@ -23,7 +24,7 @@ from pathlib import Path
 from typing import Final
 
 from tools.bench.capacity.jvm import FINISHED_PART, CompilerWatch
-from tools.bench.capacity.layouts import TOPIC, ClusterLayout, RunningLayout, running
+from tools.bench.capacity.layouts import TOPIC, ClusterLayout, NodesEstimate, RunningLayout, running
 from tools.bench.capacity.quotas import SMALLEST_QUOTA, CpuQuotas, QuotasUnavailableError
 from tools.bench.capacity.table import CapacityRound, CapacityTable
 from tools.bench.kafka_dist import KafkaUnavailableError, obtain
@@ -37,6 +38,8 @@ _WARM_SECONDS: Final = 8.0
 _REST_SECONDS: Final = 5.0
 _UNCOUNTED_SECONDS: Final = 4.0
 """Time for clients to connect to slow brokers, and for queues to reach their length."""
+_ESTIMATE_SECONDS: Final = 24.0
+"""Nodes measure every ten seconds, so their latest period lies within a round of this length."""
 _GRACE_SECONDS: Final = 20.0
 _LAST_LATENCY_FACTOR: Final = 2.5
 """A layout gets no higher rate once its median is so many times the stated latency."""
@@ -57,6 +60,8 @@ class CapacityMeter:
         compilers = CompilerWatch([broker.pid for broker in cluster.brokers])
         quiet_rounds = 0
         self._traffic(cluster, _WARM_RATE, _WARM_SECONDS, _LINGER_MS)
+        if self._options.estimates and cluster.http_ports:
+            NodesEstimate.of(cluster)  # the first request imports the HTTP API
         while cluster.layout.is_kafka and quiet_rounds < 2 and time.monotonic() < deadline:
             # Batches of one record and of several records take different ways through the code.
             self._traffic(cluster, _WARM_RATE, _WARM_SECONDS, 0)
@@ -92,7 +97,11 @@ class CapacityMeter:
         layout = cluster.layout
         compilers = CompilerWatch([broker.pid for broker in cluster.brokers])
         compilers.compiling_part()
-        result = self._traffic(cluster, round(rate / self._slower), self._options.seconds, _LINGER_MS * self._slower)
+        asks_nodes = self._options.estimates and bool(cluster.http_ports)
+        seconds = max(self._options.seconds, _ESTIMATE_SECONDS) if asks_nodes else self._options.seconds
+        with ThreadPoolExecutor(1) as thread:
+            estimate = thread.submit(_estimate_after, _UNCOUNTED_SECONDS + seconds, cluster) if asks_nodes else None
+            result = self._traffic(cluster, round(rate / self._slower), seconds, _LINGER_MS * self._slower)
         return CapacityRound(
             layout,
             rate,
@@ -100,6 +109,7 @@ class CapacityMeter:
             consumed_p99=result.consumed_p99 / self._slower,
             used=(result.cores - self._cores_at_rest[layout]) / self._cores(layout),
             compiling=compilers.compiling_part(),
+            estimate=None if estimate is None else estimate.result(),
         )
 
     def _traffic(self, cluster: RunningLayout, rate: int, seconds: float, linger_ms: int) -> KeyedResult:
@@ -118,6 +128,11 @@ class CapacityMeter:
         return layout.machines * layout.cores / self._slower
 
 
+def _estimate_after(seconds: float, cluster: RunningLayout) -> NodesEstimate:
+    time.sleep(seconds)
+    return NodesEstimate.of(cluster)
+
+
 def _progress(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
@@ -132,13 +147,14 @@ def _options() -> argparse.Namespace:
         help="`alone` for one node, or the cores of each of three machines; `4:any` sets sprawl.routing=any, and "
         "`4:kafka` runs Apache Kafka (default: alone 1 2 4)",
     )
-    rates = [2500, 5000, 10_000, 20_000, 40_000, 80_000]
+    rates = [2500, 5000, 10_000, 20_000, 40_000, 80_000, 160_000]
     parser.add_argument("--rates", type=int, nargs="+", default=rates, help="records a second, at full speed")
     parser.add_argument("--rounds", type=int, default=6, help="rounds for each rate")
     parser.add_argument("--seconds", type=float, default=8.0, help="counted seconds of a round, in real time")
     parser.add_argument("--slower", type=int, default=16, help="factor of the slow motion")
     parser.add_argument("--within", type=float, default=100.0, help="median milliseconds that the highest rate keeps")
     parser.add_argument("--warm", type=float, default=1200.0, help="most seconds for Kafka's JVMs to finish compiling")
+    parser.add_argument("--estimates", action="store_true", help="also ask nodes how full they are, in longer rounds")
     parser.add_argument("--partitions", type=int, default=96)
     parser.add_argument("--producers", type=int, default=8)
     parser.add_argument("--consumers", type=int, default=4)
@@ -163,7 +179,8 @@ def main() -> None:
     except (QuotasUnavailableError, KafkaUnavailableError) as missing:
         raise SystemExit(f"This benchmark needs root, cgroups with CPU quotas, and Java: {missing}.") from missing
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    settings = dict(setting.split("=", 1) for setting in options.set)
+    settings = {"sprawl.capacity.latency.ms": str(round(options.within * options.slower))}
+    settings |= dict(setting.split("=", 1) for setting in options.set)
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="capacity-", dir=options.directory)))
         meter = CapacityMeter(options, stack.enter_context(closing(KeyedClients.java(dist, "KeyedLatency"))))

@@ -15,7 +15,7 @@ import psutil
 from confluent_kafka.cimpl import NewTopic
 
 from tools.bench.kafka_dist import KafkaDist
-from tools.bench.server import family
+from tools.bench.server import call, family
 from tools.bench.sprawl_server import SprawlServer, is_ready
 from tools.bench.versus_kafka.contenders import Contender
 from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
@@ -56,6 +56,22 @@ class RunningLayout:
     """All brokers. With `sprawl.routing=any`, each client stays with the node that it picks."""
     brokers: Sequence[psutil.Process]
     http_ports: Sequence[int] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class NodesEstimate:
+    """Sprawl's own view of its load."""
+
+    full: Sequence[float | None]
+    """For each node; None if it has not told."""
+    has_alert: bool
+
+    @classmethod
+    def of(cls, cluster: RunningLayout) -> NodesEstimate:
+        port = cluster.http_ports[0]
+        full = [load.get("full") for load in call(port, "GET", "/v1/load")]
+        alerts = call(port, "GET", "/v1/alerts?of=cluster")
+        return cls(full, any(alert["name"] == "SprawlNodeOverloaded" for alert in alerts))
 
 
 class _PretendedMachine(SprawlServer):

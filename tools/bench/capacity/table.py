@@ -11,7 +11,7 @@ from itertools import pairwise
 from statistics import median
 
 from tools.bench.capacity.jvm import FINISHED_PART
-from tools.bench.capacity.layouts import ClusterLayout
+from tools.bench.capacity.layouts import ClusterLayout, NodesEstimate
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,10 +26,12 @@ class CapacityRound:
     """Part of the brokers' cores."""
     compiling: float = 0.0
     """Part of a JVM's CPU time."""
+    estimate: NodesEstimate | None = None
 
     def __str__(self) -> str:
         times = f"consumed after {self.consumed_p50:.1f} ms, 99% after {self.consumed_p99:.1f}"
-        return f"{self.layout}: {self.rate:,} a second, {times}; {self.used:.0%} of the cores"
+        estimate = "" if self.estimate is None else f"; {_estimate_cell([self])}"
+        return f"{self.layout}: {self.rate:,} a second, {times}; {self.used:.0%} of the cores{estimate}"
 
 
 class CapacityTable:
@@ -55,6 +57,12 @@ class CapacityTable:
     def markdown(self) -> str:
         highest = [self.highest_rate(layout) for layout in self._rounds]
         cells = ["not reached" if rate is None else f"{round(rate, -2):,.0f}" for rate in highest]
+        estimates = []
+        if any(result.estimate for result in self._all_rounds()):
+            estimates = [
+                "\nThe median node's own estimate, and the highest rate by it:\n",
+                *self._lines(_estimate_cell),
+            ]
         return "\n".join(
             [
                 "Milliseconds until consumed, as the median of the rounds with their range:\n",
@@ -62,12 +70,15 @@ class CapacityTable:
                 _row(f"highest rate within {self._within_ms:g} ms", cells),
                 "\nUsed part of the brokers' cores:\n",
                 *self._lines(lambda rounds: f"{median(result.used for result in rounds):.2f}"),
+                *estimates,
             ]
         )
 
     def json(self) -> str:
-        rounds = [result for by_rate in self._rounds.values() for results in by_rate.values() for result in results]
-        return json.dumps([asdict(result) for result in rounds])
+        return json.dumps([asdict(result) for result in self._all_rounds()])
+
+    def _all_rounds(self) -> list[CapacityRound]:
+        return [result for by_rate in self._rounds.values() for results in by_rate.values() for result in results]
 
     def _lines(self, cell: Callable[[Sequence[CapacityRound]], str]) -> list[str]:
         lines = [_row("records a second", [str(layout) for layout in self._rounds])]
@@ -85,6 +96,16 @@ def _latency_cell(rounds: Sequence[CapacityRound]) -> str:
     compiling = median(result.compiling for result in rounds)
     caveat = f", JVM still compiles ({compiling:.0%})" if compiling > FINISHED_PART else ""
     return f"{_number(median(times))} ({_number(min(times))} to {_number(max(times))}){caveat}"
+
+
+def _estimate_cell(rounds: Sequence[CapacityRound]) -> str:
+    estimates = [result.estimate for result in rounds if result.estimate is not None]
+    known = [full for estimate in estimates for full in estimate.full if full]
+    if not known:
+        return "unknown"
+    full = median(known)
+    alerts = sum(estimate.has_alert for estimate in estimates)
+    return f"{full:.0%} full, {round(rounds[0].rate / full, -2):,.0f}; alert in {alerts} of {len(estimates)} rounds"
 
 
 def _number(milliseconds: float) -> str:
