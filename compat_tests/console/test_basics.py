@@ -105,6 +105,6 @@ def test_the_overview_says_what_its_figures_cover(page: Browser, cluster: Preten
     counts = {"partitions": 8, "internal_partitions": 5, "under_replicated_partitions": 5}
     health, [load, *_] = cluster.ask("/v1/cluster") | counts, cluster.ask("/v1/load")
     cluster.answers["/v1/cluster"] = lambda: health
-    cluster.answers["/v1/load"] = lambda: [{**load, "busy": 0.99, "produce_p99_ms": 96.0}]
+    cluster.answers["/v1/load"] = lambda: [{**load, "full": 1.2, "produce_p99_ms": 96.0}]
     page.open(f"{console}/")
     page.shows("3 + 5 internal", "5 of 8", "≥ 96 ms", "Its clients wait longer")

@@ -120,7 +120,8 @@ groups:
         annotations:
           summary: "syncs on the disk of {{ $labels.instance }} are slow, and producers wait for them: check the disk and its load"
       - alert: SprawlNodeOverloaded
-        expr: sprawl_loop_busy_ratio >= 0.9 and on (instance) changes(sprawl_starting[1m]) == 0
+        # Nodes of version 0.3.0 or earlier report only their busy time.
+        expr: (sprawl_node_full_ratio >= 1 or (sprawl_loop_busy_ratio >= 0.9 unless sprawl_node_full_ratio)) and on (instance) changes(sprawl_starting[1m]) == 0
         for: 0s
         labels: {severity: warning}
         annotations:

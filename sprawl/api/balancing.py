@@ -122,7 +122,7 @@ HOT = obj(
             "integer",
             "Largest lag of any consumer group, in records; null: no group, or unknown.",
         ),
-        "cpu": nullable("number", "Used part of a core; null: unknown."),
+        "cpu": nullable("number", "Part of its leader that the partition fills; null: unknown."),
         "median": array(integer(), "Expected bytes per second, by horizon (`minutes`): the median."),
         "upper": array(integer(), "Expected upper limit in bytes per second, exceeded with 10% probability."),
     },

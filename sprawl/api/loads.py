@@ -1,4 +1,4 @@
-"""Tells over HTTP how busy each node is, and which producers cost it most."""
+"""Tells over HTTP how full each node is, and which producers cost it most."""
 
 from __future__ import annotations
 
@@ -23,6 +23,16 @@ NODE_LOAD = obj(
     {
         "node": integer(),
         "unknown": nullable("string", "Reason why all figures of this node are null; otherwise null."),
+        "full": nullable(
+            "number",
+            "Traffic as a part of the most that the node serves within `within_ms`; overloaded from 1, and at most 2. "
+            "Null for nodes of version 0.3.0 or earlier, as are the next three.",
+        ),
+        "within_ms": nullable("integer", "The setting `sprawl.capacity.latency.ms`."),
+        "highest_records_per_second": nullable(
+            "number", "Estimated rate from producers at which the node is full. Null with too little traffic to tell."
+        ),
+        "wait_ms": nullable("number", "Mean time until the node starts a Produce request. Null without requests."),
         "busy": nullable("number", "Part of the time in which the event loop did not wait for events, 0 to 1."),
         "cores": nullable("number", "Part of a core that the event loop has used."),
         "batches_per_second": nullable("number", "From producers, as are records and bytes."),
@@ -43,7 +53,7 @@ NODE_LOAD = obj(
 class LoadRoutes(HttpRoutes):
     @route("GET", "/v1/load", array(NODE_LOAD))
     async def list_loads(self, call: ApiCall) -> list[dict[str, Any]]:
-        """Load of each node in the last ten seconds: busy time, latencies, batches, and costliest producers."""
+        """Load of each node in the last ten seconds: fullness, busy time, latencies, batches, costliest producers."""
         cluster = self._cluster.of(call.caller)
         loads = await cluster.loads()
         call.silent.update(cluster.missed)

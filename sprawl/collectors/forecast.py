@@ -73,7 +73,7 @@ class ExpectedLoadMetrics:
         self._image = image
         registry.table(
             "sprawl_partition_foreseen_core_ratio",
-            f"Part of a core that the partition's leader is expected to need, for the hottest {HOTTEST}.",
+            f"Part of its leader that the partition is expected to fill, for the hottest {HOTTEST}.",
             ("topic", "partition"),
             lambda: [((topic, str(partition)), share) for (topic, partition), share in self.hottest().items()],
         )

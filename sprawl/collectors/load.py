@@ -1,4 +1,4 @@
-"""Measures how busy this node is, its latencies, and its costliest producers."""
+"""Measures how full and how busy this node is, its latencies, and its costliest producers."""
 
 from __future__ import annotations
 
@@ -7,10 +7,12 @@ from functools import partial
 from operator import attrgetter
 
 from sprawl.collectors.traffic import Traffic
+from sprawl.reporting.fullness import fullness, highest_rate, record_latency
 from sprawl.reporting.metrics import Registry, Rows
 from sprawl.reporting.node_load import ClientLoad, LoopUse, NodeLoad, SmallBatches, costliest, percentile_ms
 from sprawl.reporting.producer_traffic import ProducerTraffic
 from sprawl.runtime.build import IS_COMPILED
+from sprawl.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
 
 
@@ -22,7 +24,16 @@ class NodeLoadMetrics:
         traffic: Traffic,
         loop_use: Callable[[], LoopUse],
         now: Callable[[], float],
+        *,
+        turns: ProduceTurns,
+        latency_ms: Callable[[], int],
+        is_diskless: bool,
     ) -> None:
+        """`latency_ms` returns the latency at which the node is full. `is_diskless`: answers may wait for the object
+        store, so their time tells nothing about the node."""
+        self._is_diskless = is_diskless
+        self._turns = turns
+        self._latency_ms = latency_ms
         self._producers = producers
         self._traffic = traffic
         self._loop_use = loop_use
@@ -34,6 +45,16 @@ class NodeLoadMetrics:
             "sprawl_loop_busy_ratio",
             "Part of the time in which the event loop did not wait for events, including its wait for a core.",
             lambda: loop_use().busy,
+        )
+        registry.gauge(
+            "sprawl_node_full_ratio",
+            "Traffic of this node as a part of the most that it serves within sprawl.capacity.latency.ms.",
+            lambda: self.latest.full,
+        )
+        registry.gauge(
+            "sprawl_produce_wait_seconds",
+            "Mean time for which a Produce request waits until this node starts it.",
+            lambda: None if self.latest.wait_ms is None else self.latest.wait_ms / 1000,
         )
         for name in (
             "kafka_network_socketserver_networkprocessoravgidle_percent",
@@ -66,18 +87,30 @@ class NodeLoadMetrics:
         batches = sum(counts.batches for counts in producers)
         use = self._loop_use()
         self.small_batches = SmallBatches.among(producers, seconds, use.cores)
+        records_per_second = sum(counts.records for counts in producers) / seconds
+        in_line = self._turns.take_mean_wait()
+        wait = None if in_line is None or use.usual_lag is None else in_line + use.usual_lag
+        within_ms = self._latency_ms()
+        produce_p50_ms = percentile_ms(produce_times, 50)
+        answer = 0.0 if self._is_diskless else (produce_p50_ms or 0.0) / 1000
+        latency = None if wait is None else record_latency(wait, answer)
+        full = None if use.used is None else fullness(use.used, latency, producers, seconds, within_ms / 1000)
         self.latest = NodeLoad(
             busy=None if use.busy is None else round(use.busy, 3),
             cores=None if use.cores is None else round(use.cores, 3),
             batches_per_second=round(batches / seconds, 1),
-            records_per_second=round(sum(counts.records for counts in producers) / seconds, 1),
+            records_per_second=round(records_per_second, 1),
             bytes_per_second=round(sum(counts.size for counts in producers) / seconds, 1),
-            produce_p50_ms=percentile_ms(produce_times, 50),
+            produce_p50_ms=produce_p50_ms,
             produce_p99_ms=percentile_ms(produce_times, 99),
             commit_p99_ms=percentile_ms(self._traffic.take_times(ApiKey.OFFSET_COMMIT), 99),
             loop_lag_ms=None if use.longest_lag is None else round(use.longest_lag * 1000, 2),
             clients=costliest(producers, seconds),
             compiled=IS_COMPILED,
+            wait_ms=None if wait is None else round(wait * 1000, 2),
+            full=None if full is None else round(full, 3),
+            highest_records_per_second=highest_rate(records_per_second, full),
+            within_ms=within_ms,
         )
         return self.latest
 

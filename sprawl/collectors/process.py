@@ -17,6 +17,7 @@ from typing import Final
 from sprawl import __version__
 from sprawl.collectors.cpu_limit import cpu_limit
 from sprawl.node.load import ProcessCounts
+from sprawl.reporting.fullness import usual_delay
 from sprawl.reporting.metrics import Registry
 from sprawl.reporting.node_load import BUSY_SECONDS, LoopUse
 from sprawl.runtime.real.loop_time import LoopClock, LoopTimes
@@ -24,6 +25,9 @@ from sprawl.runtime.real.loop_time import LoopClock, LoopTimes
 LAG_SECONDS: Final = 1.0
 """Time between measurements of the event loop's lag."""
 _OF_LATE: Final = 10
+_PROBES: Final = 10
+_PROBED_BUSY: Final = 0.3
+"""A busier loop measures its lag `_PROBES` times as often, for a steady mean. An idle node is not woken for that."""
 _PAGE: Final = os.sysconf("SC_PAGE_SIZE")
 
 
@@ -44,6 +48,8 @@ class ProcessMetrics:
         self._timer: asyncio.TimerHandle | None = None
         self._worst_lag: float | None = None
         self._lags: deque[float] = deque(maxlen=_OF_LATE)
+        self._probes: list[asyncio.TimerHandle] = []
+        self._probed_lags: deque[float] = deque(maxlen=_OF_LATE * _PROBES)
         self._loop_clock: LoopClock | None = None
         self._loop_times: deque[LoopTimes] = deque()
         """One for each run of the timer, back to the last one that is `BUSY_SECONDS` old."""
@@ -56,6 +62,8 @@ class ProcessMetrics:
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
+        for probe in self._probes:
+            probe.cancel()
 
     def counts(self) -> ProcessCounts:
         """Returns the totals of the process so far. The lag is the longest since the last call."""
@@ -69,7 +77,13 @@ class ProcessMetrics:
             return LoopUse()
         now = self._loop_clock.read()
         earlier = self._loop_times[0]
-        return LoopUse(now.busy_since(earlier), now.cores_since(earlier), max(self._lags, default=None))
+        return LoopUse(
+            now.busy_since(earlier),
+            now.cores_since(earlier),
+            longest_lag=max(self._lags, default=None),
+            usual_lag=usual_delay(self._probed_lags or self._lags),
+            allowed_cores=min(1.0, cpu_limit()),
+        )
 
     def _expect(self, loop: asyncio.AbstractEventLoop) -> None:
         due = loop.time() + LAG_SECONDS
@@ -85,7 +99,15 @@ class ProcessMetrics:
         self._loop_times.append(now)
         while now.wall - self._loop_times[1].wall >= BUSY_SECONDS:
             self._loop_times.popleft()
+        if now.busy_since(self._loop_times[0]) >= _PROBED_BUSY:
+            times = [loop.time() + LAG_SECONDS * step / _PROBES for step in range(1, _PROBES + 1)]
+            self._probes = [loop.call_at(at, self._probe, loop, at) for at in times]
+        else:
+            self._probed_lags.clear()
         self._expect(loop)
+
+    def _probe(self, loop: asyncio.AbstractEventLoop, due: float) -> None:
+        self._probed_lags.append(max(0.0, loop.time() - due))
 
 
 def seconds_since_start() -> float | None:

@@ -97,7 +97,16 @@ class Watch:
             note_writer=lambda topic, writer: services.monitoring.history.writers.note(topic, writer, clock.wall_ms()),
         )
         self.traffic.count(routes)
-        self.load = NodeLoadMetrics(registry, services.producer_traffic, self.traffic, self._loop_use, clock.monotonic)
+        self.load = NodeLoadMetrics(
+            registry,
+            services.producer_traffic,
+            self.traffic,
+            self._loop_use,
+            clock.monotonic,
+            turns=listeners.turns,
+            latency_ms=lambda: services.settings.broker(services.image()).sprawl_capacity_latency_ms,
+            is_diskless=services.config.diskless_storage_system_enable,
+        )
         services.monitoring.history.load = self.load.latest
         self.partitions = PartitionMetrics(
             registry,
@@ -184,6 +193,7 @@ class Watch:
     async def measure(self) -> None:
         """Takes all measurements once, evaluates the alerts and reports their changes."""
         self._services.monitoring.history.load = self.load.measure()
+        self._services.used_capacity.fullness = self.load.latest.full
         await finish_in_turns(self.traffic.updating())
         self.traffic.forget_deleted(self._services.image())
         self._services.monitoring.history.note_traffic(

@@ -63,6 +63,14 @@ class BalanceConfig:
         at_least(0),
         dynamic=True,
     )
+    sprawl_capacity_latency_ms: int = setting(
+        LONG,
+        100,
+        "Median time from a producer to its consumers at which a node counts as full, without `linger.ms`. "
+        "The overload alert, the balancer and the recommended number of nodes follow it.",
+        at_least(10),
+        dynamic=True,
+    )
     sprawl_capacity_network_bytes: int = setting(
         LONG,
         0,

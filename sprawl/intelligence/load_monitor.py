@@ -64,7 +64,7 @@ class LoadMonitor:
     ) -> None:
         """`directory` stores the trees of the forecaster, and `memory_bytes` limits its memory.
 
-        `cpu_seconds` returns the CPU time of this process, `lags` the lags of the groups that this node coordinates.
+        `cpu_seconds` is `UsedCapacity.seconds`. `lags` returns the lags of the groups that this node coordinates.
         """
         self._runtime = runtime
         self._clock = runtime.clock

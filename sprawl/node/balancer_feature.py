@@ -94,6 +94,6 @@ def _load_monitor(
         lambda: partitions,
         node.config.data_dir,
         node.config.sprawl_forecast_memory_bytes,
-        node.cpu_seconds,
+        node.used_capacity.seconds,
         lambda: lag.lags(SPAN_SECONDS),
     )

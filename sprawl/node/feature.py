@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from sprawl.quorum.image import MetadataImage
     from sprawl.quorum.quorum import MetadataQuorum
     from sprawl.quorum.settings import ClusterSettings
+    from sprawl.reporting.fullness import UsedCapacity
     from sprawl.runtime import Runtime
     from sprawl.storage.manager import LogManager
     from sprawl.wire.dispatch import Handler
@@ -55,8 +56,7 @@ class NodeParts:
     """Returns the version of this node, and of each node that gossip knows."""
     digests: Callable[[], Mapping[int, Digest]]
     """Load of the nodes, from gossip."""
-    cpu_seconds: Callable[[], float | None]
-    """CPU time of this process, if it is known."""
+    used_capacity: UsedCapacity
     open_store: OpenStore | None
     """Opens the object store of the cloud tier; None: by its URL."""
     node_journals: JournalNames | None = None

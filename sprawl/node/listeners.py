@@ -59,6 +59,7 @@ class Listeners:
         self._admission_rules: AdmissionRules = Unlimited()
         self.admission = Admission(lambda: self._admission_rules)
         self.harm = ClientHarm()
+        self.turns = ProduceTurns()
         self._draining = False
 
     def limit_connections(self, rules: AdmissionRules) -> None:
@@ -69,7 +70,6 @@ class Listeners:
         """Raises `OSError` if an address for clients cannot be bound; `close` closes the others."""
         memory = RequestMemory(self._config.request_memory_bytes, self._frames.allocate)
         ids = itertools.count(1)
-        turns = ProduceTurns()
 
         async def open_one(endpoint: ListenerEndpoint) -> None:
             listener = KafkaListener(
@@ -85,7 +85,7 @@ class Listeners:
                 ids=ids,
                 admission=self.admission,
                 tls=self._tls_of(endpoint),
-                turns=turns,
+                turns=self.turns,
                 harm=self.harm,
             )
             await listener.open()

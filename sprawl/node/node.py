@@ -46,6 +46,7 @@ from sprawl.quorum.replica import SnapshotPolicy
 from sprawl.quorum.settings import ClusterSettings
 from sprawl.quorum.survivors import given_up_directories
 from sprawl.quorum.voters import Address, state_in
+from sprawl.reporting.fullness import UsedCapacity
 from sprawl.reporting.metrics import Registry
 from sprawl.runtime import Runtime, SmallState
 from sprawl.runtime.deferred_state import DeferredState
@@ -267,7 +268,7 @@ class BrokerNode:
             self._serve_here(me),
             lambda: {identity.node_id: __version__} if self.membership is None else self.membership.versions(),
             lambda: {} if self.membership is None else self.membership.digests(),
-            self._cpu_seconds,
+            UsedCapacity(self._cpu_seconds, self._runtime.clock.monotonic),
             self._open_store,
             None if stored is None else stored.journals,
         )

@@ -1,4 +1,4 @@
-"""Lists how busy each node is, and which producers cost it most. The rows are those of `GET /v1/load`."""
+"""Lists how full each node is, and which producers cost it most. The rows are those of `GET /v1/load`."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import USAGE, ClusterRefusedError
+from sprawl.reporting.fullness import FULL_BUSY
 from sprawl.reporting.node_load import OVERLOADED, NodeLoad
 
 INACTIVE: Final = "is not active"
@@ -28,12 +29,13 @@ def inactive_row(node: int) -> dict[str, Any]:
 def load_row(node: int, answer: Mapping[str, Any] | None, *, is_silent: bool) -> dict[str, Any]:
     """`answer` has the fields of `NodeLoad`; None if the node has not told them."""
     if answer is not None:
-        return {"node": node, "unknown": None, "compiled": False, **answer}  # no node before 0.3.0 is compiled
+        # Earlier versions lack figures, and none before 0.3.0 is compiled.
+        return {**_unknown_load(node, None), "compiled": False, **answer}
     reason = "does not answer" if is_silent else "did not tell its load: it is overloaded, or older than version 0.2.0"
     return _unknown_load(node, reason)
 
 
-def _unknown_load(node: int, reason: str) -> dict[str, Any]:
+def _unknown_load(node: int, reason: str | None) -> dict[str, Any]:
     return {"node": node, "unknown": reason, **dict.fromkeys(asdict(NodeLoad())), "clients": []}
 
 
@@ -53,9 +55,15 @@ def client_name(client: Mapping[str, Any]) -> str:
     return str(client["client_id"]) or "(no client id)"
 
 
+def is_overloaded(load: Mapping[str, Any]) -> bool:
+    """A node of version 0.3.0 or earlier tells only its busy time, and raises its alert by that."""
+    full = load.get("full")
+    return bool((load["busy"] or 0.0) >= FULL_BUSY if full is None else full >= OVERLOADED)
+
+
 def latency_caveat(load: Mapping[str, Any]) -> str:
     """Returns a warning if the latencies of a node lack a notable wait; empty otherwise."""
-    if (load["busy"] or 0.0) < OVERLOADED:
+    if not is_overloaded(load):
         return ""
     return "clients wait longer than the latencies show, because their requests wait before the broker reads them"
 
@@ -63,6 +71,12 @@ def latency_caveat(load: Mapping[str, Any]) -> str:
 def load_sentence(load: Mapping[str, Any]) -> str:
     """Describes a node whose load is known."""
     parts = ["busy time not measured yet" if load["busy"] is None else f"{load['busy']:.0%} busy"]
+    if load.get("full") is not None:
+        parts.insert(0, f"{load['full']:.0%} full")
+    if highest := load.get("highest_records_per_second"):
+        parts.append(f"takes about {highest:,.0f} records a second within {load['within_ms']:,} ms")
+    if load.get("wait_ms") is not None:
+        parts.append(f"a produce request waits {load['wait_ms']:,.1f} ms for its turn")
     batches = load["batches_per_second"]
     parts.append(f"{batches:.1f} batches a second" if 0 < batches < 1 else f"{batches:,.0f} batches a second")
     if load["produce_p50_ms"] is not None:

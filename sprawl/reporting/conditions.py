@@ -24,7 +24,7 @@ _LEAST_FREE_PART: Final = 0.05
 _LATE_LOOP_SECONDS: Final = 0.25
 _SLOW_SYNC_MS: Final = 250.0
 _RELIEVED: Final = 0.8
-"""Busy part below which an overload is over, so that the alert does not come and go."""
+"""Fullness below which an overload is over, so that the alert does not come and go."""
 _LATE_TABLE_FACTOR: Final = 10.0
 """Records may wait for their table this many times longer than its target."""
 _LATE_LINK_SECONDS: Final = 60.0
@@ -223,7 +223,7 @@ def loop_late(readings: Readings) -> Iterator[ActiveCondition]:
 
 
 class Overloaded:
-    """Holds from when the event loop hardly waits for events until it has room again. A node's start does not count."""
+    """Holds from when the node is full (`fullness.py`) until it has room again. A node's start does not count."""
 
     def __init__(self) -> None:
         self._serving_since: float | None = None
@@ -231,15 +231,14 @@ class Overloaded:
 
     def __call__(self, readings: Readings) -> Iterator[ActiveCondition]:
         load = readings.load
-        if load is None or load.busy is None:
+        if load is None or load.full is None:
             return
         if self._serving_since is None:
             self._serving_since = readings.now
         has_started = readings.now - self._serving_since >= BUSY_SECONDS
-        self._holds = has_started and load.busy >= (_RELIEVED if self._holds else OVERLOADED)
+        self._holds = has_started and load.full >= (_RELIEVED if self._holds else OVERLOADED)
         if self._holds:
-            text = overload_text(load.busy, load.cores, readings.small_batches, load.compiled)
-            yield ActiveCondition(NODE, load.busy, text)
+            yield ActiveCondition(NODE, load.full, overload_text(load, readings.small_batches))
 
 
 def of_applications(name: str) -> AlertRule:

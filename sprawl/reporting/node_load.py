@@ -11,8 +11,8 @@ from sprawl.reporting.producer_traffic import ProducerCounts
 
 BUSY_SECONDS: Final = 15.0
 """Time over which `NodeLoad.busy` is measured."""
-OVERLOADED: Final = 0.9
-"""A node that is busier cannot take bursts, and its clients wait."""
+OVERLOADED: Final = 1.0
+"""`NodeLoad.full` from which a node is overloaded."""
 _CLIENTS_SHOWN: Final = 10
 _SMALL_BATCH_BYTES: Final = 8192
 """Half of Java's `batch.size`. A larger batch gains little from more time."""
@@ -33,7 +33,17 @@ class LoopUse:
     busy: float | None = None
     cores: float | None = None
     longest_lag: float | None = None
-    """Seconds."""
+    usual_lag: float | None = None
+    """Both in seconds."""
+    allowed_cores: float = 1.0
+    """Less than one under a CPU limit."""
+
+    @property
+    def used(self) -> float | None:
+        """Returns the busy part, or the used part of the CPU limit if that is more."""
+        if self.busy is None or self.cores is None:
+            return self.busy
+        return max(self.busy, min(self.cores / self.allowed_cores, 1.0))
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +80,12 @@ class NodeLoad:
     """The costliest producers first."""
     compiled: bool | None = None
     """True if the node runs the compiled data path."""
+    wait_ms: float | None = None
+    """Mean time from the arrival of a Produce request to its start."""
+    full: float | None = None
+    """The node's traffic as a part of the most that it serves within `within_ms`."""
+    highest_records_per_second: float | None = None
+    within_ms: int | None = None
 
 
 def costliest(producers: Sequence[ProducerCounts], seconds: float) -> list[ClientLoad]:
@@ -114,9 +130,12 @@ class SmallBatches:
         return cls(costliest(named, seconds)[0], sum(counts.cost >= _ALIKE_PART * most for counts in named))
 
 
-def overload_text(busy: float, cores: float | None, small: SmallBatches | None, compiled: bool | None = None) -> str:
+def overload_text(load: NodeLoad, small: SmallBatches | None) -> str:
     """Returns the cause, a colon, and the steps that help."""
-    causes = [f"this node is {busy:.0%} busy, so clients wait"]
+    assert load.full is not None, "an overload is measured"
+    assert load.busy is not None, "fullness needs the busy time"
+    waits = "" if load.wait_ms is None else f", and requests wait {load.wait_ms:,.0f} ms for their turn"
+    causes = [f"this node is {load.full:.0%} full and {load.busy:.0%} busy{waits}"]
     steps = []
     if small is not None:
         client = small.costliest
@@ -127,10 +146,10 @@ def overload_text(busy: float, cores: float | None, small: SmallBatches | None, 
         )
         name = repr(client.client_id).replace(": ", ":").replace("; ", ";")  # `cause_and_step` splits at these
         steps.append(f"raise linger.ms of client {name}, for example to 100")
-    if cores is not None and cores < _STARVED_PART * busy:
-        causes.append(f"The node gets only {cores:.0%} of a core, was paused, or waits for its disk")
+    if load.cores is not None and load.cores < _STARVED_PART * load.busy:
+        causes.append(f"The node gets only {load.cores:.0%} of a core, was paused, or waits for its disk")
         steps.append("give the node a whole core")
-    if compiled is False:
+    if load.compiled is False:
         causes.append("The node is not compiled, so each batch takes more CPU time")
         steps.append("install Sprawl again where a C compiler is present")
     return f"{'. '.join(causes)}: {', or '.join([*steps, 'add nodes'])}"

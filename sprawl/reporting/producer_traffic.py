@@ -7,7 +7,7 @@ more than its bytes suggest.
 from __future__ import annotations
 
 from collections.abc import Hashable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 BATCH_BYTES: Final = 15_000
@@ -16,6 +16,7 @@ REQUEST_BYTES: Final = 25_000
 MOST_PRODUCERS: Final = 1000
 """Clients choose their ids, so the ids of one period are bounded. Further clients are counted together."""
 _LONGEST_ID: Final = 200
+_MOST_CONNECTIONS: Final = 10_000
 
 
 class ProducingClient(Protocol):
@@ -31,6 +32,11 @@ class ProducingClient(Protocol):
     def client_host(self) -> str: ...
 
 
+class ConnectedProducer(ProducingClient, Protocol):
+    @property
+    def connection_id(self) -> int: ...
+
+
 @dataclass(slots=True)
 class ProducerCounts:
     """Traffic of all connections with one client id and principal."""
@@ -44,6 +50,7 @@ class ProducerCounts:
     batches: int = 0
     records: int = 0
     size: int = 0
+    connections: set[int] = field(default_factory=set)
 
     @property
     def cost(self) -> int:
@@ -57,7 +64,7 @@ class ProducerTraffic:
         self.batches = 0
         """Batches that all producers have sent since the node started."""
 
-    def produced(self, client: ProducingClient, batches: int, records: int, size: int) -> None:
+    def produced(self, client: ConnectedProducer, batches: int, records: int, size: int) -> None:
         """Counts one Produce request with `size` bytes of batches."""
         key = (client.client_id[:_LONGEST_ID], client.principal)
         counts = self._counts.get(key)
@@ -71,6 +78,8 @@ class ProducerTraffic:
         counts.batches += batches
         counts.records += records
         counts.size += size
+        if len(counts.connections) < _MOST_CONNECTIONS:
+            counts.connections.add(client.connection_id)
 
     def end_period(self) -> list[ProducerCounts]:
         """Returns the counts since the last call, and starts again."""

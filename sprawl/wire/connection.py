@@ -56,6 +56,7 @@ class Connection(asyncio.BufferedProtocol):
         "_muted",
         "_muted_until",
         "_now",
+        "_offered",
         "_on_lost",
         "_on_made",
         "_pipeline",
@@ -114,6 +115,8 @@ class Connection(asyncio.BufferedProtocol):
             self._gate = self.context.login = ConnectionLogin(self._logged_in, now() + limits.login_seconds)
         self._arriving = ArrivingRequest(memory, self.context)
         self._reader = FrameReader(self._limits.max_frame, scratch, self._arriving.grow, memory.allocate)
+        self._offered = 0
+        """Size of the buffer for the present read."""
         self._transport: asyncio.Transport | None = None
         self._with_files = with_files
         self._sends_files = False
@@ -223,7 +226,9 @@ class Connection(asyncio.BufferedProtocol):
             self.abort()
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        return self._reader.get_buffer(sizehint)
+        buffer = self._reader.get_buffer(sizehint)
+        self._offered = len(buffer)
+        return buffer
 
     def buffer_updated(self, nbytes: int) -> None:
         self._last_activity = self._now()
@@ -235,7 +240,7 @@ class Connection(asyncio.BufferedProtocol):
                 self._end_after_violation(f"sent invalid data instead of a Kafka request: {error}")
             return
         if not self._draining:
-            self._pipeline.receive(frames)
+            self._pipeline.receive(frames, self._last_activity, has_more=nbytes == self._offered)
         if in_pieces and frames:
             self._arriving.release()
             self._receiving.end()
@@ -274,6 +279,7 @@ class Connection(asyncio.BufferedProtocol):
     def resume_writing(self) -> None:
         self._writing_paused = False
         self._unread.all_read()
+        self._pipeline.restart_wait(self._now())
         self._pipeline.start_what_may_start()
 
     # -- the listener's side --------------------------------------------------------------------------------
@@ -292,6 +298,7 @@ class Connection(asyncio.BufferedProtocol):
         self._last_activity = self._now()
         if self.awaits_login and self._gate is not None:
             self._gate.ends_at = self._last_activity + self._limits_after_login.login_seconds
+        self._pipeline.restart_wait(self._last_activity)
         self._pipeline.start_what_may_start()
 
     def mute(self) -> None:
@@ -317,6 +324,7 @@ class Connection(asyncio.BufferedProtocol):
     def _unmute(self) -> None:
         self._muted = None
         self._last_activity = self._now()
+        self._pipeline.restart_wait(self._last_activity)
         self._pipeline.start_what_may_start()
 
     def drain(self) -> None:

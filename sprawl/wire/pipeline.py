@@ -28,12 +28,25 @@ _PRODUCE: Final = int(ApiKey.PRODUCE).to_bytes(2, "big")
 _FEW_UNDER_WAY: Final = 2
 """With more requests under way, the answers of one turn are sent together. librdkafka sends a request for each batch,
 and a write to a socket takes as long as the rest of such a request."""
+_WINDOW: Final = 5
+"""Most requests that a client with a window has under way. It waits for answers, so it piles up none in the socket."""
 _WAITING: Final = frozenset({ApiKey.FETCH, ApiKey.SHARE_FETCH, ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP})
 """Requests that may wait for a long time, for nothing if the client has disconnected."""
 
 
 class Pipeline:
-    __slots__ = ("_connection", "_memory", "_now", "_sends_soon", "_turns", "awaits_turn", "received", "under_way")
+    __slots__ = (
+        "_connection",
+        "_has_backlog",
+        "_memory",
+        "_now",
+        "_sends_soon",
+        "_turns",
+        "_waiting_since",
+        "awaits_turn",
+        "received",
+        "under_way",
+    )
 
     def __init__(
         self, connection: Connection, memory: RequestMemory, turns: ProduceTurns, now: Callable[[], float]
@@ -50,13 +63,22 @@ class Pipeline:
         self._turns = turns
         self._now = now
         self._sends_soon = False
+        self._has_backlog = False
+        """True if the last read has left requests in the socket."""
+        self._waiting_since = 0.0
+        """Time since which the connection has had requests that have not started."""
 
     @property
     def has_effects_to_come(self) -> bool:
         """Returns True if a request is left that does more than to wait for news."""
         return bool(self.received) or any(pending.request.API_KEY not in _WAITING for pending in self.under_way)
 
-    def receive(self, frames: list[memoryview]) -> None:
+    def receive(self, frames: list[memoryview], now: float, *, has_more: bool) -> None:
+        """`has_more`: the read has filled its buffer."""
+        had_backlog = self._has_backlog
+        self._has_backlog = has_more and len(frames) > _WINDOW
+        if not self.received and not (had_backlog and self._has_backlog):
+            self._waiting_since = now
         for frame in frames:
             self._memory.take(len(frame))
         self.received += frames
@@ -95,11 +117,15 @@ class Pipeline:
             elif self._turns.is_open:
                 began = self._now()
                 self._start_next(connection)
-                self._turns.spend(self._now() - began)
+                self._turns.spend(self._now() - began, began - self._waiting_since)
             else:
                 self.awaits_turn = True
                 self._turns.wait(self._take_turn)
         connection.pace_reading()
+
+    def restart_wait(self, now: float) -> None:
+        """Forgets the wait so far, because a quota, a limit or the client has caused it, and not the node's load."""
+        self._waiting_since = now
 
     def _take_turn(self) -> None:
         self.awaits_turn = False

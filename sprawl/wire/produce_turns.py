@@ -29,8 +29,13 @@ class ProduceTurns:
         self.is_open = True
         self._spent = 0.0
         self._waiting: deque[Callable[[], None]] = deque()
+        self._requests = 0
+        self._waited = 0.0
 
-    def spend(self, seconds: float) -> None:
+    def spend(self, seconds: float, waited: float) -> None:
+        """`waited`: seconds from the request's arrival to its start."""
+        self._requests += 1
+        self._waited += waited
         self._spent += seconds
         if self._spent >= BUDGET_SECONDS and self.is_open:
             self.is_open = False
@@ -40,6 +45,13 @@ class ProduceTurns:
     def wait(self, resume: Callable[[], None]) -> None:
         """Calls `resume` in a later turn, after all connections that wait already. Only while it is not open."""
         self._waiting.append(resume)
+
+    def take_mean_wait(self) -> float | None:
+        """Returns the mean wait of the requests since the last call, in seconds; None without requests."""
+        mean = self._waited / self._requests if self._requests else None
+        self._requests = 0
+        self._waited = 0.0
+        return mean
 
     def _next_turn(self, left_to_others: int, deadline: float) -> None:
         loop = asyncio.get_running_loop()

@@ -12,12 +12,13 @@ from sprawl.admin.tui.views.loads import ClientLoadView, LoadView
 from sprawl.api.asking import CallerQueries
 from sprawl.handlers.local_queries import ALERTS, LOAD, TRAFFIC
 from sprawl.operations.doctor import Level, diagnose
+from sprawl.operations.loads import is_overloaded, load_row
 from sprawl.reporting import conditions
 from sprawl.reporting.node_load import LoopUse
 from tests.api.asked import asked
 from tests.operations.test_incidents import facts
 
-SHOP = SimpleNamespace(client_id="shop", principal="User:app", client_host="10.0.0.5")
+SHOP = SimpleNamespace(client_id="shop", principal="User:app", client_host="10.0.0.5", connection_id=1)
 
 
 async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypatch):
@@ -26,12 +27,15 @@ async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypat
         world = api.world
         await world.create("orders")
         await world.produce("orders", 1)
-        world.loop_use = LoopUse(busy=0.97, cores=0.1, longest_lag=0.2)
+        world.loop_use = LoopUse(busy=0.97, cores=0.1, longest_lag=0.2, usual_lag=0.1)
         world.built[0].producer_traffic.produced(SHOP, 900_000, 1_800_000, 180_000_000)
         await world.watch.measure()
 
         [load] = await api.get("/v1/load")
         assert (load["unknown"], load["busy"], load["loop_lag_ms"], load["commit_p99_ms"]) == (None, 0.97, 200, None)
+        assert (load["full"], load["within_ms"]) == (2, 100)
+        assert load["wait_ms"] >= 100
+        assert load["highest_records_per_second"] == pytest.approx(load["records_per_second"] / 2, rel=0.01)
         assert load["produce_p99_ms"] >= load["produce_p50_ms"] > 0
         client = load["clients"][0]
         assert (client["client_id"], client["batch_bytes"], client["batch_records"]) == ("shop", 200, 2)
@@ -39,17 +43,45 @@ async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypat
         [alert] = await api.get("/v1/alerts?of=cluster")
         assert "raise linger.ms of client 'shop'" in alert["text"]
         [finding] = [finding for finding in await api.get("/v1/doctor") if finding["level"] == "warning"]
-        assert (finding["check"], finding["message"][:8]) == ("load", "97% busy")
+        assert (finding["check"], finding["message"][:19]) == ("load", "200% full; 97% busy")
         assert alert["text"].endswith(finding["remedy"])
 
         metrics = world.values()
         assert metrics["kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent"] == pytest.approx(0.03)
+        assert metrics["sprawl_node_full_ratio"] == 2
         assert metrics['sprawl_producer_batch_bytes{user="User:app",client_id="shop"}'] == 200
 
         access = SimpleNamespace(session=SimpleNamespace(loads=lambda: api.get("/v1/load")))
         [row] = (await LoadView().look(access)).rows
-        assert (row.cells[1], *row.cells[-2:]) == (97, "shop", 200)
+        assert (*row.cells[1:3], *row.cells[-2:]) == (200, 97, "shop", 200)
         assert (await ClientLoadView().look(access)).rows[0].cells[1:4] == ("shop", "User:app", "10.0.0.5")
+
+
+async def test_a_busy_node_with_room_raises_no_alert_and_tells_the_balancer(tmp_path, monkeypatch):
+    monkeypatch.setattr(conditions, "BUSY_SECONDS", 0.0)
+    async with asked(tmp_path) as api:
+        api.world.loop_use = LoopUse(busy=0.97, cores=0.97, longest_lag=0.0, usual_lag=0.0)
+        for _ in range(20_000):
+            api.world.built[0].producer_traffic.produced(SHOP, 2, 2, 200)
+        await api.world.watch.measure()
+        [load] = await api.get("/v1/load")
+        assert load["full"] == api.world.built[0].used_capacity.fullness < 0.5
+        assert await api.get("/v1/alerts?of=cluster") == []
+
+
+async def test_an_idle_node_tells_no_wait_and_no_highest_rate(tmp_path):
+    async with asked(tmp_path) as api:
+        api.world.loop_use = LoopUse(busy=0.009, cores=0.009, longest_lag=0.0, usual_lag=0.0)
+        await api.world.watch.measure()
+        [load] = await api.get("/v1/load")
+        assert (load["full"], load["wait_ms"], load["highest_records_per_second"]) == (0.01, None, None)
+        assert "sprawl_produce_wait_seconds" not in api.world.values()
+
+
+def test_an_earlier_version_has_no_fullness_and_is_overloaded_by_its_busy_time():
+    load = load_row(2, {"busy": 0.95}, is_silent=False)
+    assert (load["unknown"], load["full"], load["wait_ms"], is_overloaded(load)) == (None, None, None, True)
+    assert not is_overloaded(load | {"full": 0.4})
 
 
 async def test_an_ended_alert_tells_its_duration_instead_of_its_complaint(tmp_path, monkeypatch):

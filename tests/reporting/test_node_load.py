@@ -18,7 +18,7 @@ RARE = ProducerCounts("cron", "User:app", "10.0.0.7", 10, 10, 10, 1000)
 
 
 def client(client_id, principal="User:app"):
-    return SimpleNamespace(client_id=client_id, principal=principal, client_host="10.0.0.5")
+    return SimpleNamespace(client_id=client_id, principal=principal, client_host="10.0.0.5", connection_id=1)
 
 
 def test_small_batches_cost_more_than_many_bytes():
@@ -64,7 +64,7 @@ def test_users_with_one_client_id_are_told_apart():
     ids=["small batches", "large batches", "producers are not the cause", "no producers", "a tenth of a core"],
 )
 def test_the_step_fits_the_cause(producers, cores, step):
-    text = overload_text(0.97, cores, SmallBatches.among(producers, 10.0, cores))
+    text = overload_text(NodeLoad(0.97, cores, full=1.1), SmallBatches.among(producers, 10.0, cores))
     assert cause_and_step({"name": "SprawlNodeOverloaded", "text": text})[1] == step
 
 
@@ -72,7 +72,7 @@ def test_the_step_fits_the_cause(producers, cores, step):
 def test_an_overloaded_node_says_if_it_is_not_compiled(compiled):
     alerts = Alerts(built_in())
     for look in range(3):
-        alerts.evaluate(Readings(10.0 * look, load=NodeLoad(busy=1.0, cores=1.0, compiled=compiled)))
+        alerts.evaluate(Readings(10.0 * look, load=NodeLoad(busy=1.0, cores=1.0, full=1.5, compiled=compiled)))
     (alert,) = alerts.firing
     cause, step = cause_and_step({"name": alert.name, "text": alert.text})
     assert ("not compiled" in cause, "C compiler" in step) == (not compiled, not compiled)
@@ -93,7 +93,7 @@ def test_the_total_of_batches_is_current_within_a_period():
 def test_the_alert_ignores_the_start_fires_at_once_and_does_not_flap():
     alerts = Alerts(built_in())
     firing = []
-    for look, busy in enumerate((1.0, 0.95, 0.85, 0.92, 0.85, 0.7)):
-        alerts.evaluate(Readings(10.0 * look, load=NodeLoad(busy=busy, cores=busy)))
+    for look, full in enumerate((2.0, 1.5, 0.95, 1.02, 0.85, 0.7)):
+        alerts.evaluate(Readings(10.0 * look, load=NodeLoad(busy=1.0, cores=1.0, full=full)))
         firing.append([alert.name for alert in alerts.firing])
     assert firing == [[], [], [], ["SprawlNodeOverloaded"], ["SprawlNodeOverloaded"], []]

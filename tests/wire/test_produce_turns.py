@@ -8,6 +8,7 @@ from sprawl.wire.admission import ConnectionLimits
 from sprawl.wire.produce_turns import BUDGET_SECONDS, ProduceTurns
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
+from sprawl_protocol.framing import SCRATCH_BYTES
 from sprawl_protocol.messages import HeartbeatRequest, HeartbeatResponse, ProduceRequest, ProduceResponse
 from tests.wire.test_connection import Harness
 
@@ -25,7 +26,7 @@ class Node:
 
     def __init__(self, connections):
         self.served = []
-        turns = ProduceTurns()
+        turns = self.turns = ProduceTurns()
         routes = {ApiKey.PRODUCE: self._produce, ApiKey.HEARTBEAT: self._heartbeat}
         self.clients = [Harness(routes, ConnectionLimits(), turns=turns) for _ in range(connections)]
 
@@ -75,3 +76,41 @@ async def test_long_turns_of_others_do_not_starve_producers(loop_time):
         loop_time[0] += 10 * BUDGET_SECONDS
         await asyncio.sleep(0)
     assert len(node.served) == 7
+
+
+async def test_a_request_waits_from_its_arrival_to_its_start():
+    node = Node(2)
+    assert node.turns.take_mean_wait() is None
+    node.flood(0, "a", 2)
+    node.flood(1, "b", 1)
+    while len(node.served) < 3:
+        await asyncio.sleep(0)
+    # The first request starts at once. Each of the others waits for one request.
+    assert node.turns.take_mean_wait() == pytest.approx(BUDGET_SECONDS)
+    assert node.turns.take_mean_wait() is None
+
+
+@pytest.mark.parametrize(("requests_in_read", "wait"), [(4, 0), (64, 3)], ids=["a window", "a backlog"])
+async def test_requests_that_pile_up_in_the_socket_count_as_waiting(requests_in_read, wait):
+    turns = ProduceTurns()
+    client = Harness({ApiKey.PRODUCE: lambda *_: ProduceResponse()}, ConnectionLimits(), turns=turns)
+    name = "x" * (SCRATCH_BYTES // requests_in_read - len(b"".join(frame_request(1, "", ProduceRequest(acks=1), 9))))
+    request = b"".join(frame_request(1, name, ProduceRequest(acks=1), 9))
+    for second in range(4):
+        client.now = second
+        client.receive(request * requests_in_read)
+        latest = turns.take_mean_wait()
+    assert latest == wait
+    client.receive(request)
+    assert turns.take_mean_wait() == 0
+
+
+async def test_the_pause_of_a_quota_is_no_wait_for_the_node():
+    turns = ProduceTurns()
+    client = Harness({ApiKey.PRODUCE: lambda *_: ProduceResponse()}, ConnectionLimits(), turns=turns)
+    client.connection.context.mute_seconds = 5.0
+    client.receive(b"".join(frame_request(1, "a", ProduceRequest(acks=1), 9)) * 2)
+    assert turns.take_mean_wait() == 0
+    client.now = 5.0
+    client.connection.end_throttling()
+    assert turns.take_mean_wait() == 0

@@ -161,7 +161,8 @@ class PretendedCluster:
         ]
         clients = [asdict(client) for client in costliest(producers, 10.0)]
         loads = (
-            NodeLoad(busy, busy, 6520, 37_700, 13_800_000, 1.9, 7.4, 2.6, 3.0) for busy in (0.46, 0.41, 0.38, 0.44, 0.4)
+            NodeLoad(busy, busy, 6520, 37_700, 13_800_000, 1.9, 7.4, 2.6, 3.0, wait_ms=0.8, full=full, within_ms=100)
+            for busy, full in ((0.46, 0.24), (0.41, 0.21), (0.38, 0.2), (0.44, 0.23), (0.4, 0.21))
         )
         return [
             {"node": node, "unknown": None, **asdict(load), "clients": clients} for node, load in enumerate(loads, 1)

@@ -52,7 +52,7 @@ def broker_load(
     output: OutputOption = None,
     watch: Watch = None,
 ) -> None:
-    """Show how busy each broker is, its batches a second and its latencies, over the last ten seconds.
+    """Show how full each broker is, its batches a second and its latencies, over the last ten seconds.
 
     Example: `sprawl-admin broker load --clients`
     """
@@ -74,8 +74,10 @@ def broker_load(
 def _load_row(load: dict[str, Any]) -> dict[str, Any]:
     return {
         "node": load["node"],
+        "full": None if load.get("full") is None else f"{load['full']:.0%}",
         "busy": None if load["busy"] is None else f"{load['busy']:.0%}",
         "batches/s": load["batches_per_second"],
+        "wait ms": load.get("wait_ms"),
         "produce ms": load["produce_p50_ms"],
         "produce p99": load["produce_p99_ms"],
         "commit p99": load["commit_p99_ms"],

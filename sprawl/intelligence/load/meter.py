@@ -60,7 +60,7 @@ class Carried(NamedTuple):
 class Span:
     seconds: float
     cpu_seconds: float | None
-    """CPU time of the process; None if unknown."""
+    """Used capacity of the node, as `UsedCapacity` counts it; None if unknown."""
     partitions: Mapping[TopicIdPartition, Carried]
     lags: Mapping[TopicIdPartition, int | None] = field(default_factory=dict)
     """Changed lags; None: no longer known."""

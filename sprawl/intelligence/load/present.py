@@ -3,7 +3,7 @@
 The resulting `Outlook` expects the load to stay as it is. A partition missing from its leader's last report has no
 load. Partitions whose leader has not reported for a while, or that were never reported, are left out.
 
-CPU time is known for processes, not for partitions. The CPU time of a node is divided among the partitions that it
+As its CPU usage, a node reports how full it is (`reporting/fullness.py`). That is divided among the partitions that it
 leads, and those that it follows (`FOLLOWER`), by their traffic. One batch or read counts as `_BATCH` bytes.
 """
 

@@ -1,4 +1,4 @@
-"""Shows how busy each node is, and the producers that cost most."""
+"""Shows how full each node is, and the producers that cost most."""
 
 from __future__ import annotations
 
@@ -7,8 +7,7 @@ from typing import Any, Final
 
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import ClusterAccess, Note, OneRowView, Turn, View, ViewContent
-from sprawl.operations.loads import client_name, costliest_clients, latency_caveat, list_loads
-from sprawl.reporting.node_load import OVERLOADED
+from sprawl.operations.loads import client_name, costliest_clients, is_overloaded, latency_caveat, list_loads
 
 LOAD: Final = "/v1/load"
 
@@ -19,9 +18,11 @@ class LoadView(View):
     every = 5.0
     columns = header(
         "NODE>",
-        "BUSY %>",
+        "FULL %>",
+        "(BUSY %>)",
         "BATCHES/S>",
         "(RECORDS/S>)",
+        "(WAIT MS>)",
         "PRODUCE MS>",
         "P99>",
         "(COMMIT P99>)",
@@ -66,26 +67,31 @@ def _unknown(loads: Sequence[dict[str, Any]]) -> tuple[Note, ...]:
 
 
 def _node_row(load: dict[str, Any]) -> Row:
-    busy = load["busy"]
     first = load["clients"][0] if load["clients"] else None
     cells = (
         str(load["node"]),
-        None if busy is None else round(busy * 100),
+        _percent(load.get("full")),
+        _percent(load["busy"]),
         _whole(load["batches_per_second"]),
         _whole(load["records_per_second"]),
+        load.get("wait_ms"),
         load["produce_p50_ms"],
         load["produce_p99_ms"],
         load["commit_p99_ms"],
         None if first is None else client_name(first),
         None if first is None else round(first["batch_bytes"]),
     )
-    return Row(cells[0], cells, Tone.WARNING if load["unknown"] or (busy or 0) >= OVERLOADED else Tone.PLAIN)
+    return Row(cells[0], cells, Tone.WARNING if load["unknown"] or is_overloaded(load) else Tone.PLAIN)
 
 
 def _client_row(client: dict[str, Any]) -> Row:
     names = (str(client["node"]), client_name(client), client["principal"], client["host"])
     sizes = (round(client["batch_bytes"]), client["batch_records"])
     return Row(" ".join(names[:3]), (*names, round(client["cost"] * 100), round(client["batches_per_second"]), *sizes))
+
+
+def _percent(part: float | None) -> int | None:
+    return None if part is None else round(part * 100)
 
 
 def _whole(rate: float | None) -> int | None:

@@ -1,4 +1,4 @@
-// Shows how busy each broker is, and the producers that cost most.
+// Shows how full each broker is, and the producers that cost most.
 
 import { html } from "../html.mjs";
 import { useLive } from "../live.mjs";
@@ -6,17 +6,24 @@ import { Badge, Empty, Loaded, Name, Panel, Under } from "../parts.mjs";
 import { Table } from "../table.mjs";
 import { bytes, count, milliseconds, percent, rate, visible } from "../text.mjs";
 
-const OVERLOADED = 0.9; // as in reporting/node_load.py
-const NEARLY_OVERLOADED = 0.75;
+const NEARLY_FULL = 0.85;
+
+/** As in operations/loads.py: a broker of version 0.3.0 or earlier tells only its busy time. */
+const isOverloaded = (load) => (load.full === null ? load.busy >= 0.9 : load.full >= 1);
 
 const whole = (number) => count(number === null ? null : Math.round(number));
 const nameOf = (client) => (client.client_id === null ? "(all further clients)" : client.client_id || "(no client id)");
 const brokerLink = (row) => html`<a href=${`#/brokers/${row.node}`}>${row.node}</a>`;
 
-function Busy({ load }) {
-  if (load.busy === null) return html`<span title=${load.unknown}><${Badge} tone="warn">unknown<//></span>`;
-  const tone = load.busy >= OVERLOADED ? "bad" : load.busy >= NEARLY_OVERLOADED ? "warn" : "good";
-  return html`<${Badge} tone=${tone}>${percent(load.busy)}<//>`;
+function Full({ load }) {
+  if (load.full === null) {
+    const reason = load.unknown ?? "has just started, or is of version 0.3.0 or earlier";
+    return html`<span title=${reason}><${Badge} tone="warn">unknown<//></span>`;
+  }
+  const tone = isOverloaded(load) ? "bad" : load.full >= NEARLY_FULL ? "warn" : "good";
+  const highest = load.highest_records_per_second === null ? "" : `: about ${count(load.highest_records_per_second)} records a second`;
+  const title = `Part of the traffic that it serves within ${milliseconds(load.within_ms)}${highest}`;
+  return html`<span title=${title}><${Badge} tone=${tone}>${percent(load.full)}<//></span>`;
 }
 
 function NotCompiled({ nodes }) {
@@ -30,14 +37,16 @@ const figure = (title, name, format, kind = "number") => ({ title, kind, by: (ro
 /** An overloaded broker reads requests late, and cannot see that wait. Its latencies are only a lower bound. */
 const latency = (title, name, kind = "number") => ({
   ...figure(title, name, milliseconds, kind),
-  of: (row) => `${row.busy >= OVERLOADED && row[name] !== null ? "≥ " : ""}${milliseconds(row[name])}`,
+  of: (row) => `${isOverloaded(row) && row[name] !== null ? "≥ " : ""}${milliseconds(row[name])}`,
 });
 
 const NODES = [
   { title: "Broker", by: (row) => row.node, of: brokerLink },
-  { title: "Busy", by: (row) => row.busy, of: (row) => html`<${Busy} load=${row} />` },
+  { title: "Full", by: (row) => row.full, of: (row) => html`<${Full} load=${row} />` },
+  figure("Busy", "busy", percent, "number wide"),
   figure("Batches/s", "batches_per_second", whole),
   figure("Produced", "bytes_per_second", rate, "number wide"),
+  figure("Wait", "wait_ms", milliseconds, "number wide"),
   latency("Produce, median", "produce_p50_ms", "number wide"),
   latency("Produce, 99%", "produce_p99_ms"),
   latency("Commit, 99%", "commit_p99_ms", "number wide"),
@@ -68,7 +77,7 @@ export function Load({ broker, clients = false }) {
   return html`<${Panel} title="Load" note="the last ten seconds; times count from when the broker has read a request">
       <${Loaded} live=${live} what="the load">
         ${() => html`<${Table} columns=${NODES} rows=${loads} label="Load" keyOf=${(row) => row.node} />
-          ${loads.filter((load) => load.busy >= OVERLOADED).map((load) => html`<p class="below">
+          ${loads.filter(isOverloaded).map((load) => html`<p class="below">
             Broker ${load.node} is overloaded. Its clients wait longer than these times, because their requests wait before the broker reads them.
           </p>`)}
           ${loads.filter((load) => load.unknown).map((load) => html`<p class="below muted">Broker ${load.node} ${visible(load.unknown)}.</p>`)}
