@@ -53,12 +53,12 @@ def test_the_table_has_medians_and_says_what_is_missing():
     sprawl = ClusterLayout.parse("1")
     for rate, times in ((1000, (40, 50, 90)), (4000, (200,)), (8000, (math.inf,))):
         for time in times:
-            table.add(CapacityRound(sprawl, rate, time, time, 0.9))
+            table.add(CapacityRound(sprawl, rate, time, time, 0.9, machine_busy=rate / 8000))
     table.add(CapacityRound(ClusterLayout.parse("1:kafka"), 1000, 5, 9, 0.5, compiling=0.2))
     assert table.markdown().splitlines()[4:8] == [
         "| 1,000 | 50 (40 to 90) | 5.0 (5.0 to 5.0), JVM still compiles (20%) |",
         "| 4,000 | 200 (200 to 200) |  |",
-        "| 8,000 | falls behind |  |",
+        "| 8,000 | falls behind, machine was full |  |",
         "| highest rate within 100 ms | 2,000 | not reached |",
     ]
 

@@ -23,6 +23,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+import psutil
+
 from tools.bench.capacity.jvm import FINISHED_PART, CompilerWatch
 from tools.bench.capacity.layouts import TOPIC, ClusterLayout, NodesEstimate, RunningLayout, running
 from tools.bench.capacity.quotas import SMALLEST_QUOTA, CpuQuotas, QuotasUnavailableError
@@ -99,6 +101,7 @@ class CapacityMeter:
         compilers.compiling_part()
         asks_nodes = self._options.estimates and bool(cluster.http_ports)
         seconds = max(self._options.seconds, _ESTIMATE_SECONDS) if asks_nodes else self._options.seconds
+        psutil.cpu_percent()
         with ThreadPoolExecutor(1) as thread:
             estimate = thread.submit(_estimate_after, _UNCOUNTED_SECONDS + seconds, cluster) if asks_nodes else None
             result = self._traffic(cluster, round(rate / self._slower), seconds, _LINGER_MS * self._slower)
@@ -110,6 +113,7 @@ class CapacityMeter:
             used=(result.cores - self._cores_at_rest[layout]) / self._cores(layout),
             compiling=compilers.compiling_part(),
             estimate=None if estimate is None else estimate.result(),
+            machine_busy=psutil.cpu_percent() / 100,
         )
 
     def _traffic(self, cluster: RunningLayout, rate: int, seconds: float, linger_ms: int) -> KeyedResult:

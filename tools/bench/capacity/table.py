@@ -9,9 +9,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from itertools import pairwise
 from statistics import median
+from typing import Final
 
 from tools.bench.capacity.jvm import FINISHED_PART
 from tools.bench.capacity.layouts import ClusterLayout, NodesEstimate
+
+_FULL_MACHINE: Final = 0.9
+"""On a busier machine, clients and brokers wait for real cores, and the latency is not that of the layout."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +31,8 @@ class CapacityRound:
     compiling: float = 0.0
     """Part of a JVM's CPU time."""
     estimate: NodesEstimate | None = None
+    machine_busy: float = 0.0
+    """Part of this machine's real cores that all processes have used."""
 
     def __str__(self) -> str:
         times = f"consumed after {self.consumed_p50:.1f} ms, 99% after {self.consumed_p99:.1f}"
@@ -91,10 +97,11 @@ class CapacityTable:
 
 def _latency_cell(rounds: Sequence[CapacityRound]) -> str:
     times = [result.consumed_p50 for result in rounds]
+    caveat = ", machine was full" if median(result.machine_busy for result in rounds) > _FULL_MACHINE else ""
     if math.isinf(median(times)):
-        return "falls behind"
+        return f"falls behind{caveat}"
     compiling = median(result.compiling for result in rounds)
-    caveat = f", JVM still compiles ({compiling:.0%})" if compiling > FINISHED_PART else ""
+    caveat += f", JVM still compiles ({compiling:.0%})" if compiling > FINISHED_PART else ""
     return f"{_number(median(times))} ({_number(min(times))} to {_number(max(times))}){caveat}"
 
 
