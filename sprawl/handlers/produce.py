@@ -41,7 +41,7 @@ from sprawl.runtime.turns import TURN, InThread, without_thread
 from sprawl.security.access import CLUSTER, AllowAll, Authorizer, Operation, topic
 from sprawl.wire.dispatch import Outcome, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.batches import TRANSACTIONAL
+from sprawl_protocol.batches import LOG_APPEND_TIME, TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import (
@@ -91,10 +91,13 @@ def _producer_of(connection: RequestContext) -> _Producer:
     return producer
 
 
-def _is_idempotent(data: PartitionProduceData) -> bool:
-    """Returns whether every batch has a producer id and sequence, so that sending it twice does no harm."""
+def is_repeatable(data: PartitionProduceData) -> bool:
+    """Returns whether every batch has a producer id and sequence, so that sending it twice does no harm.
+
+    A batch into which this node has written its log append time is none, because every leader would refuse it."""
     try:
-        return all(header.producer_id >= 0 for _, header in headers(data.records or b""))
+        batches = headers(data.records or b"")
+        return all(header.producer_id >= 0 and not header.attributes & LOG_APPEND_TIME for _, header in batches)
     except ProtocolError:
         return False
 
@@ -134,9 +137,7 @@ class ProduceHandlers(ApiHandlers):
         self._harm = harm or ClientHarm()
 
     # librdkafka wants Produce announced from 0 on, and never sends what is refused (KAFKA-18659).
-    @api(
-        ApiKey.PRODUCE, served_by=PartitionLeaders(repeatable=_is_idempotent), announced_from=0, access=Access.PER_ITEM
-    )
+    @api(ApiKey.PRODUCE, served_by=PartitionLeaders(repeatable=is_repeatable), announced_from=0, access=Access.PER_ITEM)
     def produce(self, context: RequestContext, request: ProduceRequest) -> Outcome:
         if request.transactional_id is not None and request.transactional_id != IMPORT:
             return self._transactional.produce(context, request, partial(self._append_request, context, request))
