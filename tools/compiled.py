@@ -32,12 +32,14 @@ if TYPE_CHECKING:
 MODULES: Final = """
     sprawl.collectors.traffic
     sprawl.diskless.replica
+    sprawl.handlers.any_node_produce
     sprawl.handlers.fetch
     sprawl.handlers.offsets
     sprawl.handlers.pending_fetch
     sprawl.handlers.produce
     sprawl.handlers.produce_answer
     sprawl.handlers.read_scheduler
+    sprawl.handlers.relay
     sprawl.handlers.request_timeouts
     sprawl.partitions.append
     sprawl.partitions.fetch_requests

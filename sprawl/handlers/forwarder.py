@@ -19,6 +19,7 @@ from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.handlers.api import ApiHandlers, Callers, api, refused
 from sprawl.handlers.coordinators import Coordinators
 from sprawl.quorum.controller_client import LANE, ControllerClient
+from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.routing.isolation import Isolation
 from sprawl.runtime import Clock
@@ -51,7 +52,7 @@ RpcMethod = Callable[[Requester, Mapping[str, Any]], Awaitable[Any]]
 P = TypeVar("P")
 A = TypeVar("A")
 NOBODY: Final = -1
-_RETRY_PAUSE: Final = 0.03
+RETRY_PAUSE: Final = 0.03
 
 
 class Forwarder:
@@ -81,6 +82,10 @@ class Forwarder:
     def is_controller(self) -> bool:
         return self._metadata.leading
 
+    @property
+    def image(self) -> MetadataImage:
+        return self._metadata.image
+
     def leader_of(self, name: str, topic_id: UUID, index: int) -> int:
         """Returns the partition's leader, or NOBODY. Returns this node for a missing partition, so that its handler
         reports the error."""
@@ -103,6 +108,10 @@ class Forwarder:
         """Returns the response of `node`; None if none is expected. Raises `ClientError`, `ApiError`."""
         if node == self.node_id:
             return await answer_of(handler(context, request))
+        return await self.ask_other(node, context, request, timeout)
+
+    async def ask_other(self, node: int, context: RequestContext, request: Request, timeout: float) -> Any:
+        """Returns and raises as `ask`, for a node other than this one."""
         answer = await self._peers.request(
             node, sealed(context, request), expect=EnvelopeResponse, timeout=timeout, lane=self._lane(context)
         )
@@ -142,7 +151,7 @@ def sealed(context: RequestContext, request: Request) -> EnvelopeRequest:
     frame = b"".join(frame_request(_CORRELATION_ID, context.client_id, request, context.api_version))
     return EnvelopeRequest(
         request_data=frame[_LENGTH_BYTES:],
-        request_principal=_packed(context.principal),
+        request_principal=packed_principal(context.principal),
         client_host_address=context.client_host.encode(),
     )
 
@@ -207,7 +216,7 @@ class EnvelopeHandlers(ApiHandlers):
             api_version=header.api_version,
             client_id=header.client_id or "",
             client_host=bytes(request.client_host_address).decode(errors="replace"),
-            principal=_principal(bytes(request.request_principal or b"")),
+            principal=opened_principal(bytes(request.request_principal or b"")),
             peer=None,
             passed_on=True,
         )
@@ -222,7 +231,7 @@ class PrincipalWithGroups(Struct, versions="0", flexible="0+"):
     groups: list[str] = field(array(string), default_factory=list, tag=100, tagged="0+")
 
 
-def _packed(principal: Principal) -> bytes:
+def packed_principal(principal: Principal) -> bytes:
     """Returns the principal as Kafka's brokers send it: a version and its data."""
     data = PrincipalWithGroups(
         type=principal.kind, name=principal.name, token_authenticated=principal.by_token, groups=list(principal.groups)
@@ -230,7 +239,7 @@ def _packed(principal: Principal) -> bytes:
     return _PRINCIPAL_VERSION + data.encode(0)
 
 
-def _principal(packed: bytes) -> Principal:
+def opened_principal(packed: bytes) -> Principal:
     """Parses a principal, also in the form of version 0.1. Raises `ProtocolError`."""
     if packed.startswith(_PRINCIPAL_VERSION):
         data = PrincipalWithGroups.parse(packed[len(_PRINCIPAL_VERSION) :], 0)
@@ -255,7 +264,7 @@ def envelope_of(principal: Principal, host: str, name: str, given: Mapping[str, 
     client = name.encode()
     return EnvelopeRequest(
         request_data=_RPC_HEADER.pack(ERRAND, 0, 0, len(client)) + client + json.dumps(given).encode(),
-        request_principal=_packed(principal) if principal.groups else str(principal).encode(),
+        request_principal=packed_principal(principal) if principal.groups else str(principal).encode(),
         client_host_address=host.encode(),
     )
 
@@ -310,7 +319,7 @@ class InternalRpc:
         return EnvelopeResponse(response_data=json.dumps(result).encode())
 
 
-_MOVED: Final = frozenset(
+MOVED: Final = frozenset(
     {
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
         ErrorCode.LEADER_NOT_AVAILABLE,
@@ -353,9 +362,9 @@ class SplitRequest(Generic[P, A]):
         waiting = dict(enumerate(parts))
         while True:
             await self._round(waiting, answers)
-            if not waiting or isolation.is_isolated or clock.monotonic() + _RETRY_PAUSE >= deadline:
+            if not waiting or isolation.is_isolated or clock.monotonic() + RETRY_PAUSE >= deadline:
                 return [answers[number] for number in range(len(parts))]
-            await sleep(_RETRY_PAUSE)
+            await sleep(RETRY_PAUSE)
 
     async def _round(self, waiting: dict[int, P], answers: dict[int, A]) -> None:
         """Sends everything in `waiting` once, and removes the parts that have their final answer."""
@@ -380,11 +389,11 @@ class SplitRequest(Generic[P, A]):
             return [(self.refusal(part, code), problem.not_done or self.repeatable(part)) for part in parts]
         except ApiError as refusal:
             code = ErrorCode.LEADER_NOT_AVAILABLE if refusal.code is ErrorCode.BROKER_NOT_AVAILABLE else refusal.code
-            return [(self.refusal(part, code), code in _MOVED and self.repeatable(part)) for part in parts]
+            return [(self.refusal(part, code), code in MOVED and self.repeatable(part)) for part in parts]
         found = []
         for part, answer in zip(parts, answers, strict=True):
             error = self.error_of(answer)
             if error == ErrorCode.BROKER_NOT_AVAILABLE:  # a starting node; clients do not retry this error
                 answer = self.refusal(part, ErrorCode.LEADER_NOT_AVAILABLE)
-            found.append((answer, error in _MOVED and self.repeatable(part)))
+            found.append((answer, error in MOVED and self.repeatable(part)))
         return found

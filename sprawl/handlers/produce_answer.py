@@ -109,6 +109,10 @@ class ProduceAnswer(Later):
         response = ProduceResponse(responses=topics)
         if has_errors and self._hints is not None:
             self._hints.add_to_produce(self._context, response)
+        connection = self._context.connection
+        if has_errors and connection is not None and connection.passed_on:  # the node at the relay's other end mutes
+            response.throttle_time_ms = int(connection.mute_seconds * 1000)
+            connection.mute_seconds = 0.0
         return response
 
     def _hang_up_on_refusal(self) -> None:

@@ -13,6 +13,7 @@ from sprawl.config.cluster import ReplicaSelector
 from sprawl.config.topics import TopicConfig
 from sprawl.coordinators.topic import CoordinatorNode
 from sprawl.handlers.any_node_fetch import AnyNodeFetch
+from sprawl.handlers.any_node_produce import AnyNodeProduce
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.fetch import FetchHandlers
 from sprawl.handlers.forwarder import Forwarder
@@ -20,6 +21,7 @@ from sprawl.handlers.log_dirs import LogDirHandlers
 from sprawl.handlers.log_offsets import LogOffsetHandlers
 from sprawl.handlers.produce import CheckSchemas, PassOn, ProduceHandlers
 from sprawl.handlers.read_scheduler import ReadScheduler
+from sprawl.handlers.relay import RELAY, NodeRelays, open_relay
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.tiers_feature import TiersFeature
@@ -92,6 +94,7 @@ class RecordsFeature(NodeFeature):
             config.max_incremental_fetch_session_cache_slots, _SESSION_EVICTION_SECONDS, node.runtime.rng
         )
         self.read_scheduler = ReadScheduler()
+        metadata.internal_rpc.add(RELAY, open_relay, any_node=True)
         self._by_rack = config.replica_selector_class is ReplicaSelector.RACK_AWARE
         self._build_upkeep(unwritten)
 
@@ -202,29 +205,33 @@ class RecordsFeature(NodeFeature):
             memory=node.listeners.answers,
             traffic=self.traffic,
         )
+        self._produce = ProduceHandlers(
+            self.router,
+            access,
+            runtime.clock.latest_ms,
+            self._metadata.leader_hints,
+            self.read_scheduler,
+            runtime.in_thread,
+            guard,
+            pass_on,
+            node.producer_traffic,
+            lambda name: node.settings.log_config(node.image(), name) if name in node.image().topics else None,
+            check_schemas,
+            node.listeners.harm,
+        )
         return (
             self._fetch,
             LogDirHandlers(node.logs, image, runtime.files, access),
             LogOffsetHandlers(self.router, access),
-            ProduceHandlers(
-                self.router,
-                access,
-                runtime.clock.latest_ms,
-                self._metadata.leader_hints,
-                self.read_scheduler,
-                runtime.in_thread,
-                guard,
-                pass_on,
-                node.producer_traffic,
-                lambda name: node.settings.log_config(node.image(), name) if name in node.image().topics else None,
-                check_schemas,
-                node.listeners.harm,
-            ),
+            self._produce,
         )
 
     def any_node_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
-        fetch, has = self._fetch, self._fetch.has if self._by_rack else None
-        return {ApiKey.FETCH: AnyNodeFetch(fetch.fetch, fetch.session_of, forwarder, self.traffic, has).handle}
+        peers, hints = self._node.peers, self._metadata.leader_hints
+        produce = AnyNodeProduce(self._produce.produce, forwarder, NodeRelays(peers, forwarder, "relay-produce"), hints)
+        has = self._fetch.has if self._by_rack else None
+        fetch = AnyNodeFetch(self._fetch.fetch, self._fetch.session_of, forwarder, self.traffic, has)
+        return {ApiKey.PRODUCE: produce.handle, ApiKey.FETCH: fetch.handle}
 
     async def start(self) -> None:
         self._node.quorum.subscribe(self.partitions.image_changed)

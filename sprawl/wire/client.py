@@ -253,6 +253,17 @@ class KafkaClient:
             protocol = await self._writable()
             protocol.write(frame_request(self._correlation_id(), self._client_id, message, chosen))
 
+    def write_frames(self, buffers: list[Buffer]) -> None:
+        """Sends requests whose answers go to `receive_frames`. Only while `connected`."""
+        assert self._protocol is not None, "connect() comes first"
+        self._protocol.write(buffers)
+
+    async def receive_frames(self, receive: Callable[[memoryview], None]) -> None:
+        """Hands each answer to `receive`, in place of `request`. Returns when the connection ends."""
+        assert self._protocol is not None, "connect() comes first"
+        self._protocol.receive = receive
+        await self._protocol.closed.wait()
+
     def prepare(self, message: Request) -> None:
         """Encodes a message ahead of its `request`. Raises `UnsupportedError`."""
         version = self.version_for(type(message))
@@ -356,6 +367,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         self._may_write.set()
         self.closed = asyncio.Event()
         self.answered = False
+        self.receive: Callable[[memoryview], None] | None = None
 
     @property
     def open(self) -> bool:
@@ -377,7 +389,10 @@ class _ClientProtocol(asyncio.BufferedProtocol):
     def buffer_updated(self, nbytes: int) -> None:
         try:
             for frame in self._reader.advance(nbytes):
-                self._take(frame)
+                if self.receive is None:
+                    self._take(frame)
+                else:
+                    self.receive(frame)
         except ProtocolError as problem:
             self._fail(f"the broker sent what is no answer: {problem}")
             self.abort()

@@ -260,6 +260,8 @@ class Connection(asyncio.BufferedProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
+        self.context.is_closed = True
+        self.context.relayed = None
         self._arriving.granted = None
         self.context.start_tls = self.context.takes_files = None
         if self.context.login is not None:
@@ -394,7 +396,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def may_start(self, frame: memoryview) -> bool:
         """Returns False if the request must wait. Hangs up on a client that may not use the connection."""
-        if self._writing_paused or self._muted or len(self._pipeline.under_way) >= self._limits.max_pipelined:
+        if self._writing_paused or self._muted or self._is_full(len(self._pipeline.under_way)):
             return False
         if not (self.queued or self.refused) or self.context.peer is not None or bytes(frame[:2]) in _PROOF:
             return True
@@ -402,6 +404,10 @@ class Connection(asyncio.BufferedProtocol):
             self._pipeline.drop_received()
             self.hang_up(self.refused)
         return False
+
+    def _is_full(self, requests: int) -> bool:
+        """A relay has no limit of its own, because the other node limits each of its clients."""
+        return requests >= self._limits.max_pipelined and self.context.relayed is None
 
     def dispatch(self, frame: memoryview, *, alone: bool) -> Pending:
         """Raises as `Dispatcher.dispatch`. Requests that need a login are refused without being parsed."""
@@ -444,7 +450,7 @@ class Connection(asyncio.BufferedProtocol):
             or self._pipeline.awaits_turn
             or self._arriving.waits
             or (bool(self._pipeline.received) and (self.queued or self._writing_paused))
-            or waiting >= self._limits.max_pipelined
+            or self._is_full(waiting)
             or (waiting > 0 and self._memory.exhausted and self.context.peer is None)
         )
         if wanted == self.reading_paused:

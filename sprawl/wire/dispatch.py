@@ -85,6 +85,14 @@ class RequestContext:
     """Connections only: circumstances of the latest request."""
     repeated: RepeatedRequests | None = None
     """Connections only: requests that need not be parsed again."""
+    is_closed: bool = False
+    """Connections only."""
+    routed_batches: Any = None
+    """Connections only: the batches that are on their way to leaders (`handlers/any_node_produce.py`)."""
+    relayed: Callable[[int, str], RequestContext] | None = None
+    """Relays only (`handlers/relay.py`): returns the circumstances of a request by its version and client id."""
+    relayed_as: str = ""
+    """The client id under which the request travels through a relay; empty until it is needed."""
 
     def of_request(self, api_version: int, client_id: str) -> RequestContext:
         """Returns the circumstances of a request that came by this connection.
@@ -278,7 +286,10 @@ class Dispatcher:
             if isinstance(request, ApiVersionsRequest):
                 _note_software(connection, request)
                 version = version if request.MIN_VERSION <= version <= request.MAX_VERSION else 0
-            context = connection.of_request(header.api_version, header.client_id or "")
+            if connection.relayed is None:
+                context = connection.of_request(header.api_version, header.client_id or "")
+            else:
+                context = connection.relayed(header.api_version, header.client_id or "")
             # Requests of other nodes hardly ever repeat, so remembering them would not pay.
             if alone and request.VARIES is not None and connection.peer is None:
                 if connection.repeated is None:
@@ -289,7 +300,7 @@ class Dispatcher:
             if self._opened is not None and context.peer is None and api_key not in self._unauthenticated:
                 return Pending(request, version, correlation_id, self._once_open(self._opened, context, request))
             handler = self._routes.get(api_key) or self.handler_of(api_key)
-            if self._throttle is None or context.peer is not None:
+            if self._throttle is None or connection.peer is not None:
                 result = handler(context, request)
             else:
                 result = self._throttle.handle(handler, context, request, len(frame))

@@ -95,6 +95,13 @@ class PeerConnections:
             self.on_failure(node_id)
             raise
 
+    async def client_of(self, node_id: int, lane: str) -> KafkaClient:
+        """Returns the connection of a lane that has one user. Raises `ClientError`."""
+        address = self._address_of(node_id)
+        if address is None:
+            raise NotConnectedError(f"the address of node {node_id} is unknown")
+        return (await self._lane(node_id, lane).connected(address)).client
+
     def prepare(self, node_id: int, message: Request, *, lane: str = "") -> None:
         """Encodes the next `request` of a lane ahead, if there is a connection. Raises `ClientError`."""
         found = self._lanes.get((node_id, lane))

@@ -1,9 +1,10 @@
-"""The requests of one connection, from their frames to their answers. Answers always leave in request order.
+"""The requests of one connection, from their frames to their answers. Answers leave in request order.
 
 - Produce requests overlap. The broker appends their records in order of arrival, and waits for the disk and the
   replicas of several requests at once. All connections share a budget of time for them (`produce_turns.py`).
 - Every other request runs alone, as in Kafka. So requests take effect in the order in which the client sent them,
   for example a fetch and then a commit.
+- A relay has the requests of many clients (`handlers/relay.py`). All overlap, and answers leave in any order.
 """
 
 from __future__ import annotations
@@ -108,7 +109,8 @@ class Pipeline:
         while self.received and not self.awaits_turn:
             frame = self.received[0]
             is_produce = frame[:2] == _PRODUCE
-            if under_way and not (is_produce and under_way[-1].request.API_KEY is ApiKey.PRODUCE):
+            may_overlap = not under_way or (is_produce and under_way[-1].request.API_KEY is ApiKey.PRODUCE)
+            if not may_overlap and connection.context.relayed is None:
                 break
             if not connection.may_start(frame):
                 break
@@ -210,7 +212,11 @@ class Pipeline:
         except Exception as problem:  # noqa: BLE001 - all are logged
             self._fail(connection, problem)
             return
-        if self.under_way[-1].answer is not None or len(self.under_way) <= _FEW_UNDER_WAY:
+        if connection.context.relayed is None:
+            is_last = self.under_way[-1].answer is not None or len(self.under_way) <= _FEW_UNDER_WAY
+        else:
+            is_last = len(self.under_way) == 1 and not self.received
+        if is_last:
             self._send_answers(connection)
         elif not self._sends_soon:
             self._sends_soon = True
@@ -223,10 +229,16 @@ class Pipeline:
             self.start_what_may_start()
 
     def _send_answers(self, connection: Connection) -> None:
-        """Sends all answers that are first in line."""
+        """Sends all answers that are first in line; on a relay, all others too."""
         under_way = self.under_way
         buffers: list[Buffer] = []
         while under_way and (answer := under_way[0].answer) is not None:
             self._memory.give_back(under_way.pop(0).size)
             buffers += answer
+        if under_way and connection.context.relayed is not None:
+            for pending in under_way:
+                if pending.answer is not None:
+                    self._memory.give_back(pending.size)
+                    buffers += pending.answer
+            under_way[:] = [pending for pending in under_way if pending.answer is None]
         connection.send(buffers)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sprawl.handlers.forwarder import _principal, envelope_of
+from sprawl.handlers.forwarder import envelope_of, opened_principal
 from sprawl.security.access import Principal
 from sprawl_protocol.messages import DefaultPrincipalData
 
@@ -10,5 +10,5 @@ from sprawl_protocol.messages import DefaultPrincipalData
 def test_other_nodes_get_the_groups_and_older_nodes_the_user() -> None:
     ann = Principal("User", "ann", groups=frozenset({"Group:staff", "Group:cn=ops,dc=org"}))
     packed = bytes(envelope_of(ann, "127.0.0.1", "any", {}).request_principal or b"")
-    assert (_principal(packed), _principal(packed).groups) == (ann, ann.groups)
+    assert (opened_principal(packed), opened_principal(packed).groups) == (ann, ann.groups)
     assert DefaultPrincipalData.parse(packed[2:], 0).name == "ann"

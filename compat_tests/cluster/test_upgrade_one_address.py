@@ -1,0 +1,54 @@
+"""Upgrades a cluster behind one address node by node under load, so that new and old nodes forward to each other."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from compat_tests.cluster.journeys import create_topic
+from compat_tests.cluster.load import Load, Witness
+from compat_tests.cluster.nodes import SPRAWL, Cluster
+from compat_tests.cluster.proxy import Proxy
+from compat_tests.waiting import until
+from sprawl.admin.session import Target, run
+from sprawl.operations.layout import layout
+from tools.earlier_version import NoHistoryError, earlier_version
+
+PARTITIONS = 6
+
+
+def is_in_sync(address: str) -> bool:
+    """Metadata shows only one broker, so the test asks as operators do."""
+    partitions = run(Target((address,), 30.0), lambda cluster: layout(cluster, "orders"))
+    return all(len(placed.in_sync) == 3 for placed in partitions)
+
+
+@pytest.mark.parametrize("commit", ["7940ad0"])
+def test_a_cluster_behind_one_address_is_upgraded_under_load(commit: str, tmp_path: Path) -> None:
+    try:
+        released = earlier_version(commit, tmp_path / "released")
+    except NoHistoryError as reason:
+        pytest.skip(str(reason))
+    with Proxy() as proxy:
+        settings = {
+            "default.replication.factor": "3",
+            "min.insync.replicas": "2",
+            "sprawl.routing": "any",
+            "advertised.listeners": f"PLAINTEXT://{proxy.address}",
+        }
+        with Cluster(tmp_path / "cluster", settings, program=released) as cluster:
+            proxy.targets = [("127.0.0.1", node.port) for node in cluster.nodes]
+            create_topic(proxy.address, "orders", PARTITIONS)
+            with (
+                Witness(proxy.address, "orders", PARTITIONS) as witness,
+                Load(proxy.address, "orders", PARTITIONS, pause=0.002) as load,
+            ):
+                for node in cluster.nodes:
+                    load.flows()
+                    node.stop()
+                    node.program = SPRAWL
+                    node.start()
+                    until("all in sync", lambda: is_in_sync(proxy.address), 60, pause=0.2)
+                load.flows()
+            assert load.check(witness) > 100
