@@ -143,22 +143,17 @@ def test_follower_refuses_offsets_beyond_its_log_and_old_fetch_versions() -> Non
 ANY_NODE = {**BY_RACK, "sprawl.routing": "any"}
 
 
-@pytest.mark.parametrize(("settings", "here"), [(ANY_NODE, True), ({**ANY_NODE, **AT_LEADERS}, False)])
-def test_behind_one_address_a_node_gives_what_it_has_as_a_follower(settings: dict[str, str], here: bool) -> None:
+@pytest.mark.parametrize("settings", [ANY_NODE, {**ANY_NODE, **AT_LEADERS}])
+def test_behind_one_address_a_node_gives_what_it_has_as_a_follower(settings: dict[str, str]) -> None:
     async def story(reading: Reading) -> None:
         await reading.produce("n1", 3)
         told, _ = await reading.fetch("n3", offset=3)  # and now it has heard that they are committed
         assert told.records == b""
         reading.cluster.members[1].machine.pause()
-        try:
-            async with asyncio.timeout(0.5):
-                there, _ = await reading.fetch("n3", "rack-9", offset=1)
-        except TimeoutError:
-            assert not here, "the leader sleeps, and was asked"
-        else:
-            assert here, "nobody but the leader is to be asked"
-            assert there.records
-            assert there.preferred_read_replica == -1
+        async with asyncio.timeout(0.5):
+            there, _ = await reading.fetch("n3", "rack-9", offset=1)
+        assert there.records
+        assert there.preferred_read_replica == -1
         reading.cluster.members[1].machine.resume()
 
     tell(story, settings)
@@ -186,7 +181,7 @@ def test_a_follower_that_was_thought_to_have_records_and_has_none_is_passed_over
         assert node is not None and node.services is not None
         follower = node.services.records.router.replica(TOPIC, UUID(int=0), 0)
         refusal = ApiError(ErrorCode.OFFSET_OUT_OF_RANGE, "it was cut off this moment")
-        follower.read_now = raising(refusal)  # type: ignore[method-assign]
+        follower.check_epoch = raising(refusal)  # type: ignore[method-assign]
         found, _ = await reading.fetch("n3", offset=0)
         assert (found.error_code, found.high_watermark) == (0, 3)
         assert found.records

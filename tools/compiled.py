@@ -32,8 +32,10 @@ if TYPE_CHECKING:
 MODULES: Final = """
     sprawl.collectors.traffic
     sprawl.diskless.replica
+    sprawl.handlers.any_node_fetch
     sprawl.handlers.any_node_produce
     sprawl.handlers.fetch
+    sprawl.handlers.leader_sessions
     sprawl.handlers.offsets
     sprawl.handlers.pending_fetch
     sprawl.handlers.produce

@@ -96,8 +96,7 @@ class ClusterConfig:
         STRING,
         ReplicaSelector.LEADER,
         "Replica from which consumers read: the leader, or an in-sync replica in their rack (`client.rack`). With "
-        "`sprawl.routing=any`, the second value lets the connected node serve records that it has as an in-sync "
-        "follower.",
+        "`sprawl.routing=any`, the connected node always serves the records that it has as an in-sync follower.",
         enum=ReplicaSelector,
     )
     replica_fetch_wait_max_ms: int = setting(

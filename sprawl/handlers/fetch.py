@@ -36,7 +36,7 @@ from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import EpochEndOffset, FetchRequest, FetchResponse
 
-_ANY_REPLICA_SINCE: Final = 11
+ANY_REPLICA_SINCE: Final = 11
 _TOPIC_IDS_SINCE: Final = 13
 _REPLICA_STATE_SINCE: Final = 15
 _CHOICE_SECONDS: Final = 5.0
@@ -65,7 +65,7 @@ class FetchHandlers(ApiHandlers):
         `memory` limits unsent answers."""
         self._sessions = sessions
         self._quorum = quorum
-        self._node = FetchServices(
+        self.services = FetchServices(
             router,
             authorizer,
             clock,
@@ -80,45 +80,32 @@ class FetchHandlers(ApiHandlers):
         )
 
     @api(ApiKey.FETCH, access=Access.PER_ITEM)
-    def fetch(
-        self, context: RequestContext, request: FetchRequest, is_counted: bool = True
-    ) -> FetchResponse | Awaitable[FetchResponse] | Later:
-        """Raises `ApiError`, also if a client claims to be a follower, or a node claims another node's id.
-
-        `is_counted` is False for a part of another response."""
-        node, version = self._node, context.api_version
-        follower = request.replica_id if version < _REPLICA_STATE_SINCE else request.replica_state.replica_id
-        now, by_topic_id = node.clock.monotonic(), version >= _TOPIC_IDS_SINCE
+    def fetch(self, context: RequestContext, request: FetchRequest) -> FetchResponse | Awaitable[FetchResponse] | Later:
+        """Raises `ApiError`, also if a client claims to be a follower, or a node claims another node's id."""
+        node, follower = self.services, replica_id_of(context, request)
         if follower < 0:
-            session = _session_of_connection(context, request, now) if request.session_epoch == FINAL_EPOCH else None
-            session = session or self._sessions.of(request, by_topic_id=by_topic_id, now=now)
-            return ConsumerFetch(node, context, request, session, is_counted).begin()
+            nearest = None if context.passed_on else node.nearest
+            return ConsumerFetch(node, context, request, self.session_of(context, request), nearest).begin()
         if context.peer is None or context.peer.node_id != follower:
             raise ApiError(
                 ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"this connection does not belong to replica {follower}"
             )
         if self._quorum is not None and is_metadata_fetch(request):
             return self._quorum.fetch(request)
+        now, by_topic_id = node.clock.monotonic(), context.api_version >= _TOPIC_IDS_SINCE
         session = self._sessions.of(request, by_topic_id=by_topic_id, now=now, replica=follower)
         return FollowerFetch(node, context, request, session, follower).begin()
 
     def session_of(self, context: RequestContext, request: FetchRequest) -> FetchSession:
         """Returns the session with the partitions that a consumer wants. Raises `ApiError`."""
-        by_topic_id = context.api_version >= _TOPIC_IDS_SINCE
-        return self._sessions.of(request, by_topic_id=by_topic_id, now=self._node.clock.monotonic())
+        now = self.services.clock.monotonic()
+        session = _session_of_connection(context, request, now) if request.session_epoch == FINAL_EPOCH else None
+        return session or self._sessions.of(request, by_topic_id=context.api_version >= _TOPIC_IDS_SINCE, now=now)
 
-    def has(self, context: RequestContext, request: FetchRequest, wanted: Wanted) -> bool:
-        """Returns whether this node is an in-sync follower with committed records at that offset. A consumer may get
-        them without asking the leader."""
-        if context.api_version < _ANY_REPLICA_SINCE:
-            return False
-        try:
-            partition = _readable(self._node.router, context, wanted)
-            partition.check_epoch(wanted.place.current_leader_epoch)
-        except ApiError:
-            return False
-        begins, ends = partition.log.log_start_offset, partition.readable_until(request.isolation_level)
-        return not partition.leading and partition.replica.in_isr and begins <= wanted.place.fetch_offset < ends
+
+def replica_id_of(context: RequestContext, request: FetchRequest) -> int:
+    """Returns a negative number for a consumer."""
+    return request.replica_id if context.api_version < _REPLICA_STATE_SINCE else request.replica_state.replica_id
 
 
 class ConsumerFetch(PendingFetch):
@@ -128,13 +115,12 @@ class ConsumerFetch(PendingFetch):
         context: RequestContext,
         request: FetchRequest,
         session: FetchSession,
-        is_counted: bool,
+        nearest: NearestReplica | None,
     ) -> None:
+        """`nearest` is None for a consumer behind one address, because it cannot choose a replica."""
         super().__init__(node, context, request, session)
         self.with_aborted = request.isolation_level == READ_COMMITTED
-        self._is_counted = is_counted
-        self._nearest = node.nearest if is_counted and not context.passed_on else None
-        """A consumer behind one address cannot choose a replica."""
+        self._nearest = nearest
         self._rights_version = node.authorizer.version
         self._agree_on_terms()
 
@@ -179,7 +165,7 @@ class ConsumerFetch(PendingFetch):
         partition.check_epoch(place.current_leader_epoch)
         if place.last_fetched_epoch >= 0 and _diverged(self, wanted, partition):
             return None
-        if self._nearest is not None and partition.leading and context.api_version >= _ANY_REPLICA_SINCE:
+        if self._nearest is not None and partition.leading and context.api_version >= ANY_REPLICA_SINCE:
             chosen = self._nearest.of(partition, self.request.rack_id, place.fetch_offset)
             if chosen is not None:
                 self.put_verdict(wanted).preferred_read_replica = chosen
@@ -197,8 +183,7 @@ class ConsumerFetch(PendingFetch):
         """Raises `ApiError`."""
         node, context, named = self.node, self.context, wanted.topic
         wanted.partition = wanted.idle_row = None  # a refusal tells nothing of the partition
-        if self._is_counted:
-            named.traffic = node.traffic.of(named.name, named.id) if context.peer is None else node.traffic.to_nodes
+        named.traffic = node.traffic.of(named.name, named.id) if context.peer is None else node.traffic.to_nodes
         name = node.router.topic_name(named.name, named.id)
         if name and not node.authorizer.authorize(context, Operation.READ, topic(name)):
             raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not read {name}")
@@ -321,7 +306,7 @@ def _diverged(fetch: PendingFetch, wanted: Wanted, partition: Partition) -> bool
 def _readable(router: Router, context: RequestContext, wanted: Wanted) -> Partition:
     """Returns the replica that a consumer may read on this node. Raises `ApiError`."""
     named, index = wanted.topic, wanted.place.partition
-    if context.api_version < _ANY_REPLICA_SINCE:
+    if context.api_version < ANY_REPLICA_SINCE:
         return router.find(named.name, named.id, index)
     mends = context.peer is not None and not context.passed_on  # another node, for itself
     return router.replica(named.name, named.id, index, whole=not mends)

@@ -12,7 +12,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.cluster import ReplicaSelector
 from sprawl.config.topics import TopicConfig
 from sprawl.coordinators.topic import CoordinatorNode
-from sprawl.handlers.any_node_fetch import AnyNodeFetch
+from sprawl.handlers.any_node_fetch import AnyNodeFetches
 from sprawl.handlers.any_node_produce import AnyNodeProduce
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.fetch import FetchHandlers
@@ -227,10 +227,10 @@ class RecordsFeature(NodeFeature):
         )
 
     def any_node_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
+        """Batches and fetched records have a relay each, so that large responses do not hold up producers."""
         peers, hints = self._node.peers, self._metadata.leader_hints
         produce = AnyNodeProduce(self._produce.produce, forwarder, NodeRelays(peers, forwarder, "relay-produce"), hints)
-        has = self._fetch.has if self._by_rack else None
-        fetch = AnyNodeFetch(self._fetch.fetch, self._fetch.session_of, forwarder, self.traffic, has)
+        fetch = AnyNodeFetches(self._fetch, forwarder, NodeRelays(peers, forwarder, "relay-fetch"))
         return {ApiKey.PRODUCE: produce.handle, ApiKey.FETCH: fetch.handle}
 
     async def start(self) -> None:

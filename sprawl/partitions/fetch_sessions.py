@@ -24,7 +24,7 @@ from collections.abc import Callable
 from itertools import groupby
 from math import inf
 from operator import attrgetter
-from typing import Final
+from typing import Any, Final
 from uuid import UUID
 
 from sprawl.partitions.insync import FollowerState, LatestFetch
@@ -150,6 +150,8 @@ class FetchSession:
         """Continues the fetch that waits for news."""
         self.sent_until: dict[Wanted, int] = {}
         """Offsets behind the records of the latest response. Each request has a dictionary of its own."""
+        self.leaders: Any = None
+        """The `LeaderSessions` of a consumer that reads partitions of other nodes through this one."""
         self._topics: dict[str | int, SessionTopic] = {}
         self._terms: object = None
 
@@ -214,6 +216,8 @@ class FetchSession:
         """Looks all partitions up again if the client fetches on other terms than before."""
         if terms != self._terms:
             self._terms = terms
+            if self.leaders is not None:
+                self.leaders.close()
             for wanted in self.partitions:
                 wanted.leave()
                 wanted.partition = wanted.idle_row = None
@@ -260,6 +264,8 @@ class FetchSession:
         return FetchResponse(session_id=self.id, responses=topics)
 
     def end(self) -> None:
+        if self.leaders is not None:
+            self.leaders.close()
         for wanted in self.partitions:
             wanted.leave()
         for topic in self._topics.values():

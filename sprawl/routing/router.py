@@ -92,12 +92,16 @@ class Router:
 
         Without `whole`, also returns a damaged follower, whose readable committed records are still correct.
         """
-        partition = self._partitions.find(topic, index) if topic else self._partitions.find_by_id(topic_id, index)
+        partition = self.local(topic, topic_id, index)
         if partition is None or partition.leading:
             return self.find(topic, topic_id, index)
         if whole:
             partition.refuse_unless_readable()
         return partition
+
+    def local(self, topic: str, topic_id: UUID, index: int) -> Partition | None:
+        """Returns this node's replica in any role, if it has one."""
+        return self._partitions.find(topic, index) if topic else self._partitions.find_by_id(topic_id, index)
 
     def topic_name(self, topic: str, topic_id: UUID) -> str:
         """Returns the topic name to authorize against; empty if the id is unknown."""
