@@ -267,6 +267,23 @@ def test_a_partition_without_a_leader_has_an_error_that_consumers_know() -> None
     tell(story)
 
 
+def test_the_own_write_of_a_node_is_not_passed_on(relayed: list[Any]) -> None:
+    """It would arrive without the rights of a node, and be refused for good where the topic is an internal one."""
+
+    async def story(through: ThroughOneAddress) -> None:
+        member = through.cluster.members[2]
+
+        async def write() -> ProduceResponse:
+            assert member.node is not None and member.node.services is not None
+            return await through.send(await member.node.services.peers.client_of(3, "test"), 0)
+
+        answer = await member.machine.run(write())
+        assert answer.responses[0].partition_responses[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        assert not relayed
+
+    tell(story)
+
+
 def test_a_request_that_waits_for_a_follower_holds_up_no_other_client() -> None:
     async def story(through: ThroughOneAddress) -> None:
         slow, quick = await through.connect(), await through.connect()

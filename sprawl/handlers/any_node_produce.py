@@ -121,7 +121,7 @@ class AnyNodeProduce:
         self._hints = hints
 
     def handle(self, context: RequestContext, request: ProduceRequest) -> Outcome:
-        if context.passed_on:
+        if context.is_from_a_node:
             return self._own(context, request)
         connection, leader_of = context.connection or context, self._forwarder.leader_of
         leaders: list[int] = [

@@ -323,7 +323,7 @@ def _expect_cold(router: Router, context: RequestContext, session: FetchSession)
 def _session_of_connection(context: RequestContext, request: FetchRequest, now: float) -> FetchSession | None:
     """Returns the session without an id that a client's connection keeps; None if it cannot keep one."""
     connection = context.connection
-    if connection is None or request.session_id != NO_SESSION or context.passed_on or context.peer is not None:
+    if connection is None or request.session_id != NO_SESSION or context.is_from_a_node:
         return None
     session = connection.consumer
     if not isinstance(session, FetchSession):

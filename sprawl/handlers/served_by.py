@@ -94,7 +94,7 @@ class _PartitionSpread:
         """Number of requests by connection that are sent in parts. Later records must not overtake theirs."""
 
     def handle(self, context: RequestContext, request: Any) -> Any:
-        if context.passed_on or (
+        if context.is_from_a_node or (
             not self._spread_now.get(context.connection_id)
             and all(self._node_of(item) == self._forwarder.node_id for item in _partitions(request))
         ):

@@ -353,8 +353,7 @@ class LeadersOfMarkers:
             return PartitionErrorCode(partition_index=index, error_code=int(code))
 
         def handle(context: RequestContext, request: WriteTxnMarkersRequest) -> Any:
-            own = context.passed_on or context.peer is not None
-            return handler(context, request) if own else pass_on(context, request)
+            return handler(context, request) if context.is_from_a_node else pass_on(context, request)
 
         return handle if forwarder.any_node else handler
 

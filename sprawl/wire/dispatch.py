@@ -94,6 +94,11 @@ class RequestContext:
     relayed_as: str = ""
     """The client id under which the request travels through a relay; empty until it is needed."""
 
+    @property
+    def is_from_a_node(self) -> bool:
+        """True if a node sent the request, for itself or for a client. It has chosen this node, which answers alone."""
+        return self.passed_on or self.peer is not None
+
     def of_request(self, api_version: int, client_id: str) -> RequestContext:
         """Returns the circumstances of a request that came by this connection.
 
