@@ -139,7 +139,7 @@ class _Operator:
                     replicas = dict.fromkeys(
                         [*(each for each in partition.replica_nodes if each != node), *spare, node]
                     )
-                    wanted = list(replicas)[: len(partition.replica_nodes)]
+                    wanted = list(replicas)[: min(len(partition.replica_nodes), 3)]  # a move shows old and new ones
                     moved.append(ReassignablePartition(partition_index=partition.partition_index, replicas=wanted))
             if moved:
                 topics.append(ReassignableTopic(name=topic.name or "", partitions=moved))
