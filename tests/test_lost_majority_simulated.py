@@ -9,13 +9,14 @@ from contextlib import closing, suppress
 
 import pytest
 
+from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import SECRET_FILE, establish, open_kept_twice
 from sprawl.node.quorum_recovery import RecoveryPlan, RecoveryRefusedError, plan_recovery, recover, stopped_nodes
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.quorum.survivors import PartitionFate, former_replicas, given_up_directories
 from sprawl.runtime import Runtime
-from sprawl.server.recover_quorum import describe
+from sprawl.server.recover_quorum import describe, recover_nodes
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulate.tier import TOPIC_SETTINGS, SimulatedTier
@@ -163,6 +164,7 @@ def test_survivor_keeps_all_records_takes_new_ones_and_new_machines_get_replicas
         assert plan is not None
         assert [key.node_id for key in plan.lost] == [member.node_id for member in lost]
         assert [part for part in plan.partitions if part.fate is not PartitionFate.COMPLETE] == []
+        assert "transactions" not in "".join(describe(plan))
         assert await disaster.command() is None, "a second run changes nothing"
         await disaster.restart(*disaster.here)
         await disaster.until_more_is_acknowledged()
@@ -209,6 +211,7 @@ def test_plan_names_partitions_whose_survivor_was_not_in_sync_and_those_without_
         assert len(behind) == PARTITIONS
         lines = list(describe(plan))
         assert lines[0].startswith("Partitions that may lack records")
+        assert any("committed transactions may be split" in line for line in lines)
         assert f"  alone-{elsewhere[0]}: begins empty, at offset 0" in lines
         await disaster.restart(disaster.survivor)
         for part, seen in zip(behind, disaster.seen, strict=True):
@@ -240,6 +243,32 @@ def test_survivor_that_was_behind_the_cloud_tier_continues_at_its_end() -> None:
             assert part.end_offset > 50
             records = await read_whole(disaster.links, part.index, part.end_offset)
             assert records == [(offset, offset) for offset in range(part.end_offset)]
+
+    tell(story, tiered=True)
+
+
+def test_survivor_that_may_not_know_all_segments_needs_accept_loss() -> None:
+    async def story(disaster: Disaster) -> None:
+        async def command(*, accept_loss: bool) -> None:
+            machine = disaster.survivor.machine
+            runtime = machine.runtime if machine.process.alive else machine.boot()
+            config = BrokerConfig.of({"log.dirs": DIRECTORY})
+            await machine.run(
+                recover_nodes(config, runtime, [DIRECTORY], (), lines.append, execute=True, accept_loss=accept_loss)
+            )
+
+        lines: list[str] = []
+        await disaster.begin(settings=dict(TOPIC_SETTINGS))
+        await until(lambda: "__sprawl_tier" in disaster.image.topics)
+        await disaster.survivor.stop()
+        disaster.names.remove("n1")
+        await disaster.until_more_is_acknowledged()
+        await disaster.stop_producers()
+        disaster.lose_all_but(disaster.survivor)
+        with pytest.raises(RecoveryRefusedError, match=r"__sprawl_tier may lack records.*add --accept-loss"):
+            await command(accept_loss=False)
+        await command(accept_loss=True)
+        assert lines[-1].startswith("The survivors are the cluster now"), "the refusal left all to recover"
 
     tell(story, tiered=True)
 

@@ -191,12 +191,14 @@ def _summary(plan: RestorePlan, groups: RestoredGroups, damages: list[str], node
     backup = plan.backup
     partitions = [(restored.topic, partition) for restored in plan.topics for partition in restored.partitions]
     times = [backup.extents_ms.get((topic.id, partition.index)) for topic, partition in partitions]
+    complete_until = _time_text(None if (complete := backup.completeness) is None else complete.until_ms)
     return {
         "cluster_id": backup.cluster_id,
         "new_cluster_id": None,
         "backup_written": _time_text(backup.time_ms),
         "known_until": _time_text(min((time_ms for time_ms in times if time_ms is not None), default=None)),
-        "complete_until": _time_text(None if (complete := backup.completeness) is None else complete.until_ms),
+        "complete_until": complete_until,
+        "split_transactions": _split_transactions(complete_until),
         "topics_without_backup": backup.left_out,
         "topics": len(plan.topics),
         "groups": len(groups.groups),
@@ -208,6 +210,22 @@ def _summary(plan: RestorePlan, groups: RestoredGroups, damages: list[str], node
             | {"known_until": _time_text(time_ms)}
             for (topic, partition), time_ms in zip(partitions, times, strict=True)
         ],
+    }
+
+
+def _split_transactions(complete_until: str | None) -> dict[str, str | None]:
+    """Warns that the uploads of partitions end at different times, also in the middle of a transaction."""
+    when = f"after {complete_until}" if complete_until else "at any time (the backup does not tell a limit)"
+    return {
+        "after": complete_until,
+        "message": (
+            f"a transaction that was committed {when} may be restored in one partition and missing in another. So may "
+            "an earlier one that wrote to a topic without a backup, or to offsets listed as missing"
+        ),
+        "advice": (
+            "before consumers start, compare the topics and group offsets that your transactions write together, and "
+            "produce the missing records again"
+        ),
     }
 
 

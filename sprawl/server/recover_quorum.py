@@ -17,7 +17,7 @@ from sprawl.quorum.survivors import PartitionFate, SurvivingPartition
 from sprawl.quorum.voters import Address, ReplicaKey
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
-from sprawl.server.data_directory import directories_of_machine, private_files, read_secret
+from sprawl.server.data_directory import directories_of_machine, private_files
 from sprawl.server.joining import newcomer_connections
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import CONNECT_SECONDS, REFUSED_COOL_DOWN
@@ -28,31 +28,41 @@ def recover_quorum(
     config: BrokerConfig, kept: Collection[int], say: Callable[[str], None], *, execute: bool, accept_loss: bool
 ) -> None:
     """Raises `RecoveryRefusedError`, `ConfigError`, `OSError`, `ApiError`."""
-
-    async def work() -> None:
-        async with stopped_nodes(runtime, directories) as nodes:
-            plan = await plan_recovery(runtime, nodes, kept)
-            if plan is None:
-                say("Nothing to recover: the surviving nodes are a majority of the voters. Start them.")
-                return
-            for line in describe(plan):
-                say(line)
-            await _check_lost(config, runtime, plan, say)
-            if plan.endangers_tier and not accept_loss:
-                raise RecoveryRefusedError(
-                    f"{TIER_TOPIC} may lack records, so the cluster would delete the segments in the bucket that it "
-                    "does not know. Restore the cluster from the bucket instead (`sprawl-admin cluster restore`), or "
-                    "copy the bucket and add --accept-loss"
-                )
-            if not execute:
-                say("Nothing has changed yet: add --yes.")
-                return
-            await recover(plan)
-            say("The survivors are the cluster now. Start them as before, then add machines with empty directories.")
-
     directories = directories_of_machine(config)
     with private_files(), closing(RealRuntime()) as runtime:
-        run(work())
+        run(recover_nodes(config, runtime, directories, kept, say, execute=execute, accept_loss=accept_loss))
+
+
+async def recover_nodes(
+    config: BrokerConfig,
+    runtime: Runtime,
+    directories: Sequence[str],
+    kept: Collection[int],
+    say: Callable[[str], None],
+    *,
+    execute: bool,
+    accept_loss: bool,
+) -> None:
+    """Raises as `recover_quorum`."""
+    async with stopped_nodes(runtime, directories) as nodes:
+        plan = await plan_recovery(runtime, nodes, kept)
+        if plan is None:
+            say("Nothing to recover: the surviving nodes are a majority of the voters. Start them.")
+            return
+        for line in describe(plan):
+            say(line)
+        await _check_lost(config, runtime, plan, say)
+        if plan.endangers_tier and not accept_loss:
+            raise RecoveryRefusedError(
+                f"{TIER_TOPIC} may lack records, so the cluster would delete the segments in the bucket that it "
+                "does not know. Restore the cluster from the bucket instead (`sprawl-admin cluster restore`), or "
+                "copy the bucket and add --accept-loss"
+            )
+        if not execute:
+            say("Nothing has changed yet: add --yes.")
+            return
+        await recover(plan)
+        say("The survivors are the cluster now. Start them as before, then add machines with empty directories.")
 
 
 def describe(plan: RecoveryPlan) -> Iterator[str]:
@@ -64,6 +74,10 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
         partitions = plan.with_fate(fate)
         yield f"{heading}: {len(partitions) or 'none'}"
         yield from _losses(partitions)
+    if any(part.fate is not PartitionFate.COMPLETE for part in plan.partitions):
+        yield "Warning: committed transactions may be split, from the time of the last record in such a partition."
+        yield "  Other partitions keep their part. Before consumers start, compare the topics and group offsets that"
+        yield "  your transactions write together, and produce the missing records again."
     yield f"Partitions with a replica that was in sync: {len(plan.with_fate(PartitionFate.COMPLETE))}"
     yield "  They have all records that were acknowledged with acks=all while this machine was in the cluster."
     yield "  If the other machines went on without it, their later records, topics and settings are lost."
@@ -99,7 +113,7 @@ async def _check_lost(config: BrokerConfig, runtime: Runtime, plan: RecoveryPlan
     if path is None:
         say("  Not checked whether they still run, because the cluster's secret is not here: add --secret-file.")
         return
-    peers = newcomer_connections(config, runtime, secret_in(read_secret(path), path))
+    peers = newcomer_connections(config, runtime, secret_in(runtime.files.read_bytes(path), path))
 
     async def runs(key: ReplicaKey) -> bool | None:
         """Returns None if a process listens there, but does not prove its identity."""

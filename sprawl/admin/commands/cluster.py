@@ -149,6 +149,7 @@ def cluster_restore(
     """
     from sprawl.admin.cluster_restore import RestoreRequest, restore
     from sprawl.admin.tier_access import in_store
+    from sprawl.config.identity import SECRET_FILE
 
     request = RestoreRequest(
         posixpath.abspath(data_dir), node_id, _nodes(",".join(others or ()), node_id), cluster, accept_loss, yes
@@ -169,6 +170,15 @@ def cluster_restore(
     for row in found["state"]:
         if row["after_restore"] == "lost":
             typer.echo(f"not restored: {row['holds']}{_some(row['names'])}; {row['advice']}", err=True)
+    split = found["split_transactions"]
+    typer.echo(f"warning: {split['message']}. Next: {split['advice']}", err=True)
+    if yes:
+        typer.echo(
+            f"{request.data_dir} is the directory of one node: start it without --nodes. Its new secret is in "
+            f"{request.data_dir}/{SECRET_FILE}, and counts unless --secret-file or sprawl.cluster.secret.file names "
+            "another file. Machines that join need the secret that counts",
+            err=True,
+        )
     later = f"Records committed after {found['known_until']}" if found["known_until"] else "Records"
     typer.echo(f"{said}. {later} may be missing without being listed, and so may new topics and schemas", err=True)
 
@@ -194,4 +204,5 @@ def _for_people(found: dict[str, Any]) -> dict[str, Any]:
         for each in found["commits_drawn_back"]
     ]
     told = {**found, "commits_drawn_back": "; ".join(drawn) or "-", "damages": "; ".join(found["damages"]) or "-"}
-    return {name: value for name, value in told.items() if value is not None and name not in ("grown_topics", "state")}
+    in_sentences = ("grown_topics", "state", "split_transactions")
+    return {name: value for name, value in told.items() if value is not None and name not in in_sentences}
