@@ -266,15 +266,9 @@ def offsets_in(directories: Collection[Path]) -> GroupOffsets:
     Returns the last committed offsets by group. Raises `ClusterRefusedError`.
     """
     found: dict[str, dict[Partition, int]] = {}
-    try:
-        logs = look_into(directories, frozenset({TOPIC})).partitions
-    except ClusterRefusedError as problem:
-        if problem.exit_code != NOT_FOUND:
-            raise
-        return {}
-    for log in logs:
+    for log, content in _longest_offsets_logs(directories):
         try:
-            for batch in batches(log, examine(log)):
+            for batch in batches(log, content):
                 for record in records_of(memoryview(batch), 0):
                     value = None if record.value is None else bytes(record.value)
                     commit = decode(bytes(record.key or b""), value)
@@ -283,6 +277,27 @@ def offsets_in(directories: Collection[Path]) -> GroupOffsets:
         except (OSError, KafkaLogError, ProtocolError) as problem:
             raise ClusterRefusedError(f"{log.path}: {problem}") from None
     return {group: offsets for group, offsets in found.items() if offsets}
+
+
+def _longest_offsets_logs(directories: Collection[Path]) -> list[tuple[KafkaPartition, Examined]]:
+    """Returns the longest replica of each partition of committed offsets, because the directories may be those of
+    several brokers. Raises `ClusterRefusedError`."""
+    longest: dict[int, tuple[KafkaPartition, Examined]] = {}
+    for directory in directories:
+        try:
+            logs = look_into([directory], frozenset({TOPIC})).partitions
+        except ClusterRefusedError as problem:
+            if problem.exit_code != NOT_FOUND:
+                raise
+            continue
+        for log in logs:
+            try:
+                content = examine(log)
+            except (OSError, KafkaLogError, ProtocolError) as problem:
+                raise ClusterRefusedError(f"{log.path}: {problem}") from None
+            if log.partition not in longest or content.end > longest[log.partition][1].end:
+                longest[log.partition] = log, content
+    return list(longest.values())
 
 
 def _note(offsets: dict[Partition, int], commit: OffsetRecord) -> None:

@@ -332,3 +332,13 @@ def test_log_of_a_crashed_node_is_not_imported_without_its_newest_records(cluste
     assert "onlyinthewrite-aheadlog" in "".join(result.output.split())
     (directory / f"{0:020}.log").write_bytes(batch(0, "a") + batch(1, "b"))
     assert ask(cluster, "--kafka-log-dir", str(directory), "--yes", "--set", "retention.ms=-1").exit_code == 0
+
+
+@pytest.mark.parametrize("order", [(1, 2), (2, 1)])
+def test_the_longest_replica_of_committed_offsets_counts(tmp_path: Path, order: tuple[int, int]) -> None:
+    for node in order:
+        commits = [encode(OffsetRecord("g", "t", 0, CommittedOffset(at + 1, -1, "", 1000))) for at in range(node)]
+        data = bytearray(build_batch([Record(at, 1000, *commit, []) for at, commit in enumerate(commits)]))
+        stamp(data, 0, 0, 7)
+        kafka(tmp_path / f"node-{node}" / "__consumer_offsets-3", s0=bytes(data))
+    assert topic_import.offsets_in([tmp_path / f"node-{node}" for node in order]) == {"g": {("t", 0): 2}}
