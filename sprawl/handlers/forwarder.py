@@ -269,10 +269,20 @@ def envelope_of(principal: Principal, host: str, name: str, given: Mapping[str, 
     )
 
 
+_UNSUPPORTED: Final = "The other node does not support this request: upgrade it."
+_ENVELOPE_REFUSALS: Final = {
+    ErrorCode.INVALID_REQUEST: _UNSUPPORTED,
+    ErrorCode.UNSUPPORTED_VERSION: _UNSUPPORTED,
+    ErrorCode.NOT_CONTROLLER: "The other node is not the controller: try again.",
+    ErrorCode.BROKER_NOT_AVAILABLE: "The other node is starting or stopping, or has no controller: try again.",
+}
+
+
 def result_of(answer: EnvelopeResponse) -> Any:
     """Raises `ApiError`."""
     if answer.error_code:
-        raise ApiError(ErrorCode(answer.error_code), "The other node does not support this request: upgrade it.")
+        code = ErrorCode(answer.error_code)
+        raise ApiError(code, _ENVELOPE_REFUSALS.get(code, "The other node has refused this request."))
     result = json.loads(bytes(answer.response_data or b"{}"))
     if "error" in result:
         raise ApiError(ErrorCode(result["error"]), result["message"])

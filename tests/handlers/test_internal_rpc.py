@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import pytest
 
-from sprawl.handlers.forwarder import EnvelopeHandlers, InternalRpc, ask_controller
+from sprawl.handlers.forwarder import EnvelopeHandlers, InternalRpc, ask_controller, result_of
 from sprawl.quorum.controller_client import ControllerClient
 from sprawl.security.access import Principal, Requester
 from sprawl.wire.dispatch import RequestContext
@@ -55,7 +55,7 @@ async def test_internal_rpc_handler_receives_principal() -> None:
             "User:bob may not be greeted",
         ),
         (ALICE, "sing", True, ErrorCode.INVALID_REQUEST, "upgrade it"),
-        (ALICE, "greet", False, ErrorCode.NOT_CONTROLLER, "does not support this request"),
+        (ALICE, "greet", False, ErrorCode.NOT_CONTROLLER, "is not the controller"),
     ],
 )
 async def test_a_refusal_comes_back_in_words(
@@ -64,3 +64,8 @@ async def test_a_refusal_comes_back_in_words(
     with pytest.raises(ApiError, match=words) as refused:
         await ask(who, method, leading=leading)
     assert refused.value.code is code
+
+
+def test_a_node_that_starts_is_not_called_too_old() -> None:
+    with pytest.raises(ApiError, match="is starting"):
+        result_of(EnvelopeResponse(error_code=int(ErrorCode.BROKER_NOT_AVAILABLE)))
