@@ -134,6 +134,8 @@ class BrokerNode:
         self._built_callbacks: list[BuiltCallback] = []
         self.membership: Membership | None = None
         self._services: Services | None = None
+        self.is_given_up = False
+        """True if the cluster went on without this node, so that no later start can succeed."""
         self._failure: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
     @cached_property
@@ -253,6 +255,7 @@ class BrokerNode:
         self._undo.push_async_callback(logs.close)
         self._run(_completed(logs.failed), "the watch of the logs")
         if GIVEN_UP_KEY in state:  # only now, because an import needs the records of the write-ahead log in segments
+            self.is_given_up = True
             raise OSError(_GIVEN_UP.format(state[GIVEN_UP_KEY]))
 
         quorum = await self._start_quorum(identity, me, state, logs, peers, addresses, given_up.known)
@@ -402,6 +405,7 @@ class BrokerNode:
     def _stop_for_good(self, state: SmallState, peer: PeerIdentity) -> None:
         """Keeps this node from forming a second cluster with other lost nodes, now and after any later start."""
         if not self._failure.done():
+            self.is_given_up = True
             self._failure.set_result(_GIVEN_UP.format(peer.node_id))
             state[GIVEN_UP_KEY] = peer.node_id
 

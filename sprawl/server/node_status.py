@@ -10,6 +10,8 @@ from typing import Final
 
 from sprawl.reporting.service_manager import Send
 
+GIVEN_UP_EXIT_CODE: Final = 78
+"""The cluster has given up the node, so a restart cannot succeed. The systemd units name this code, too."""
 _VARIABLE: Final = "NODE_STATUS_FD"
 _OF_SYSTEMD: Final = ("NOTIFY_SOCKET", "WATCHDOG_PID")
 """Without `WATCHDOG_PID`, the timeout in `WATCHDOG_USEC` applies to each node."""

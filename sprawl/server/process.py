@@ -1,9 +1,9 @@
 """Runs one node as one process: signals, readiness, status pages, exit code.
 
-The exit code is 0 after a clean stop and 1 after a failure. The first SIGTERM or SIGINT lets the node finish requests
-in progress, and the second ends the process immediately. A node under a supervisor has a lifeline, a file descriptor
-that closes when the supervisor ends. The node then stops cleanly. Such a node ignores a second signal, because the
-supervisor decides when to kill it.
+The exit code is 0 after a clean stop, 1 after a failure, and 78 if the cluster has given up the node. The first SIGTERM
+or SIGINT lets the node finish requests in progress, and the second ends the process immediately. A node under a
+supervisor has a lifeline, a file descriptor that closes when the supervisor ends. The node then stops cleanly. Such a
+node ignores a second signal, because the supervisor decides when to kill it.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from sprawl.runtime.real import run as run_on_loop
 from sprawl.runtime.real.network import notifier
 from sprawl.runtime.tasks import unless_stopped
 from sprawl.server.data_directory import check_startable, must_join
-from sprawl.server.node_status import notifier_of_supervisor
+from sprawl.server.node_status import GIVEN_UP_EXIT_CODE, notifier_of_supervisor
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
 from sprawl.storage.reserve import DiskReserve
@@ -211,7 +211,7 @@ class _NodeProcess:
     async def fail(self) -> int:
         self._failed = True
         await self.stop()
-        return 1
+        return GIVEN_UP_EXIT_CODE if self._node.is_given_up else 1
 
     async def close(self) -> None:
         self._telling.cancel()
@@ -229,6 +229,8 @@ class _NodeProcess:
             self._started = True  # so that its status pages tell the reason, and no service manager starts it again
             self._telling.cancel()
             return await self._replaced()
+        if self._node.is_given_up:
+            return await self.fail()
         code, directory = await self.stop(), self._config.data_dir
         if not isinstance(problem, OSError) or not is_full(problem):
             return 1

@@ -1,9 +1,9 @@
 """Runs several nodes on one machine, each as a process, and starts, watches and stops them.
 
-The exit code is 0 if every node ended cleanly, else 1. The supervisor prepares the directories and checks that the
-ports are free. It then relays the output of the nodes, each line with the node's name. It reports how a node ended, and
-restarts it if configured. It speaks to systemd for all nodes, and kills a node that hangs. A node
-with exit code 0 was stopped on purpose and stays stopped.
+The exit code is 0 if every node ended cleanly, 78 if the cluster has given up all, else 1. The supervisor prepares the
+directories and checks that the ports are free. It then relays the output of the nodes, each line with the node's name.
+It reports how a node ended, and restarts it if configured. It speaks to systemd for all nodes, and kills a node that
+hangs. A node with exit code 0 was stopped on purpose and stays stopped, as does one that was given up.
 
 Each node reads a pipe from the supervisor as its standard input. The pipe carries the settings, and its end means that
 the supervisor is gone, so no node outlives it for long. Nodes have process groups of their own. Ctrl-C therefore
@@ -38,7 +38,7 @@ from sprawl.runtime.pauses import Backoff, set_within
 from sprawl.runtime.real.network import notifier
 from sprawl.runtime.tasks import cancel_all
 from sprawl.server.data_directory import must_join, prepare_all, with_ids_of_directories
-from sprawl.server.node_status import NodeStatusPipe
+from sprawl.server.node_status import GIVEN_UP_EXIT_CODE, NodeStatusPipe
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
 
@@ -118,6 +118,7 @@ class Supervisor:
         self._manager = ServiceManager(notifier(os.environ), self._watchdog, lambda: True)
         self._starting = {member.id for member in members}
         """Nodes that have neither become ready nor ended yet."""
+        self._given_up: set[int] = set()
         self._has_served = False
         self._is_ready = False
 
@@ -133,6 +134,8 @@ class Supervisor:
             log.error("no node is left")
         else:
             log.info("stopped" if all(clean) else "stopped, but not all nodes ended cleanly")
+        if len(self._given_up) == len(self._members):
+            return GIVEN_UP_EXIT_CODE
         return 0 if all(clean) else 1
 
     def _on_signal(self, number: signal.Signals) -> None:
@@ -167,6 +170,10 @@ class Supervisor:
             if code == 0:
                 log.warning("%s stopped on request after %.1f s; not restarting it", name, lived, extra=_LOUD)
                 return True
+            if code == GIVEN_UP_EXIT_CODE:
+                log.error("%s was given up by its cluster; not restarting it", name, extra=_LOUD)
+                self._given_up.add(member.id)
+                return False
             if not self._restart:
                 told = "%s %s after %.1f s; not restarting it. To start it again: %s"
                 log.error(told, name, _ending(code), lived, member.sprawl_start_command, extra=_LOUD)

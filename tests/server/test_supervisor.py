@@ -183,6 +183,14 @@ def test_with_restart_a_node_that_dies_is_started_again_each_time_later(logged: 
     assert waits[:3] == ["0.01", "0.02", "0.04"]
 
 
+def test_nodes_that_were_given_up_are_restarted_by_neither_supervisor_nor_systemd() -> None:
+    cluster = Watched('say("refused"); sys.exit(78)', restart=True)
+    assert cluster.run() == 78
+    assert cluster.said.count("refused") == 2
+    for unit in ("sprawl.service", "sprawl@.service"):
+        assert "\nRestartPreventExitStatus=78\n" in (Path(__file__).parents[2] / "deploy/systemd" / unit).read_text()
+
+
 def test_a_stop_ends_the_waiting_for_a_restart(logged: pytest.LogCaptureFixture) -> None:
     class Long(Backoff):
         def after(self, lived: float) -> float:
