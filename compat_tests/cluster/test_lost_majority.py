@@ -41,6 +41,7 @@ def test_last_machine_becomes_the_cluster(tmp_path: Path, new_name: Callable[[],
             worst = json.JSONDecoder().raw_decode(findings)[0][0]
             assert worst["command"] == f"sprawl {' '.join(map(str, command))}"
             assert "in some seconds" not in findings
+            assert "a-node-hangs" not in findings
             assert "a running node is using" in run("sprawl", *command, "--yes")[1]
             last.stop()
             code, plan = run("sprawl", *command)
@@ -51,9 +52,12 @@ def test_last_machine_becomes_the_cluster(tmp_path: Path, new_name: Callable[[],
             assert "Nothing to recover" in run("sprawl", *command, "--yes")[1]
             last.start()
             load.flows()
+            _, findings = run("sprawl-admin", "-b", last.bootstrap, "cluster", "doctor", "-o", "json")
+            assert "add machines until there are 3" in findings
 
-            first.start(wait=False)
-            assert first.ended() == 1
+            for _ in range(2):  # the cluster refuses the first start, and the node itself the second
+                first.start(wait=False)
+                assert first.ended() == 78
             assert "node 3 has given up this node" in first.said()
             for node in (first, second):
                 node.wipe()

@@ -22,6 +22,8 @@ from sprawl.operations.doctor_facts import BEARING, facts_of
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.incidents import Incident, incidents_of
 from sprawl.operations.layout import Placed
+from sprawl.quorum.image import FORMER_REPLICAS
+from sprawl.quorum.survivors import former_replicas_of
 from sprawl.reporting.alerts import Severity
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation, topic
@@ -125,6 +127,8 @@ class DiagnosisRoutes(HttpRoutes):
             if may(caller, Operation.DESCRIBE_CONFIGS, topic(name), quiet=True):
                 config = services.settings.topic(image, name)
                 settings[name] = {key: text_of(config.value_of(key)) or "" for key in BEARING}
+                if count := former_replicas_of(image, health.topic.id):
+                    settings[name][FORMER_REPLICAS] = str(count)
         return settings
 
     @route("GET", "/v1/incidents", array(INCIDENT), query=(CHECKS_QUERY,))

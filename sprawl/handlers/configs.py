@@ -25,11 +25,12 @@ from sprawl.quorum.config_descriptions import (
     describe_broker,
     describe_client_metrics,
     describe_fenced_broker,
+    describe_former_replicas,
     describe_group,
     describe_machines,
 )
 from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import CLUSTER_WIDE, ConfigKind, MetadataImage
+from sprawl.quorum.image import CLUSTER_WIDE, FORMER_REPLICAS, ConfigKind, MetadataImage
 from sprawl.quorum.settings import ClusterSettings
 from sprawl.quorum.topic_changes import check_topic_name
 from sprawl.runtime.turns import in_turns
@@ -126,6 +127,8 @@ class ConfigHandlers(ApiHandlers):
         keys = resource.configuration_keys
         if keys and kind is ConfigKind.BROKER and resource.resource_name == CLUSTER_WIDE:
             entries = [*entries, *describe_machines(self._image(), frozenset(keys))]
+        if keys and kind is ConfigKind.TOPIC and FORMER_REPLICAS in keys:
+            entries = [*entries, *describe_former_replicas(self._image(), resource.resource_name)]
         answer.configs = [_result_of(entry, request) for entry in entries if not keys or entry.name in keys]
         return answer
 

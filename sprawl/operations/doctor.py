@@ -20,6 +20,7 @@ from sprawl.operations.disks import Disk
 from sprawl.operations.layout import Placed
 from sprawl.operations.loads import INACTIVE, load_sentence
 from sprawl.operations.outages import Outage, Outages
+from sprawl.quorum.image import FORMER_REPLICAS
 from sprawl.runtime.durations import duration_text
 from sprawl.security.acl import AclEntry
 
@@ -82,6 +83,10 @@ class Facts:
     """Active brokers that do not answer."""
     hung: tuple[int, ...] = ()
     """Fenced brokers whose port is not closed."""
+    stopped: tuple[int, ...] = ()
+    """Silent brokers whose port is closed. Without a controller, they are never fenced."""
+    secret_files: Mapping[int, str] = field(default_factory=dict)
+    """The secret's file of each broker that answers, or an empty text. Is only collected without a controller."""
     loads: Sequence[Mapping[str, Any]] = ()
     """Load of each node, as `GET /v1/load` returns it."""
     backup: Mapping[str, Any] | None = None
@@ -172,6 +177,7 @@ SLOW: Final = ("damage", "disk", "lag")
 NOT_QUICK: Final = (*SLOW, "load")
 """Checks that a quick examination leaves out. It learns of an overload from the alert."""
 WAKE: Final = "see why there is no answer from "
+CHECK_AGAIN: Final = ", and check again"
 _SEE_DISK: Final = "see the slow disk of "
 PAGES: Final = {
     "silent": "docs/operations.md#a-node-hangs",
@@ -210,6 +216,7 @@ def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
         *_disks(facts),
         *_verdicts(facts),
         *_lags(facts, most_lag),
+        *_missing_replicas(facts),
         *_settings(facts),
         *_features(facts),
         *_loads(facts),
@@ -232,7 +239,10 @@ def _unknown(facts: Facts, check: str, why: str) -> Finding:
     if check in facts.denied:
         remedy = "retry as a user with DESCRIBE on the cluster, its topics and its groups"
     elif facts.silent:
-        remedy = f"{WAKE}{_brokers_named(facts.silent)}, and check again"
+        remedy = f"{_bring_back(facts, facts.silent)}{CHECK_AGAIN}"
+    elif check == "backup":
+        finding = Finding(check, Level.UNKNOWN, "-", why, "read the age from the bucket", PAGES["backup"])
+        return finding.then_run("sprawl-admin tier verify")
     else:
         remedy = "check again; if this lasts, read the logs of the brokers"
     return Finding(check, Level.UNKNOWN, "-", why, remedy, PAGES["unknown"])
@@ -254,6 +264,11 @@ def _brokers(facts: Facts) -> Iterator[Finding]:
     session = "" if facts.controller == _NO_CONTROLLER else ", but has not lost its session yet"
     for broker in facts.silent:
         led = sum(each.leader == broker for each in facts.placed)
+        if broker in facts.stopped:
+            message = f"does not answer, and its port is closed: it has stopped. {_waiting(facts, led)}"
+            remedy = f"start broker {broker} with its data directory; if it runs, check its address and network"
+            yield Finding("brokers", Level.CRITICAL, str(broker), message, remedy, PAGES["brokers"])
+            continue
         yield Finding(
             "brokers",
             Level.CRITICAL,
@@ -285,12 +300,15 @@ def _brokers(facts: Facts) -> Iterator[Finding]:
 def _partitions(facts: Facts) -> Iterator[Finding]:
     offline = [each for each in facts.placed if each.leader < 0]
     if offline:
+        otherwise = "its replicas do not open: read the log of"
+        if facts.controller == _NO_CONTROLLER:
+            otherwise = "bring back a controller first; if no leader follows, read the log of"
         yield Finding(
             "offline",
             Level.CRITICAL,
             _named(offline),
             f"{_partitions_counted(offline)} without a leader: clients cannot write or read there",
-            _revival(facts, offline, "its replicas do not open: read the log of"),
+            _revival(facts, offline, otherwise),
             PAGES["offline"],
         )
     thin = [each for each in facts.placed if each.leader >= 0 and len(each.in_sync) < len(each.replicas)]
@@ -312,14 +330,14 @@ def _partitions(facts: Facts) -> Iterator[Finding]:
 def _revival(facts: Facts, ailing: Iterable[Placed], otherwise: str) -> str:
     """Names the brokers to start: those that are away and have replicas. Names all missing ones if none is away."""
     missing = {broker for each in ailing for broker in each.replicas if broker not in each.in_sync or each.leader < 0}
-    away = missing.intersection(facts.fenced)
+    away = missing & {*facts.fenced, *facts.silent}
     return _bring_back(facts, away) if away else f"{otherwise} {_brokers_named(missing)}"
 
 
 def _bring_back(facts: Facts, away: Collection[int]) -> str:
     """Returns the step for brokers that are away. A start does not help a broker whose process still runs."""
-    running = {broker for broker in away if broker in facts.hung or broker in facts.silent}
-    slow = _slow_disk_alerts(facts).keys() & set(away).difference(running, facts.fenced)
+    running = {*facts.hung, *facts.silent}.intersection(away).difference(facts.stopped)
+    slow = _slow_disk_alerts(facts).keys() & set(away).difference(running, facts.fenced, facts.stopped)
     steps = (("start ", set(away) - running - slow), (WAKE, running), (_SEE_DISK, slow))
     return ", and ".join(f"{step}{_brokers_named(brokers)}" for step, brokers in steps if brokers)
 
@@ -421,13 +439,17 @@ def _no_controller(facts: Facts, voters: str) -> Finding:
         "their disks are lost for good, stop the surviving nodes, and see the plan on their machine"
     )
     finding = Finding("controller", Level.CRITICAL, voters, told, remedy, PAGES["majority"])
-    return finding.then_run(f"sprawl recover-quorum --data-dir {shlex.quote(_surviving_directory(facts))}")
+    return finding.then_run(shlex.join(["sprawl", "recover-quorum", *_recovery_options(facts)]))
 
 
-def _surviving_directory(facts: Facts) -> str:
-    """Returns the data directory of a machine that answers; a placeholder if none tells it."""
-    paths = (disk.path.removesuffix(f"/node-{broker}") for broker, disks in facts.disks.items() for disk in disks)
-    return next(paths, "DATA_DIR")
+def _recovery_options(facts: Facts) -> list[str]:
+    """Returns the data directory and the secret's file of a machine that answers; a placeholder if none tells them."""
+    for broker, disks in facts.disks.items():
+        if disks:
+            options = ["--data-dir", disks[0].path.removesuffix(f"/node-{broker}")]
+            secret_file = facts.secret_files.get(broker)
+            return [*options, "--secret-file", secret_file] if secret_file else options
+    return ["--data-dir", "DATA_DIR"]
 
 
 def _machines(facts: Facts) -> Iterator[Finding]:
@@ -442,13 +464,13 @@ def _machines(facts: Facts) -> Iterator[Finding]:
     needed_for_now: list[str] = []
     for kind, places in (("machine", machines), ("rack", racks)):
         for name, brokers in sorted(places.items()):
-            if outage := by_design.without(brokers):
+            if brokers <= {*facts.fenced, *facts.silent}:
+                message, remedy = "is away: none of its brokers answers", _bring_back(facts, brokers)
+                yield Finding("machines", Level.WARNING, f"{kind} {name}", message, remedy, PAGES["brokers"])
+            elif outage := by_design.without(brokers):
                 level = Level.ADVICE if brokers == facts.machines.keys() else Level.WARNING
                 remedy = _spreading(facts, outage, kind, len(places))
                 yield Finding("machines", level, f"{kind} {name}", _if_it_goes(outage), remedy, PAGES["machines"])
-            elif brokers <= {*facts.fenced, *facts.silent}:
-                message, remedy = "is away: none of its brokers answers", _bring_back(facts, brokers)
-                yield Finding("machines", Level.WARNING, f"{kind} {name}", message, remedy, PAGES["brokers"])
             elif _outage_now(facts, at_present, brokers):
                 needed_for_now.append(f"{kind} {name}")
             else:
@@ -499,7 +521,8 @@ def _if_it_goes(outage: Outage) -> str:
 def _spreading(facts: Facts, outage: Outage, kind: str, places: int) -> str:
     """Returns the step after which the cluster outlives a machine or rack. `places` is the number of these."""
     steps = [f"add {kind}s until there are three: voters and replicas then spread by themselves"] if places < 3 else []
-    stopped = (*outage.offline, *outage.read_only)
+    growing = _growing_topics(facts)
+    stopped = [place for place in (*outage.offline, *outage.read_only) if place.topic not in growing]
     if narrow := sorted({place.topic for place in stopped if len(place.replicas) <= _least(facts, place)}):
         steps.append(f"give {_listed(narrow)} three replicas and min.insync.replicas=2")
     if steps:
@@ -662,10 +685,44 @@ def _alerts(facts: Facts, found: Container[str]) -> Iterator[Finding]:
         )
 
 
+def _former_replicas(facts: Facts) -> dict[str, int]:
+    """Returns the topics that wait for the replicas that they had before a recovery or a restore, with their number."""
+    return {topic: int(own[FORMER_REPLICAS]) for topic, own in facts.settings.items() if FORMER_REPLICAS in own}
+
+
+def _growing_topics(facts: Facts) -> set[str]:
+    """Returns the topics whose few replicas `_missing_replicas` explains. Internal topics grow with the others."""
+    former = _former_replicas(facts)
+    return {*former, *_internal(facts)} if former else set()
+
+
+def _missing_replicas(facts: Facts) -> Iterator[Finding]:
+    """Is only advice while the topics keep their `min.insync.replicas`, because a small cluster may be meant."""
+    former = _former_replicas(facts)
+    if not former:
+        return
+    wanted = max(former.values())
+    remedy = "wait while the cluster adds replicas on the new machines"
+    if len({facts.machines.get(broker) for broker in facts.active}) < wanted:
+        remedy = (
+            f"add machines until there are {wanted}, with empty data directories: the topics then grow by themselves"
+        )
+    is_below_minimum = any(
+        len(each.replicas) < int(facts.settings[each.topic].get("min.insync.replicas", "1"))
+        for each in facts.placed
+        if each.topic in former
+    )
+    level = Level.WARNING if is_below_minimum else Level.ADVICE
+    message = "fewer replicas than before the cluster was recovered or restored: records may have only one copy"
+    yield Finding("settings", level, _listed(sorted(former)), message, remedy, PAGES["majority"])
+
+
 def _settings(facts: Facts) -> Iterator[Finding]:
+    growing = _growing_topics(facts)
     widths: dict[str, int] = {}
     for each in facts.placed:
-        widths[each.topic] = min(len(each.replicas), widths.get(each.topic, len(each.replicas)))
+        if each.topic not in growing:
+            widths[each.topic] = min(len(each.replicas), widths.get(each.topic, len(each.replicas)))
     alone = sorted(topic for topic, width in widths.items() if width == 1 and len(facts.active) > 1)
     internal = _internal(facts)
     for own in (True, False):

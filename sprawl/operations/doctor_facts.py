@@ -21,10 +21,11 @@ from sprawl.operations.features import list_features
 from sprawl.operations.group_lags import GroupLagSummary, group_lags
 from sprawl.operations.groups import DEAD, EMPTY, marker_ends
 from sprawl.operations.layout import Placed, layout
-from sprawl.operations.listings import list_brokers, start_command
+from sprawl.operations.listings import list_brokers, secret_file, start_command
 from sprawl.operations.machines import NoSuchPlaceError, machines_of, members_of
 from sprawl.operations.outages import DISKLESS
 from sprawl.operations.quorum import last_known_voters, quorum_state
+from sprawl.quorum.image import FORMER_REPLICAS, TIER_TOPIC
 from sprawl.routing.topic_client import Leader, fetch_of
 from sprawl.security.acl import AclEntry
 from sprawl_protocol.errors import ErrorCode
@@ -125,15 +126,20 @@ async def facts_of(
     alerts = await told("alerts", cluster.alerts(), ())
     loads = None if quick or alerts is None else await told("load", cluster.loads(), ())
     backup = None if quick or alerts is None else await told("backup", cluster.backup(), None)
+    if backup is None and not quick and any(each.topic == TIER_TOPIC for each in placed):
+        why = "no broker serves HTTP to this machine" if alerts is None else "no broker with HTTP tells it"
+        unknown.setdefault("backup", f"the age of the backup is unknown: {why}")
     verdicts = None if alerts is None else await told("lag", cluster.verdicts(), None)
     if settings is None:
-        settings = await told("settings", topic_settings(cluster, {each.topic for each in placed}, BEARING), {})
+        topics = {each.topic for each in placed}
+        settings = await told("settings", topic_settings(cluster, topics, (*BEARING, FORMER_REPLICAS)), {})
     machines = await told("machines", machines_of(cluster, brokers), {})
     if len(set(machines.values())) > 1 and (missing := _missing_for_outages(placed, settings, voters)):
         unknown["machines"] = f"what stops with a machine is not known without {missing}"
     access, topic_acls = Settings(), list[AclEntry]()
     if delay_targets(settings) and not silent:
         access, topic_acls = await told("settings", _topic_access(cluster), (access, topic_acls))
+    closed_ports = await _closed_ports(cluster, brokers, {*silent, *fenced})
     found = Facts(
         access=access,
         topic_acls=topic_acls,
@@ -150,7 +156,8 @@ async def facts_of(
         lags={},
         settings=settings,
         silent=silent,
-        hung=await _hung(cluster, brokers),
+        hung=tuple(broker for broker in fenced if closed_ports.get(broker) is False),
+        stopped=tuple(broker for broker in silent if closed_ports.get(broker)),
         loads=loads or (),
         backup=backup if backup is not None and backup["enabled"] else None,
         unknown=unknown,
@@ -174,6 +181,7 @@ async def facts_of(
     return replace(
         found,
         disks=disks,
+        secret_files={broker: await _secret_file(cluster, broker) for broker in there if controller == -1},
         damaged=tuple(damaged),
         lags={each.name: each.least for each in behind},
         deserted={each.name for each in behind if each.state in (EMPTY, DEAD)},
@@ -186,17 +194,19 @@ def _missing_for_outages(placed: Sequence[Placed], settings: Collection[str], vo
     return next((f"the settings of {place.topic}" for place in placed if place.topic not in settings), "")
 
 
-async def _hung(cluster: ClusterQueries, brokers: Sequence[Mapping[str, Any]]) -> tuple[int, ...]:
-    """Returns the fenced brokers whose port is not closed. An address that brokers share is a proxy's, and tells
-    nothing."""
+async def _closed_ports(
+    cluster: ClusterQueries, brokers: Sequence[Mapping[str, Any]], away: Collection[int]
+) -> dict[int, bool]:
+    """Tells for the brokers that are away whether their port is closed. An address that brokers share is a proxy's, and
+    tells nothing."""
     addresses = [(broker["host"], broker["port"]) for broker in brokers]
-    fenced = {
+    own = {
         broker["id"]: address
         for broker, address in zip(brokers, addresses, strict=True)
-        if broker["state"] != "active" and addresses.count(address) == 1
+        if broker["id"] in away and addresses.count(address) == 1
     }
-    closed = await asyncio.gather(*(cluster.is_port_closed(*address) for address in fenced.values()))
-    return tuple(broker for broker, is_closed in zip(fenced, closed, strict=True) if not is_closed)
+    closed = await asyncio.gather(*(cluster.is_port_closed(*address) for address in own.values()))
+    return dict(zip(own, closed, strict=True))
 
 
 async def _topic_access(cluster: ClusterQueries) -> tuple[Settings, list[AclEntry]]:
@@ -208,6 +218,13 @@ async def _start_command(cluster: ClusterQueries, broker: int) -> str:
     """Returns an empty text on errors, because the finding about the broker needs no command."""
     with suppress(ClusterRefusedError):
         return await start_command(cluster, broker)
+    return ""
+
+
+async def _secret_file(cluster: ClusterQueries, broker: int) -> str:
+    """Returns an empty text on errors, because `sprawl recover-quorum` asks for the file if it needs one."""
+    with suppress(ClusterRefusedError):
+        return await secret_file(cluster, broker)
     return ""
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from sprawl.operations.doctor import WAKE, Finding, Level
+from sprawl.operations.doctor import CHECK_AGAIN, WAKE, Finding, Level
 
 _EFFECTS: Final = ("offline", "under-replicated", "controller", "machines")
 _BRING_BACK: Final = re.compile(rf"((start |{WAKE})brokers? \d+((, | and )\d+)*(, and )?)+")
@@ -32,15 +32,14 @@ class Incident:
 def incidents_of(findings: Iterable[Finding], events: Iterable[Mapping[str, Any]]) -> list[Incident]:
     """Returns the incidents in the order of the findings, without findings that are fine."""
     bad = [each for each in findings if each.level is not Level.OK]
-    silent = {each.subject for each in bad if each.check == "brokers" and (each.remedy or "").startswith(WAKE)}
     stopped = {each.subject for each in bad if each.check == "brokers" and each.subject.isdecimal()}
     since = _fenced_since(events)
-    effects = [each for each in bad if each.check in _EFFECTS and set() < _brokers_away(each) <= stopped]
+    explained = [each for each in bad if set() < _brokers_away(each) <= stopped]
+    effects = [each for each in explained if each.check in _EFFECTS and each.level is not Level.UNKNOWN]
+    unchecked = [each for each in explained if each.level is Level.UNKNOWN]
     incidents = []
     for finding in bad:
-        if finding in effects or (
-            silent and finding.level is Level.UNKNOWN and (finding.remedy or "").startswith(WAKE)
-        ):
+        if finding in effects or finding in unchecked:
             continue
         if finding.check != "brokers" or finding.subject not in stopped:
             incidents.append(Incident(finding))
@@ -48,18 +47,15 @@ def incidents_of(findings: Iterable[Finding], events: Iterable[Mapping[str, Any]
         own = [effect for effect in effects if finding.subject in _brokers_away(effect)]
         level = min((finding, *own), key=lambda related: list(Level).index(related.level)).level
         consequences = [f"{effect.message} ({effect.title})" for effect in own]
-        if finding.subject in silent:
-            unchecked = [
-                other.check for other in bad if other.level is Level.UNKNOWN and (other.remedy or "").startswith(WAKE)
-            ]
-            consequences += [f"not checked meanwhile: {', '.join(unchecked)}"] if unchecked else []
+        if checks := [other.check for other in unchecked if finding.subject in _brokers_away(other)]:
+            consequences.append(f"not checked meanwhile: {', '.join(checks)}")
         incidents.append(Incident(replace(finding, level=level), consequences, since.get(int(finding.subject))))
     return incidents
 
 
 def _brokers_away(finding: Finding) -> set[str]:
     """Returns the brokers whose return is the whole remedy."""
-    remedy = finding.remedy or ""
+    remedy = (finding.remedy or "").removesuffix(CHECK_AGAIN)
     return set(re.findall(r"\d+", remedy)) if _BRING_BACK.fullmatch(remedy) else set()
 
 

@@ -5,6 +5,8 @@ The quick way of these commands (`quick.py`) uses this module. So it imports nei
 
 from __future__ import annotations
 
+import posixpath
+import re
 from collections.abc import AsyncIterator, Container, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
@@ -27,6 +29,7 @@ if TYPE_CHECKING:
 _BROKER: Final = 4
 """DescribeConfigs' number for brokers."""
 _VERSION: Final = "sprawl.version"
+_SECRET_FILE: Final = "sprawl.cluster.secret.file"  # noqa: S105 - the name of a setting
 _HOST: Final = "sprawl.host"
 """A setting that every release has. The first releases lack `sprawl.version`."""
 _FIRST_VERSION: Final = "0.1.0"
@@ -126,6 +129,16 @@ async def start_command(cluster: ClusterQueries, broker: int) -> str:
     """Returns the command that starts a stopped broker again; empty if it is not known."""
     settings = await _broker_settings(cluster, broker, [_START_COMMAND])
     return settings.get(_START_COMMAND) or ""
+
+
+async def secret_file(cluster: ClusterQueries, broker: int) -> str:
+    """Returns the file that a running broker was given as the cluster's secret; empty if it uses its data directory's.
+
+    A relative path gets the directory of the start command, if that has one."""
+    settings = await _broker_settings(cluster, broker, [_SECRET_FILE, _START_COMMAND], answered_by=broker)
+    path = settings.get(_SECRET_FILE) or ""
+    place = re.match(r"cd (?:'([^']*)'|([^\s']+)) && ", settings.get(_START_COMMAND) or "")
+    return posixpath.join(place[1] or place[2] or "", path) if path and place else path
 
 
 async def _broker_settings(

@@ -23,10 +23,11 @@ from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS
 from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.quorum.addresses import host_label, start_command
 from sprawl.quorum.cluster_state import PROTECTION, STATE_TOPICS
-from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage
+from sprawl.quorum.image import CLUSTER_WIDE, FORMER_REPLICAS, BrokerImage, ConfigKind, MetadataImage
 from sprawl.quorum.machines import machine_key
 from sprawl.quorum.mirrors import LINK, RETENTION
 from sprawl.quorum.settings import ClusterSettings
+from sprawl.quorum.survivors import former_replicas_of
 
 
 class ConfigSource(IntEnum):
@@ -146,6 +147,14 @@ def describe_all_brokers(settings: ClusterSettings, image: MetadataImage) -> lis
             origin = ConfigOrigin(name, value, ConfigSource.DYNAMIC_DEFAULT_BROKER)
             entries.append(_entry(definition, value, [origin], read_only=known is None))
     return entries
+
+
+def describe_former_replicas(image: MetadataImage, topic: str) -> list[ConfigEntry]:
+    """Returns an entry while the topic waits for replicas. It is no setting, so requests must name it."""
+    count = former_replicas_of(image, image.topics[topic].id)
+    text = "Number of replicas before the cluster was recovered or restored."
+    entry = ConfigEntry(FORMER_REPLICAS, str(count), ConfigSource.DEFAULT, ConfigType.INT, text, True, False, ())
+    return [entry] if count else []
 
 
 def describe_machines(image: MetadataImage, keys: Container[str]) -> Iterator[ConfigEntry]:

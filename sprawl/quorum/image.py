@@ -32,6 +32,8 @@ LOST: Final = UUID(int=1)
 """Directory id of a replica that does not have its data, or not all of it. Kafka reserves this id (KIP-858)."""
 OFFLINE: Final = UUID(int=2)
 """Directory id of a replica whose log does not open at present. It may have all its data. Kafka reserves this id."""
+FORMER_REPLICAS: Final = "sprawl.former.replicas"
+"""The name under which DescribeConfigs tells the number of replicas that a recovered topic waits for."""
 CLUSTER_WIDE: Final = ""
 """The resource name that broker settings for all brokers are kept under."""
 TopicIdPartition = tuple[UUID, int]

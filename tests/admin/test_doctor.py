@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from collections.abc import Iterator
 from dataclasses import asdict, replace
+from pathlib import Path
 from typing import cast
+from unittest.mock import AsyncMock
 from uuid import UUID
 
 import pytest
@@ -16,7 +19,7 @@ from sprawl.admin import cli
 from sprawl.admin.commands import cluster as commands
 from sprawl.admin.commands.cluster import _show
 from sprawl.admin.session import Session
-from sprawl.operations import doctor, doctor_facts
+from sprawl.operations import doctor, doctor_facts, listings
 from sprawl.operations.disks import Disk, Held
 from sprawl.operations.doctor import CHECKS, PAGES, Facts, Finding, Level, VoterLag, diagnose, is_well
 from sprawl.operations.errors import ClusterRefusedError
@@ -355,3 +358,80 @@ def test_a_verdict_whose_alert_is_silenced_is_only_advice() -> None:
     alert = {**ALERT, "name": "SprawlUnreadRecordsLost", "subject": "g/t", "silenced_until": 1}
     assert [finding.level for finding in found(facts)] == [Level.WARNING]
     assert [finding.level for finding in found(replace(facts, alerts=[alert]))] == [Level.ADVICE]
+
+
+def test_machines_that_were_killed_are_called_stopped_in_every_finding() -> None:
+    facts = replace(
+        WELL,
+        controller=-1,
+        silent=(2, 3),
+        stopped=(2, 3),
+        placed=(placed(leader=-1), placed("one", leader=2, replicas=(2,))),
+        machines={1: "a", 2: "b", 3: "c"},
+        secret_files={1: "/etc/my secret"},
+        unknown={"disk": "brokers 2, 3: no answer"},
+    )
+    findings = {(finding.check, finding.subject): finding for finding in found(facts)}
+    assert findings["controller", "1, 2, 3"].command == (
+        "sprawl recover-quorum --data-dir /data --secret-file '/etc/my secret'"
+    )
+    assert findings["brokers", "2"].docs == PAGES["brokers"]
+    assert findings["offline", "t-0"].remedy == "start brokers 2, 3"
+    assert findings["machines", "machine b"].message == "is away: none of its brokers answers"
+    assert findings["disk", "-"].remedy == "start brokers 2, 3, and check again"
+    assert "disk" not in [incident.cause.check for incident in incidents_of(findings.values(), [])]
+
+
+def test_partitions_of_an_isolated_node_are_not_called_broken() -> None:
+    _, offline = found(replace(WELL, controller=-1, placed=(placed(leader=-1),)))
+    assert offline.remedy.startswith("bring back a controller first")
+
+
+@pytest.mark.parametrize(
+    ("settings", "path"),
+    [
+        ({"sprawl.cluster.secret.file": "s", "sprawl.start.command": "cd '/my dir' && sprawl start"}, "/my dir/s"),
+        ({"sprawl.cluster.secret.file": "/s", "sprawl.start.command": "cd /srv && sprawl start"}, "/s"),
+        ({"sprawl.cluster.secret.file": "/s", "sprawl.start.command": "systemctl start sprawl"}, "/s"),
+        ({"sprawl.cluster.secret.file": "", "sprawl.start.command": "cd /srv && sprawl start"}, ""),
+    ],
+)
+def test_the_secrets_file_is_found_from_any_directory(
+    monkeypatch: pytest.MonkeyPatch, settings: dict[str, str], path: str
+) -> None:
+    monkeypatch.setattr(listings, "_broker_settings", AsyncMock(return_value=settings))
+    assert asyncio.run(listings.secret_file(cast(Session, None), 1)) == path
+
+
+@pytest.mark.parametrize(("machines", "step"), [("aaa", "add machines until there are 3"), ("abc", "wait while")])
+def test_topics_that_wait_for_their_former_replicas_are_one_finding(machines: str, step: str) -> None:
+    waiting = {"min.insync.replicas": "2", "sprawl.former.replicas": "3"}
+    facts = replace(
+        WELL,
+        placed=(placed(replicas=(1,)), placed("u", replicas=(1,)), placed("__consumer_offsets", replicas=(1, 2))),
+        settings={"t": waiting, "u": waiting, "__consumer_offsets": {"min.insync.replicas": "2"}},
+        machines=dict(enumerate(machines, 1)),
+    )
+    (finding,) = [finding for finding in found(facts) if finding.check == "settings"]
+    assert (finding.level, finding.subject) == (Level.WARNING, "t, u")
+    assert finding.remedy.startswith(step)
+    assert not [finding for finding in found(facts) if "min.insync.replicas" in finding.remedy]
+
+
+def test_the_backup_is_unknown_without_http(tmp_path: Path) -> None:
+    tier = {"remote.log.storage.system.enable": "true", "sprawl.tier.url": f"file://{tmp_path}"}
+    with Cluster(1, tier, timeout=120) as running:
+        running.create_topic("orders", config={"remote.storage.enable": "true"})
+
+        def backup_rows() -> list[dict[str, str]]:
+            done = CliRunner().invoke(
+                cli.app, ["cluster", "doctor", "-b", running.bootstrap_servers, "--timeout", "60"]
+            )
+            return [row for row in json.loads(done.stdout) if row["check"] == "backup"]
+
+        deadline = time.monotonic() + 60
+        while not (rows := backup_rows()) and time.monotonic() < deadline:  # the node creates __sprawl_tier soon
+            time.sleep(0.2)
+    (row,) = rows
+    assert (row["level"], row["command"]) == ("unknown", "sprawl-admin tier verify")
+    assert "no broker serves HTTP" in row["message"]
