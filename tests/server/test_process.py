@@ -37,6 +37,7 @@ class StandIn:
     start_step = "waiting for the test"
     successor = ""
     may_start_again = False
+    is_given_up = False
     made: list[StandIn]
 
     def __init__(self, config: BrokerConfig, runtime: Runtime, *, metrics: Registry, **_: object) -> None:
