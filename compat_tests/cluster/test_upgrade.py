@@ -1,4 +1,4 @@
-"""Upgrades clusters of released versions node by node under load, and takes them back to the last release."""
+"""Upgrades clusters of released versions node by node under load, and takes them back to the last releases."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from tools.earlier_version import NoHistoryError, earlier_version
 PARTITIONS = 6
 PAUSE = 0.002
 """Seconds between records: each stop meets requests in flight."""
-RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", "c6626e3")
+RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", "c6626e3", "7940ad0")
+VERSIONS = {"c6626e3": "0.2.0", "7940ad0": "0.3.0"}
 
 
 def versions(cluster: Cluster) -> list[str]:
@@ -47,7 +48,7 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Pa
         released = earlier_version(commit, tmp_path / "released")
     except NoHistoryError as reason:
         pytest.skip(str(reason))
-    version = "0.2.0" if commit == "c6626e3" else "0.1.0"
+    version = VERSIONS.get(commit, "0.1.0")
     settings = {"default.replication.factor": "3", "min.insync.replicas": "2"}
     with Cluster(tmp_path / "cluster", settings, program=released) as cluster:
         create_topic(cluster.bootstrap, "orders", PARTITIONS)
@@ -56,7 +57,7 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Pa
             Load(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as load,
         ):
             replace_nodes(cluster, load, SPRAWL, version)
-            if commit in RELEASED[-2:]:
+            if commit in RELEASED[-3:]:
                 crashed = cluster.nodes[0]
                 crashed.kill()  # what its recovery writes must suit the earlier version, too
                 crashed.start()

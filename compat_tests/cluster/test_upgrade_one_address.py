@@ -1,7 +1,8 @@
-"""Upgrades a cluster behind one address node by node under load, so that new and old nodes forward to each other."""
+"""Upgrades a cluster behind one address under load, and takes it back. New and old nodes forward to each other."""
 
 from __future__ import annotations
 
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -24,6 +25,7 @@ def is_in_sync(address: str) -> bool:
     return all(len(placed.in_sync) == 3 for placed in partitions)
 
 
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("commit", ["7940ad0"])
 def test_a_cluster_behind_one_address_is_upgraded_under_load(commit: str, tmp_path: Path) -> None:
     try:
@@ -44,10 +46,10 @@ def test_a_cluster_behind_one_address_is_upgraded_under_load(commit: str, tmp_pa
                 Witness(proxy.address, "orders", PARTITIONS) as witness,
                 Load(proxy.address, "orders", PARTITIONS, pause=0.002) as load,
             ):
-                for node in cluster.nodes:
+                for program, node in product((SPRAWL, released), cluster.nodes):
                     load.flows()
                     node.stop()
-                    node.program = SPRAWL
+                    node.program = program
                     node.start()
                     until("all in sync", lambda: is_in_sync(proxy.address), 60, pause=0.2)
                 load.flows()

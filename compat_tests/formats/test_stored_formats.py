@@ -61,7 +61,8 @@ def test_a_cluster_is_restored_from_its_bucket(written: str, tmp_path: Path, onl
     done = subprocess.run(command, capture_output=True, text=True, env={**os.environ, **environment}, check=True)
     told = {each["id"]: each for each in json.loads(done.stdout)["partitions"]}
     ends = {name: each["next_offset"] for name, each in told.items() if each["segments"] or not each["missing"]}
-    assert ends.keys() == {"tiered-0", "diskless-0"} & {f"{row[0]}-0" for row in expected["records"]}
+    saved = {"tiered-0", "diskless-0", *(["_schemas-0"] if int(written) >= 6 else [])}
+    assert ends.keys() == saved & {f"{row[0]}-0" for row in expected["records"]}
     port, http = free_ports(2), free_port()
     with running(SPRAWL, tmp_path / "new", port, http, 1, expected["settings"], environment):
         found = read(f"127.0.0.1:{port}")
