@@ -58,6 +58,7 @@ READ_THROUGH = {
     "sprawl.http.listener": ["http"],
     "authorizer.class.name": ["has_authorizer"],
     "sprawl.insecure": ["exposed"],
+    "sprawl.routing": ["any_node_listeners"],
     "ssl.client.auth": ["asks_for_certificate"],
     "sprawl.seeds": ["seeds"],
     "sprawl.cluster.secret.file": ["secret_file"],
