@@ -87,6 +87,7 @@ _CAPPED: Final = (
     *("memory: HotSegmentCache._where", "memory: HotSegments._heats", "memory: Tail._pieces"),
     *("memory: MemoryBudget._oldest", "* tier-cache", "disk bytes: write-ahead", "memory: ChunkCache.*"),
     *("memory: TierFetching._manifests", "memory: Manifest.chunks", "memory: Origin.configs"),
+    "memory: ProducerCounts.connections",  # the watch empties it, and simulated nodes have none
     *(pattern for topic in JOURNALS for pattern in (f"disk bytes: {topic}-N", f"disk keys: * of {topic}")),
 )
 """Caches and segments with a limit that the year may not reach."""
