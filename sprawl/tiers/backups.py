@@ -172,6 +172,7 @@ class Backups:
         self._ages = ages
         self._complete: Completeness | None = None
         """The statement in this node's section."""
+        self._extents: dict[TopicIdPartition, LogExtent] = {}
         self._in_round = asyncio.Lock()
         self._bucket = bucket
         self._cluster_id = bucket.cluster_id
@@ -347,19 +348,15 @@ class Backups:
         return BackedPartition(key, self._bucket.catalogs[key].leader_epoch, segments)
 
     def _node(self) -> NodeBody:
-        return NodeBody(
-            tuple(
-                LogExtent(
-                    (partition.topic_id, partition.index),
-                    partition.leader_epoch,
-                    partition.log.log_start_offset,
-                    partition.high_watermark,
-                )
-                for partition in self._partitions()
-                if partition.replica.established and partition.topic != METADATA_TOPIC
-            ),
-            self._completeness(),
-        )
+        """A leader in doubt repeats what it knew last, because it may have no successor."""
+        last, self._extents = self._extents, {}
+        for partition in self._partitions():
+            key, start = (partition.topic_id, partition.index), partition.log.log_start_offset
+            if partition.replica.established and partition.topic != METADATA_TOPIC:
+                self._extents[key] = LogExtent(key, partition.leader_epoch, start, partition.high_watermark)
+            elif partition.replica.in_doubt and key in last:
+                self._extents[key] = last[key]
+        return NodeBody(tuple(self._extents.values()), self._completeness())
 
     def _completeness(self) -> Completeness | None:
         """Repeats the last statement while the new one says little more, so that an idle node writes seldom."""
