@@ -92,6 +92,7 @@ class PretendedCluster:
             "/v1/traffic": self._traffic,
             "/v1/load": self._loads,
             "/v1/disks": self._disks,
+            "/v1/backup": lambda: BACKUP,
             "/v1/alerts": lambda of="node": [],
             "/v1/alerts/history": list,
             "/v1/events": self._events,
@@ -518,6 +519,15 @@ def _config(name: str, value: str | None, source: str = "default", *, sensitive:
     return {"name": name, "value": value, "source": source, "read_only": False, "sensitive": sensitive}
 
 
+BACKUP: Final = {
+    "enabled": True,
+    "age_seconds": 412.0,
+    "unknown": None,
+    "oldest": "orders.placed-3",
+    "target_seconds": 900.0,
+    "overdue": False,
+    "topics_without_backup": ["clicks"],
+}
 CONFIGS: Final = [
     _config("cleanup.policy", "delete"),
     _config("compression.type", "producer"),
