@@ -16,6 +16,7 @@ from asyncio.events import _set_running_loop
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
+from inspect import iscoroutine
 from typing import Any, Final, TypeVar, TypeVarTuple, cast
 from weakref import ref
 
@@ -176,7 +177,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
             self._most_made = 2 * len(self._made) + _FEW_TASKS
         if not self.alive:
             _forget(task)
-            coro.close()  # it will never run, and must not complain of that
+            _discard(coro)
         return task
 
     def run_in_executor(  # type: ignore[override]
@@ -360,6 +361,14 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
             acts, self._at_turn_end = self._at_turn_end, []
             for act in acts:
                 act()
+
+
+def _discard(coro: Coroutine[Any, Any, Any]) -> None:
+    """Closes a coroutine that will never run, and those among its arguments, so that none of them warns."""
+    frame = getattr(coro, "cr_frame", None)
+    for argument in filter(iscoroutine, frame.f_locals.values() if frame else ()):
+        _discard(argument)
+    coro.close()
 
 
 def _forget(task: asyncio.Task[Any]) -> None:

@@ -113,6 +113,7 @@ class Simulation:
         hook, sys.unraisablehook = sys.unraisablehook, _ignore
         try:
             for loop in self._loops():
+                asyncio.set_event_loop(loop)  # tasks that the cleanup starts would otherwise wait in a real loop
                 for _, task in sorted(loop.tasks.items()):
                     work = task.get_coro()
                     if work is not None:
@@ -120,6 +121,7 @@ class Simulation:
                             work.close()
                 loop.tasks.clear()
         finally:
+            asyncio.set_event_loop(None)
             sys.unraisablehook = hook
 
     def __enter__(self) -> Self:
