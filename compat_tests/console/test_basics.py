@@ -66,7 +66,8 @@ def test_chosen_fields_are_columns_and_json_folds(page: Browser, cluster: Preten
 def test_a_topic_shows_its_kind_and_is_created_with_a_retention(
     page: Browser, cluster: PretendedCluster, console: str
 ) -> None:
-    cluster.answers["/v1/topics/{name}/schemas"] = lambda name: [{"part": "value", "format": "AVRO"}]
+    schema = {"part": "value", "subject": "orders.placed-value", "format": "AVRO"}
+    cluster.answers["/v1/topics/{name}/schemas"] = lambda name: [schema]
     page.open(f"{console}/topics/orders.placed/settings")
     page.find(".summary", "protectedvalidated")
     page.find(".summary", " MB")
