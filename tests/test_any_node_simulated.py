@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from sprawl.handlers.relay import NodeRelays
+from sprawl.any_node.relay import NodeRelays
 from sprawl.node import records_feature
 from sprawl.wire.client import KafkaClient
 from sprawl_protocol.errors import ErrorCode

@@ -30,19 +30,15 @@ if TYPE_CHECKING:
     from setuptools import Extension
 
 MODULES: Final = """
+    sprawl.any_node.fetch
+    sprawl.any_node.leader_sessions
+    sprawl.any_node.produce
+    sprawl.any_node.relay
     sprawl.collectors.traffic
     sprawl.diskless.replica
-    sprawl.handlers.any_node_fetch
-    sprawl.handlers.any_node_produce
     sprawl.handlers.fetch
-    sprawl.handlers.leader_sessions
     sprawl.handlers.offsets
-    sprawl.handlers.pending_fetch
     sprawl.handlers.produce
-    sprawl.handlers.produce_answer
-    sprawl.handlers.read_scheduler
-    sprawl.handlers.relay
-    sprawl.handlers.request_timeouts
     sprawl.partitions.append
     sprawl.partitions.fetch_requests
     sprawl.partitions.fetch_sessions
@@ -56,6 +52,10 @@ MODULES: Final = """
     sprawl.partitions.topic_traffic
     sprawl.partitions.waiting
     sprawl.partitions.watchers
+    sprawl.pending.pending_fetch
+    sprawl.pending.produce_answer
+    sprawl.pending.read_scheduler
+    sprawl.pending.request_timeouts
     sprawl.quorum.idle_fetch
     sprawl.reporting.producer_traffic
     sprawl.runtime.build

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
 from typing import Final
 
+from sprawl.events.event_log import RECORDS_SKIPPED, UNREAD_DELETED, EventLog
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.health.activity import member_facts
@@ -19,7 +20,6 @@ from sprawl.groups.subscription import SUBSCRIBING
 from sprawl.quorum.image import MetadataImage
 from sprawl.reporting.alerts import ActiveCondition
 from sprawl.reporting.metrics import Registry
-from sprawl.routing.events import RECORDS_SKIPPED, UNREAD_DELETED, EventLog
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.security.reserved_names import TABLE_GROUP

@@ -23,9 +23,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from sprawl.internal_topics.keyed_log import KeyedLog, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.partitions.waiting import Commit
-from sprawl.routing.keyed_log import KeyedLog, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger(__name__)

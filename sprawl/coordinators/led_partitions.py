@@ -17,8 +17,8 @@ from typing import Final, Generic
 
 from sprawl.coordinators.journal import CoordinatorJournal, client_error
 from sprawl.coordinators.shard import MakeShard, ShardT
+from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.partitions.leader_proof import LeaderProof
-from sprawl.routing.keyed_log import KeyedLog
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger(__name__)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, Protocol, TypeVar
 
 from sprawl.coordinators.journal import CoordinatorJournal
-from sprawl.routing.keyed_log import KeyedRecord, KeyValue
+from sprawl.internal_topics.keyed_log import KeyedRecord, KeyValue
 from sprawl_protocol.errors import ApiError
 
 

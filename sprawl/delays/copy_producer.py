@@ -14,11 +14,11 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, Protocol, TypeVar
 
+from sprawl.client.topic_client import Leader, TopicClient, check
 from sprawl.config.delays import PROGRESS_GROUP
 from sprawl.delays.copy_plan import CopyProgress
+from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
 from sprawl.quorum.image import TopicImage
-from sprawl.routing.common_topic import NodeLane, TopicDependencies
-from sprawl.routing.topic_client import Leader, TopicClient, check
 from sprawl.runtime.turns import InThread
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused

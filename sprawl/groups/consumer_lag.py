@@ -23,14 +23,14 @@ from uuid import UUID
 from msgspec import Struct
 from msgspec.structs import replace
 
+from sprawl.client.topic_client import EARLIEST, LATEST, Leader, offsets_of
 from sprawl.groups.coordinator import GroupCoordinator, GroupListing
 from sprawl.groups.offsets import GroupOffsets
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.subscription import SUBSCRIBING
+from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.routing.common_topic import NodeLane, TopicDependencies
-from sprawl.routing.topic_client import EARLIEST, LATEST, Leader, offsets_of
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError

@@ -37,8 +37,8 @@ from sprawl.groups.share.members import ShareHeartbeat, ShareHeartbeatAnswer
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatAnswer
 from sprawl.groups.subscription import SUBSCRIBING
+from sprawl.internal_topics.keyed_log import TransactionEnd
 from sprawl.partitions.waiting import Commit
-from sprawl.routing.keyed_log import TransactionEnd
 from sprawl.security.reserved_names import check_group_for_applications, check_offsets_may_change
 from sprawl_protocol.errors import ApiError, ErrorCode
 

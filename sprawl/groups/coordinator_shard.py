@@ -48,11 +48,11 @@ from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.share_shell import ShareCoordinators, ShareGroupShell
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams_shell import StreamsGroupShell
+from sprawl.internal_topics.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.partitions.waiting import Commit
 from sprawl.quorum.deleted_topics import all_notes, find_kept
 from sprawl.quorum.image import MetadataImage
-from sprawl.routing.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl_protocol.errors import ApiError, ErrorCode

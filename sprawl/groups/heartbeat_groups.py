@@ -24,8 +24,8 @@ from sprawl.groups.requests import Instant
 from sprawl.groups.shard import Shard
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.streams.group import StreamsGroup
+from sprawl.internal_topics.keyed_log import KeyValue
 from sprawl.quorum.image import MetadataImage
-from sprawl.routing.keyed_log import KeyValue
 from sprawl.runtime import Runtime
 from sprawl_protocol.errors import ApiError, ErrorCode
 

@@ -19,7 +19,7 @@ from sprawl.groups.saved_offsets import SavedOffsetRecord, SavedPlace, SaveReaso
 from sprawl.groups.share.records import SHARE_FORMATS, ShareGroupRecord
 from sprawl.groups.state_records import RecordFormats
 from sprawl.groups.streams.records import STREAMS_FORMATS, StreamsGroupRecord, StreamsTargetRecord
-from sprawl.routing.keyed_log import KeyValue
+from sprawl.internal_topics.keyed_log import KeyValue
 from sprawl_protocol.message import (
     StoredRecord,
     Struct,

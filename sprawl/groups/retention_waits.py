@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 from uuid import UUID
 
+from sprawl.client.topic_client import check
 from sprawl.config.topics import WAIT_GROUPS
+from sprawl.events.event_log import STOPS_WAITING
+from sprawl.internal_topics.common_topic import NodeLane
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.routing.common_topic import NodeLane
-from sprawl.routing.events import STOPS_WAITING
-from sprawl.routing.topic_client import check
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError

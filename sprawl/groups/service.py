@@ -21,8 +21,8 @@ from sprawl.groups.coordinator_shard import GroupCoordinatorShard
 from sprawl.groups.records import SAVED_OFFSET_KEY
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share_shell import ShareCoordinators
+from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.quorum.image import MetadataImage
-from sprawl.routing.keyed_log import KeyedLog
 from sprawl.runtime import Runtime
 from sprawl.runtime.pauses import set_within
 from sprawl_protocol.errors import ApiError

@@ -11,7 +11,7 @@ from collections.abc import Callable, MutableMapping
 from dataclasses import dataclass, fields
 from typing import Any, Generic, TypeVar
 
-from sprawl.routing.keyed_log import KeyValue
+from sprawl.internal_topics.keyed_log import KeyValue
 from sprawl_protocol.message import StoredRecord, field, int32, int64, string
 from sprawl_protocol.primitives import Buffer
 

@@ -18,7 +18,7 @@ from enum import Enum, auto
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
-from sprawl.routing.events import Audit
+from sprawl.events.event_log import Audit
 from sprawl.security.access import CLUSTER, NODE, Authorizer, Operation, check_access
 from sprawl.wire.dispatch import Handler, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey

@@ -21,6 +21,7 @@ from uuid import UUID
 import msgspec
 
 from sprawl.config.http_settings import MaskedField
+from sprawl.events.event_log import Audit
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.deleted_topics import (
     DeletedTopic,
@@ -46,7 +47,6 @@ from sprawl.quorum.undeletion import (
     topic_to_replace,
     undelete,
 )
-from sprawl.routing.events import Audit
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access, topic

@@ -15,18 +15,18 @@ from functools import partial
 from typing import Final
 
 from sprawl.handlers.api import Access, ApiHandlers, api
-from sprawl.handlers.leader_hints import LeaderHints
-from sprawl.handlers.pending_fetch import FetchServices, PendingFetch, Work
-from sprawl.handlers.read_scheduler import ReadScheduler
-from sprawl.handlers.request_timeouts import RequestTimeouts
-from sprawl.handlers.slow_reads import MUCH, SlowReads
 from sprawl.partitions.fetch_sessions import FINAL_EPOCH, NO_SESSION, UNCHECKED, FetchSession, FetchSessions, Wanted
 from sprawl.partitions.partition import READ_COMMITTED, Partition
 from sprawl.partitions.throttle import UNLIMITED, LeaderThrottle
 from sprawl.partitions.topic_traffic import TrafficByTopic
+from sprawl.pending.pending_fetch import FetchServices, PendingFetch, Work
+from sprawl.pending.read_scheduler import ReadScheduler
+from sprawl.pending.request_timeouts import RequestTimeouts
+from sprawl.pending.slow_reads import MUCH, SlowReads
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.requests import is_metadata_fetch
 from sprawl.quorum.serving import QuorumService
+from sprawl.routing.leader_hints import LeaderHints
 from sprawl.routing.router import NearestReplica, Router
 from sprawl.runtime import Clock
 from sprawl.security.access import Authorizer, Operation, topic

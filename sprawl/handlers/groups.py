@@ -9,12 +9,12 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from sprawl.coordinators.topic import CoordinatorKind
+from sprawl.events.event_log import GROUPS_DELETED
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.rebalance import GroupState
 from sprawl.groups.requests import NO_MEMBER, JoinRequest, Leaving, Strategy, SyncRequest
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api, succeeded
 from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups, EveryCoordinator
-from sprawl.routing.events import GROUPS_DELETED
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import (
     CLUSTER,

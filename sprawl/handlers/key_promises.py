@@ -14,15 +14,15 @@ from shlex import quote
 from typing import Final
 from uuid import UUID
 
+from sprawl.client.topic_client import EARLIEST, LATEST, TopicClient, check
 from sprawl.config.delays import WAITING_COUNT
 from sprawl.config.share_groups import KEY_ORDER
 from sprawl.handlers.forwarder import envelope_of, result_of
+from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
 from sprawl.quorum.delay_topics import delay_topics_of
 from sprawl.quorum.image import ConfigKind, TopicImage
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.left_out import LeftOut
-from sprawl.routing.common_topic import NodeLane, TopicDependencies
-from sprawl.routing.topic_client import EARLIEST, LATEST, TopicClient, check
 from sprawl.runtime.turns import InThread
 from sprawl.security.access import ANONYMOUS
 from sprawl.share.partition_state import PartitionState

@@ -14,15 +14,15 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 from uuid import UUID
 
+from sprawl.events.event_log import OFFSETS_DELETED, OFFSETS_MOVED
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import Committer, OffsetReader, Offsets
 from sprawl.groups.offsets import NO_PARTITIONS, UNKNOWN_TOPIC_ID, CommittedOffset, GroupOffsets, TopicNamePartition
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
-from sprawl.handlers.request_timeouts import RequestTimeout, RequestTimeouts
 from sprawl.handlers.served_by import CommittedOffsets, CoordinatorOfGroup
 from sprawl.partitions.waiting import Commit
+from sprawl.pending.request_timeouts import RequestTimeout, RequestTimeouts
 from sprawl.quorum.image import MetadataImage, TopicImage
-from sprawl.routing.events import OFFSETS_DELETED, OFFSETS_MOVED
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Authorizer, Operation, check_access, group, topic

@@ -21,21 +21,21 @@ from functools import partial
 from typing import Any, Final
 
 from sprawl.handlers.api import Access, ApiHandlers, api
-from sprawl.handlers.append_queue import AppendQueue, Step, Wait, Work
-from sprawl.handlers.leader_hints import LeaderHints
-from sprawl.handlers.produce_answer import ProduceAnswer
-from sprawl.handlers.read_scheduler import ReadScheduler
-from sprawl.handlers.request_timeouts import RequestTimeouts
 from sprawl.handlers.served_by import PartitionLeaders
-from sprawl.handlers.transactional_produce import TransactionalProduce
 from sprawl.partitions.append import ProducerChecks, TopicSettings, check_import, check_produce
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.transaction_verification import TransactionGuard
 from sprawl.partitions.waiting import Appended
+from sprawl.pending.append_queue import AppendQueue, Step, Wait, Work
+from sprawl.pending.produce_answer import ProduceAnswer
+from sprawl.pending.read_scheduler import ReadScheduler
+from sprawl.pending.request_timeouts import RequestTimeouts
+from sprawl.pending.transactional_produce import TransactionalProduce
 from sprawl.quorum.image import INTERNAL_TOPICS
 from sprawl.quorum.settings import check_client_may_write
 from sprawl.reporting.client_harm import ClientHarm
 from sprawl.reporting.producer_traffic import ProducerTraffic
+from sprawl.routing.leader_hints import LeaderHints
 from sprawl.routing.router import NotYetServed, Router
 from sprawl.runtime.turns import TURN, InThread, without_thread
 from sprawl.security.access import CLUSTER, AllowAll, Authorizer, Operation, topic

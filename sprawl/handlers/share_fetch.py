@@ -13,10 +13,10 @@ from typing import Any, Final, cast
 from uuid import UUID
 
 from sprawl.handlers.api import Access, ApiHandlers, api
-from sprawl.handlers.leader_hints import LeaderHints
-from sprawl.handlers.read_scheduler import ReadScheduler
 from sprawl.partitions.watchers import FetchWait
+from sprawl.pending.read_scheduler import ReadScheduler
 from sprawl.quorum.image import TopicIdPartition
+from sprawl.routing.leader_hints import LeaderHints
 from sprawl.runtime import Clock
 from sprawl.security.access import Authorizer, Operation, check_access, group, topic
 from sprawl.share.led_share_partition import LedSharePartition

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
 from uuid import UUID
 
+from sprawl.events.event_log import OFFSETS_DELETED, OFFSETS_MOVED
 from sprawl.groups.consumer.members import JOINING, LEAVING, Partitions
 from sprawl.groups.consumer.records import by_topic
 from sprawl.groups.coordinator import GroupCoordinator
@@ -19,7 +20,6 @@ from sprawl.handlers.groups import described_groups
 from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups, CoordinatorsOfShares
 from sprawl.quorum.features import check_share_groups
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
-from sprawl.routing.events import OFFSETS_DELETED, OFFSETS_MOVED
 from sprawl.security.access import (
     Authorizer,
     Operation,

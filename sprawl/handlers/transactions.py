@@ -21,9 +21,9 @@ from sprawl.groups.subscribed_topics import compile_regex
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.forwarder import NOBODY, Forwarder
 from sprawl.handlers.served_by import CoordinatorOfTransaction, CoordinatorsOfTransactions, EveryCoordinator
+from sprawl.internal_topics.keyed_log import TransactionalProducer, TransactionEnd
 from sprawl.partitions.waiting import Commit
 from sprawl.quorum.image import INTERNAL_TOPICS, MetadataImage
-from sprawl.routing.keyed_log import TransactionalProducer, TransactionEnd
 from sprawl.routing.router import Router
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, check_access, group, topic, transaction

@@ -13,11 +13,11 @@ from asyncio.tasks import sleep
 from collections.abc import Callable
 from typing import Final
 
+from sprawl.client.topic_client import EARLIEST
 from sprawl.intelligence.forecast import messages
 from sprawl.intelligence.forecast.grid import Grid
 from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, Learn, Take
-from sprawl.routing.common_topic import CommonTopic
-from sprawl.routing.topic_client import EARLIEST
+from sprawl.internal_topics.common_topic import CommonTopic
 from sprawl.runtime import Runtime, Worker
 from sprawl.runtime.pauses import Backoff
 from sprawl.wire.client import ClientError

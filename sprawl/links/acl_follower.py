@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 from uuid import NAMESPACE_URL, UUID, uuid5
 
+from sprawl.client.topic_client import error_code
 from sprawl.links.settings import LinkSettings
 from sprawl.links.source import SourceCluster, keep_looking
 from sprawl.quorum.controller import Controller
@@ -18,7 +19,6 @@ from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.records import MetadataRecord, RemoveAccessControlEntryRecord
 from sprawl.quorum.security_changes import check_new_entry
 from sprawl.quorum.security_image import acl_record
-from sprawl.routing.topic_client import error_code
 from sprawl.security.access import Operation, ResourceType
 from sprawl.security.acl import AclEntry, Pattern, Permission
 from sprawl_protocol.errors import ApiError, ErrorCode

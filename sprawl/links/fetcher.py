@@ -14,6 +14,7 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
+from sprawl.client.topic_client import EARLIEST, LATEST, Leader, check, error_code, fetch_of, offsets_of
 from sprawl.links.arrivals import Arrivals
 from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.facts import MirrorGap
@@ -42,7 +43,6 @@ from sprawl.partitions.fetcher import append_fetched, begin_with_batch, fill_gap
 from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.routing.topic_client import EARLIEST, LATEST, Leader, check, error_code, fetch_of, offsets_of
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.batches import LOG_OVERHEAD, end_of_whole, headers, stamp

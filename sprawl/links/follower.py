@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
+from sprawl.client.topic_client import LATEST, Leader, check, error_code, offsets_of
 from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.facts import MirrorGap
 from sprawl.links.fetcher import MirrorEvents, MirrorFetcher, MirrorPartition
@@ -23,7 +24,6 @@ from sprawl.links.source import SourceCluster
 from sprawl.partitions.fetcher import fill_gap
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.routing.topic_client import LATEST, Leader, check, error_code, offsets_of
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all

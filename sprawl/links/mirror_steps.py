@@ -13,8 +13,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from sprawl.client.topic_client import error_code
 from sprawl.links.epoch_shift import EpochShift
-from sprawl.routing.topic_client import error_code
 from sprawl_protocol.batches import HEADER_SIZE, read_header
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionData

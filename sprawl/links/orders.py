@@ -12,6 +12,7 @@ from uuid import UUID
 
 import msgspec
 
+from sprawl.client.topic_client import BrokerRequests
 from sprawl.links import changes, facts
 from sprawl.links.homes.messages import AskLeader, parse
 from sprawl.links.homes.orders import HomeOrders, Rows, refuse_any
@@ -28,7 +29,6 @@ from sprawl.quorum.features import LINKS
 from sprawl.quorum.image import ConfigKind
 from sprawl.quorum.mirrors import MirrorState
 from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.routing.topic_client import BrokerRequests
 from sprawl.runtime import Runtime
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.wire.client import ClientError

@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from sprawl.client.topic_client import EARLIEST, BrokerRequests, Leader, check, error_code, offsets_of
 from sprawl.links.changes import is_followed, linked_topic
 from sprawl.links.homes.failover import ends_of
 from sprawl.links.source import SourceCluster
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import LINK, PROMOTED, LinkedTopic, MirrorState, follows_retention
-from sprawl.routing.topic_client import EARLIEST, BrokerRequests, Leader, check, error_code, offsets_of
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _KEEPING: Final = "`link failover` keeps the records in an ordinary topic"

@@ -21,11 +21,11 @@ from functools import partial
 from hashlib import blake2b
 from typing import Final, Protocol, TypeVar, cast
 
+from sprawl.client.topic_client import Leader, Place, fetch_of
 from sprawl.links.facts import SourceIdentity, source_identity
 from sprawl.links.login import LinkLogin
 from sprawl.links.settings import LinkSettings
 from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.routing.topic_client import Leader, Place, fetch_of
 from sprawl.runtime import Runtime
 from sprawl.security.key_stores import client_context
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError, UnsupportedError

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from sprawl.client.topic_client import check, error_code
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.links.source import OPTIONAL, SourceCluster
-from sprawl.routing.topic_client import check, error_code
 from sprawl.share.partition_state import SharePartitionKey, batches_of
 from sprawl.share.record_states import RecordStateBatch
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
+from sprawl.client.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, fetch_of, offsets_of
 from sprawl.config.delays import DELIVER_TO
 from sprawl.links.changes import mirrors_of, promoted_topics, why_not_followed
 from sprawl.links.fetcher import whole_batches
@@ -21,7 +22,6 @@ from sprawl.links.verify.findings import some_names
 from sprawl.links.watcher import check_source, source_topic, topics_to_follow
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.topic_changes import Ground
-from sprawl.routing.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, fetch_of, offsets_of
 from sprawl.runtime.durations import duration_text
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Operation

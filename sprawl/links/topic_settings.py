@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from sprawl.client.topic_client import error_code
 from sprawl.config.delays import DELIVER_TO
 from sprawl.config.topics import FOREVER, TOPIC_DEFINITIONS, TopicConfig
 from sprawl.quorum.config_descriptions import ConfigSource
 from sprawl.quorum.mirrors import FOLLOWED
-from sprawl.routing.topic_client import error_code
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import DescribeConfigsResponse
 

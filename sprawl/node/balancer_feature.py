@@ -7,22 +7,22 @@ from typing import Any
 
 from sprawl.groups.consumer_lag import ConsumerLag
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
+from sprawl.healing.healing import Healing
+from sprawl.healing.healing_service import HealingService
 from sprawl.intelligence.balancer.orders import Orders
 from sprawl.intelligence.balancer.service import BalancerService
 from sprawl.intelligence.load.hottest import ForecastQueries
 from sprawl.intelligence.load.meter import SPAN_SECONDS
 from sprawl.intelligence.load_monitor import LoadMonitor
 from sprawl.intelligence.scaling.service import ScalingService
+from sprawl.internal_topics.common_topic import TopicDependencies
+from sprawl.internal_topics.replication import OWN_REPLICAS
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.partitions.manager import PartitionManager
 from sprawl.quorum.addresses import host_label
-from sprawl.routing.common_topic import TopicDependencies
-from sprawl.routing.healing import Healing
-from sprawl.routing.healing_service import HealingService
-from sprawl.routing.own_topics import OWN_REPLICAS
 from sprawl.share.settings import TOPIC as SHARE_STATE_TOPIC
 from sprawl.transactions.coordinator import TOPIC as TRANSACTIONS_TOPIC
 

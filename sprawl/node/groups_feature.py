@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any, Final
 
+from sprawl.client.topic_client import EARLIEST, LATEST
 from sprawl.config.topics import WAIT_GROUPS
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.consumer_lag import ConsumerLag
@@ -20,14 +21,13 @@ from sprawl.handlers.offsets import OffsetHandlers
 from sprawl.handlers.share_groups import ShareGroupHandlers
 from sprawl.handlers.streams_groups import StreamsGroupHandlers
 from sprawl.handlers.transactional_offsets import TransactionalOffsetHandlers
+from sprawl.internal_topics.common_topic import NodeLane
+from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.transactions_feature import TransactionsFeature
-from sprawl.routing.common_topic import NodeLane
-from sprawl.routing.keyed_log import KeyedLog
-from sprawl.routing.topic_client import EARLIEST, LATEST
 from sprawl.share.settings import ResetPoint
 
 _NODE_SECONDS: Final = 5.0

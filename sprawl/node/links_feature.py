@@ -14,6 +14,7 @@ import msgspec
 
 from sprawl.config.identity import secret_in
 from sprawl.handlers.forwarder import ask_controller
+from sprawl.internal_topics.common_topic import NodeLane
 from sprawl.links.homes.messages import LeaderQuestion, ListWrittenEnds, WrittenEnd, parse
 from sprawl.links.verify.findings import NodeFindings, RecordRange
 from sprawl.node.feature import NodeFeature, NodeParts
@@ -22,7 +23,6 @@ from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.quorum.features import LINKS
 from sprawl.quorum.image import ConfigKind, TopicIdPartition
-from sprawl.routing.common_topic import NodeLane
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.security.access import CLUSTER, NODE, Operation, Principal, Requester, check_access
 from sprawl.wire.client import ClientError

@@ -8,26 +8,27 @@ from typing import Any
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.coordinators.topic import WaitUntilApplied
+from sprawl.events.event_log import Audit, EventLog, EventTopic
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.brokers import BrokerHandlers
 from sprawl.handlers.cluster import ClusterHandlers, QuorumHandlers
 from sprawl.handlers.configs import ConfigHandlers
 from sprawl.handlers.forwarder import InternalRpc, ask_controller
-from sprawl.handlers.leader_hints import LeaderHints
 from sprawl.handlers.metadata import MetadataHandlers
 from sprawl.handlers.reassignments import HANDOVER, LeaderHandover, ReassignmentHandlers
 from sprawl.handlers.topics import GrowthCheck, TopicHandlers
+from sprawl.healing.healing import RingPlacement
+from sprawl.internal_topics.common_topic import TopicDependencies
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.quorum.addresses import host_label
+from sprawl.quorum.brokers import weight_of
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.controller_client import AnyController, ControllerClient
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.quorum.node_ids import RESERVE_NODE_IDS, reserve
 from sprawl.quotas.client_quotas import ClientQuotas, MutationQuota
-from sprawl.routing.common_topic import TopicDependencies
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints
-from sprawl.routing.events import Audit, EventLog, EventTopic
-from sprawl.routing.healing import RingPlacement, weight_of
+from sprawl.routing.leader_hints import LeaderHints
 from sprawl.security.access import AllowAll, Authorizer, Requester
 from sprawl.security.authorizer import AclAuthorizer
 

@@ -8,20 +8,19 @@ from __future__ import annotations
 from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any, Final
 
+from sprawl.any_node.fetch import AnyNodeFetches
+from sprawl.any_node.produce import AnyNodeProduce
+from sprawl.any_node.relay import RELAY, NodeRelays, open_relay
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.cluster import ReplicaSelector
 from sprawl.config.topics import TopicConfig
 from sprawl.coordinators.topic import CoordinatorNode
-from sprawl.handlers.any_node_fetch import AnyNodeFetches
-from sprawl.handlers.any_node_produce import AnyNodeProduce
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.fetch import FetchHandlers
 from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.log_dirs import LogDirHandlers
 from sprawl.handlers.log_offsets import LogOffsetHandlers
 from sprawl.handlers.produce import CheckSchemas, PassOn, ProduceHandlers
-from sprawl.handlers.read_scheduler import ReadScheduler
-from sprawl.handlers.relay import RELAY, NodeRelays, open_relay
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.tiers_feature import TiersFeature
@@ -35,6 +34,7 @@ from sprawl.partitions.replica_reader import ReplicaReader
 from sprawl.partitions.throttle import LeaderThrottle, ReplicationThrottle
 from sprawl.partitions.topic_traffic import TrafficByTopic
 from sprawl.partitions.transaction_verification import TransactionGuard
+from sprawl.pending.read_scheduler import ReadScheduler
 from sprawl.quorum.brokers import BrokerRegistration
 from sprawl.quorum.cluster_control import HeartbeatTimes
 from sprawl.quorum.features import DISKLESS, REGISTERED

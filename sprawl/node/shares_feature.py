@@ -9,17 +9,17 @@ import asyncio
 from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any
 
-from sprawl.handlers.any_node_shares import AnyNodeShares
+from sprawl.any_node.shares import AnyNodeShares
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.key_promises import KeyPromises
 from sprawl.handlers.share_fetch import ShareFetchHandlers
 from sprawl.handlers.share_groups import ShareStateHandlers
 from sprawl.handlers.share_receipts import ACKNOWLEDGE_RECEIPTS, ReceiptHandler
+from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
-from sprawl.routing.keyed_log import KeyedLog
 from sprawl.share.dead_letter_queue import DeadLetterQueue
 from sprawl.share.settings import TOPIC, ShareSettings, ShareStateSettings
 from sprawl.share.share_partitions import SharePartitions

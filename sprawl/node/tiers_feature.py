@@ -6,11 +6,11 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
+from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.partitions.manager import PartitionManager
 from sprawl.quorum.image import TIER_TOPIC
-from sprawl.routing.keyed_log import KeyedLog
 from sprawl.routing.router import Router
 from sprawl.tables.unwritten_records import UnwrittenRecords
 

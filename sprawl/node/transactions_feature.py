@@ -8,11 +8,11 @@ from sprawl.groups.service import GroupService
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.producers import ProducerHandlers
 from sprawl.handlers.transactions import TransactionHandlers, TransactionMarkerHandlers
+from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.partitions.transaction_verification import TransactionGuard
-from sprawl.routing.keyed_log import KeyedLog
 from sprawl.transactions.coordinator import TOPIC, TransactionSettings
 from sprawl.transactions.service import ProducerIds, TransactionService
 from sprawl.transactions.verifier import CoordinatorClient

@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar
 
+from sprawl.client.topic_client import Leader, fetch_of
 from sprawl.config.delays import DELIVER_TO
 from sprawl.operations.acl_reasons import TOPIC_RULES, Settings, access_settings, delay_targets
 from sprawl.operations.acls import entries
@@ -26,7 +27,6 @@ from sprawl.operations.machines import NoSuchPlaceError, machines_of, members_of
 from sprawl.operations.outages import DISKLESS
 from sprawl.operations.quorum import last_known_voters, quorum_state
 from sprawl.quorum.image import FORMER_REPLICAS, TIER_TOPIC
-from sprawl.routing.topic_client import Leader, fetch_of
 from sprawl.security.acl import AclEntry
 from sprawl_protocol.errors import ErrorCode
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
+from sprawl.healing.healing_service import SPARE, NodeDisk, ReplicaCopy, without_room
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import setting_of
 from sprawl.operations.disks import Disk, disks_of
 from sprawl.operations.layout import Placed
 from sprawl.operations.listings import WEIGHT, registered_brokers
 from sprawl.operations.partitions import moves
-from sprawl.routing.healing_service import SPARE, NodeDisk, ReplicaCopy, without_room
 
 _MB: Final = 1_000_000
 

@@ -17,6 +17,7 @@ from heapq import merge
 from itertools import takewhile
 from typing import Final
 
+from sprawl.client.topic_client import LED_ELSEWHERE
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import ClusterRefusedError, NoAnswerError, must_succeed
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, known_offsets, leaders_of
@@ -26,7 +27,6 @@ from sprawl.reading.left_out import LeftOut
 from sprawl.reading.quota import QuotaUsedUp
 from sprawl.reading.reader import RecordReader, resting
 from sprawl.reading.wanted_key import WantedKey
-from sprawl.routing.topic_client import LED_ELSEWHERE
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.keys import partition_of
 from sprawl_protocol.records import Record

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from uuid import UUID
 
+from sprawl.client.topic_client import EARLIEST as EARLIEST
+from sprawl.client.topic_client import LATEST as LATEST
+from sprawl.client.topic_client import Leader, Place, offsets_of
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import ClusterRefusedError, must_succeed
-from sprawl.routing.topic_client import EARLIEST as EARLIEST
-from sprawl.routing.topic_client import LATEST as LATEST
-from sprawl.routing.topic_client import Leader, Place, offsets_of
 from sprawl_protocol.messages import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
 Partition = Place

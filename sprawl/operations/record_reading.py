@@ -14,13 +14,13 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
+from sprawl.client.topic_client import LED_ELSEWHERE, Leader, fetch_of
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, NoAnswerError, must_succeed
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, offsets_at
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import ANY_SIZE
 from sprawl.reading.left_out import LeftOut, LeftOutCause
-from sprawl.routing.topic_client import LED_ELSEWHERE, Leader, fetch_of
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.primitives import INT64_MAX

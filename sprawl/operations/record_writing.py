@@ -14,11 +14,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from sprawl.client.topic_client import Leader, TopicClient
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError, must_succeed
 from sprawl.operations.offsets import Partition, PatientQueries
 from sprawl.operations.record_lines import RecordLine
-from sprawl.routing.topic_client import Leader, TopicClient
 from sprawl.runtime.turns import InThread, without_thread
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode

@@ -11,9 +11,10 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.quorum import leadership
+from sprawl.quorum.addresses import own_weight
 from sprawl.quorum.deleted_topics import give_up_all
 from sprawl.quorum.features import SUPPORTED, UNDELETE
-from sprawl.quorum.image import BrokerImage, ConfigKind, ListenerImage, MetadataImage
+from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, ListenerImage, MetadataImage
 from sprawl.quorum.leadership import RulesOf
 from sprawl.quorum.records import (
     BrokerRegistrationChangeRecord,
@@ -27,6 +28,9 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 PARTITIONS_AT_ONCE: Final = 256
 """Partitions that change with the state of a broker in one batch. It holds the event loop of each node for 5 ms.
 `rest` has the others."""
+WEIGHT: Final = "sprawl.weight"
+FULL: Final = 100
+"""The percentage of its weight that a node has after its ramp."""
 RAMP: Final = "sprawl.weight.ramp"
 RAMP_STEP_PERCENT: Final = 25
 
@@ -167,3 +171,18 @@ def current(image: MetadataImage, broker_id: int, epoch: int) -> BrokerImage:
 def _same_disk(present: BrokerImage, request: BrokerRegistration) -> bool:
     """The same directories mean the same broker started again: no two processes can have a directory open."""
     return bool(present.directories) and present.directories == request.directories
+
+
+def weight_of(image: MetadataImage, broker_id: int, default: float = 1.0) -> float:
+    """Returns the present weight of a node, reduced while it ramps up. The cluster's setting overrides the node's
+    own."""
+    broker = image.brokers.get(broker_id)
+    own = None if broker is None else own_weight(broker)
+    weight = setting_of(image, broker_id, WEIGHT, default if own is None else own)
+    return weight * setting_of(image, broker_id, RAMP, FULL) / FULL
+
+
+def setting_of(image: MetadataImage, broker_id: int, key: str, default: float) -> float:
+    own = image.config(ConfigKind.BROKER, str(broker_id)).get(key)
+    value = own if own is not None else image.config(ConfigKind.BROKER, CLUSTER_WIDE).get(key)
+    return default if value is None else float(value)

@@ -4,7 +4,7 @@ Pure: the newest image of the survivors and their replicas in, the next image an
 
 - The lost nodes are unregistered, and their directories are given up for good (`wire/given_up.py`).
 - Each partition keeps only its surviving replicas, so that it takes records at once. A note has the former number of
-  replicas, until new nodes have them (`routing/healing.py`).
+  replicas, until new nodes have them (`healing/healing.py`).
 - The lost voters may have committed records that no survivor has. So every counter that they may have raised skips
   ahead: the quorum's epoch and offset, leader epochs, producer ids.
 

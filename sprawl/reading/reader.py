@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from typing import Final, TypeVar
 
+from sprawl.client.topic_client import BrokerRequests, Leader, fetch_of
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import LARGEST_RECORD, ReadBudget, detached, size_of
 from sprawl.reading.field_mask import MaskedRecord
@@ -23,7 +24,6 @@ from sprawl.reading.left_out import LeftOut, LeftOutCause
 from sprawl.reading.loaded_codecs import LoadedCodecs, SchemaNeeded
 from sprawl.reading.quota import ReadQuota
 from sprawl.reading.topic_mask import OriginNeeded, TopicMask
-from sprawl.routing.topic_client import BrokerRequests, Leader, fetch_of
 from sprawl.runtime.turns import InThread, rest, without_thread
 from sprawl.schemas.compiled import CompiledSchemas, Decoded, SchemaCodec
 from sprawl.schemas.errors import RegistryError, SchemaError

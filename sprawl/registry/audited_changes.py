@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 from urllib.parse import unquote
 
-from sprawl.routing.events import SCHEMA_RULES_CHANGED, SCHEMAS_DELETED
+from sprawl.events.event_log import SCHEMA_RULES_CHANGED, SCHEMAS_DELETED
 from sprawl.security.access import Requester
 
 NoteAct = Callable[[Requester, str, Sequence[str]], None]

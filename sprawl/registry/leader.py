@@ -15,6 +15,8 @@ from typing import Any, Final
 from uuid import UUID
 
 from sprawl import __version__
+from sprawl.internal_topics.common_topic import CommonTopic
+from sprawl.internal_topics.keyed_log import KeyedLog, KeyedRecord, KeyValue, TransactionalProducer
 from sprawl.quorum.cluster_state import schema_id_floor
 from sprawl.quorum.image import ConfigKind
 from sprawl.quorum.mirrors import LINK
@@ -23,8 +25,6 @@ from sprawl.registry.rest import RegistryApi, RestAnswer, RestRequest, is_quick
 from sprawl.registry.state import RegistryState
 from sprawl.registry.stored_records import parse_stored, read_batch
 from sprawl.registry.subject_access import SubjectAccess
-from sprawl.routing.common_topic import CommonTopic
-from sprawl.routing.keyed_log import KeyedLog, KeyedRecord, KeyValue, TransactionalProducer
 from sprawl.runtime.turns import InThread
 from sprawl.security.access import Authorizer, Requester
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -12,10 +12,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+from sprawl.internal_topics.common_topic import CommonTopic, TopicDependencies
+from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.quorum.image import SCHEMAS_TOPIC
 from sprawl.registry.audited_changes import NoteAct, audit_change
-from sprawl.routing.common_topic import CommonTopic, TopicDependencies
-from sprawl.routing.keyed_log import KeyedLog
 from sprawl.routing.router import Router
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.turns import InThread

@@ -1,4 +1,1 @@
-"""Finds the node that serves a request: from a topic's name or id to its partition, here or on another node.
-
-`topic_client.py` reads and writes topics of any cluster through their leaders.
-"""
+"""Finds the node that serves a request, and the addresses that a client gets. Read `router.py` first."""

@@ -13,16 +13,16 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
+from sprawl.client.topic_client import TopicClient
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.config.topics import TopicConfig
+from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
 from sprawl.partitions.delayed_records import AFTER
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import ReadBudget, detached
-from sprawl.routing.common_topic import NodeLane, TopicDependencies
-from sprawl.routing.topic_client import TopicClient
 from sprawl.runtime.turns import InThread, without_thread
 from sprawl.share.record_states import DeadLetters
 from sprawl.wire.client import ClientError

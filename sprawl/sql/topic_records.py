@@ -16,8 +16,8 @@ from math import ceil
 from typing import Final, TypeVar
 from uuid import UUID
 
+from sprawl.client.topic_client import Leader
 from sprawl.reading.quota import ReadQuota
-from sprawl.routing.topic_client import Leader
 from sprawl.tables.table_metadata import Position, Positions
 from sprawl.tables.topic_reader import Fetched, FindInFile, GroupRequests, LostRecords, TopicReader
 from sprawl.wire.client import ClientError

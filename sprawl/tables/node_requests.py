@@ -6,13 +6,13 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
+from sprawl.client.topic_client import Leader
 from sprawl.config.tables import has_table
 from sprawl.coordinators.topic import CoordinatorTopic
+from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import READ_COMMITTED
 from sprawl.quorum.image import ConfigKind, MetadataImage, TopicImage
-from sprawl.routing.common_topic import NodeLane, TopicDependencies
-from sprawl.routing.topic_client import Leader
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:

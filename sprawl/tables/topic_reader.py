@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
-from sprawl.routing.topic_client import EARLIEST, LATEST, LED_ELSEWHERE, ClusterRequests, Leader, TopicClient, check
+from sprawl.client.topic_client import EARLIEST, LATEST, LED_ELSEWHERE, ClusterRequests, Leader, TopicClient, check
 from sprawl.storage.batches_in_file import BatchesInFile
 from sprawl.tables.table_metadata import Position, Positions
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 from uuid import UUID
 
+from sprawl.client.topic_client import Leader, check
 from sprawl.quorum.image import METADATA_TOPIC
-from sprawl.routing.topic_client import Leader, check
 from sprawl.runtime import Runtime
 from sprawl.testing.faults import CONTROL
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError

@@ -11,7 +11,7 @@ import logging
 from asyncio.tasks import sleep
 from typing import Final
 
-from sprawl.routing.keyed_log import KeyedLog
+from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.runtime import Runtime
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.owned_partitions import OwnedPartition, OwnedPartitions

@@ -18,6 +18,8 @@ from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import Identity
 from sprawl.diskless.partitions import BrokerStanding, DisklessPartitions, JournalNames
 from sprawl.diskless.writer import JOURNAL_POLICY, JournalLimits
+from sprawl.internal_topics.common_topic import TopicDependencies
+from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.objects.directory import Directory
 from sprawl.objects.errors import ForeignBucket, StoreError, StoreUnavailable
 from sprawl.objects.opening import OpenStore, open_store
@@ -29,8 +31,6 @@ from sprawl.partitions.replica_reader import ReplicaReader
 from sprawl.quorum.image import ConfigKind, TopicIdPartition
 from sprawl.quorum.lifecycle import BrokerLifecycle
 from sprawl.reporting.backup import NodeBackup
-from sprawl.routing.common_topic import TopicDependencies
-from sprawl.routing.keyed_log import KeyedLog
 from sprawl.runtime import Runtime
 from sprawl.storage.cleaner import CleanerSettings
 from sprawl.storage.log import Log

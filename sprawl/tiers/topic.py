@@ -18,9 +18,9 @@ from uuid import UUID
 
 from crc32c import crc32c
 
+from sprawl.client.topic_client import LATEST, TopicClient
+from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
 from sprawl.quorum.image import TIER_TOPIC, PartitionImage, TopicIdPartition, TopicImage
-from sprawl.routing.common_topic import NodeLane, TopicDependencies
-from sprawl.routing.topic_client import LATEST, TopicClient
 from sprawl.runtime.tasks import cancel_all
 from sprawl.storage.log import Log
 from sprawl.tiers.catalog import Catalog

@@ -20,7 +20,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.coordinators.journal import CoordinatorJournal
-from sprawl.routing.keyed_log import KeyValue
+from sprawl.internal_topics.keyed_log import KeyValue
 from sprawl.runtime.turns import in_turns
 from sprawl.transactions.markers import MarkerSender, PendingMarkers
 from sprawl.transactions.metadata import TransactionMetadata, TransactionPartition

@@ -20,7 +20,7 @@ from typing import Final
 
 from sprawl.coordinators.journal import CoordinatorJournal, settle
 from sprawl.coordinators.shard import in_chunks
-from sprawl.routing.keyed_log import KeyedRecord, KeyValue
+from sprawl.internal_topics.keyed_log import KeyedRecord, KeyValue
 from sprawl.runtime.turns import in_turns
 from sprawl.transactions.markers import MarkerSender, PendingMarkers
 from sprawl.transactions.metadata import (

@@ -88,9 +88,9 @@ class RequestContext:
     is_closed: bool = False
     """Connections only."""
     routed_batches: Any = None
-    """Connections only: the batches that are on their way to leaders (`handlers/any_node_produce.py`)."""
+    """Connections only: the batches that are on their way to leaders (`any_node/produce.py`)."""
     relayed: Callable[[int, str], RequestContext] | None = None
-    """Relays only (`handlers/relay.py`): returns the circumstances of a request by its version and client id."""
+    """Relays only (`any_node/relay.py`): returns the circumstances of a request by its version and client id."""
     relayed_as: str = ""
     """The client id under which the request travels through a relay; empty until it is needed."""
 

@@ -4,7 +4,7 @@
   replicas of several requests at once. All connections share a budget of time for them (`produce_turns.py`).
 - Every other request runs alone, as in Kafka. So requests take effect in the order in which the client sent them,
   for example a fetch and then a commit.
-- A relay has the requests of many clients (`handlers/relay.py`). All overlap, and answers leave in any order.
+- A relay has the requests of many clients (`any_node/relay.py`). All overlap, and answers leave in any order.
 """
 
 from __future__ import annotations

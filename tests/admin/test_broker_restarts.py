@@ -11,13 +11,13 @@ import typer
 
 from sprawl.admin import session
 from sprawl.admin.session import Session, Target
+from sprawl.client import topic_client
 from sprawl.operations import record_reading, retries
 from sprawl.operations.errors import PARTIAL, USAGE, ClusterRefusedError, NoAnswerError
 from sprawl.operations.record_lines import RecordLine
 from sprawl.operations.record_reading import Reader
 from sprawl.operations.record_writing import Writer
 from sprawl.operations.topics import NewTopic, create_topic
-from sprawl.routing import topic_client
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode

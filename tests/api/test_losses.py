@@ -6,10 +6,10 @@ import asyncio
 from pathlib import Path
 
 from sprawl.admin.session import Session, Target
+from sprawl.events.event_log import LOSSES
 from sprawl.operations.groups import delete_groups
 from sprawl.operations.seeking import forget_topics
 from sprawl.operations.topics import trim
-from sprawl.routing.events import LOSSES
 from tests.api.asked import asked
 
 

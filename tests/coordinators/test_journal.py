@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterator, Sequence
 
 from sprawl.coordinators.journal import CoordinatorJournal
-from sprawl.routing.keyed_log import KeyValue
+from sprawl.internal_topics.keyed_log import KeyValue
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.groups.fakes import EPOCH, FakeLog, on_virtual_time, settle
 

@@ -17,10 +17,10 @@ from sprawl.groups.requests import JoinAnswer, JoinRequest, Leaving, Strategy, S
 from sprawl.groups.service import expiry_of_offsets
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share_shell import ShareCoordinators
+from sprawl.internal_topics.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.partitions.waiting import Commit
 from sprawl.quorum.image import MetadataImage
-from sprawl.routing.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.runtime import Runtime
 from sprawl.runtime.clock import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode

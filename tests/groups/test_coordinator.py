@@ -19,7 +19,7 @@ from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share.members import ShareHeartbeat
 from sprawl.groups.streams.members import StreamsHeartbeat
 from sprawl.groups.streams.topology import StreamsSubtopology, StreamsTopology
-from sprawl.routing.keyed_log import KeyedRecord
+from sprawl.internal_topics.keyed_log import KeyedRecord
 from sprawl.runtime import Runtime
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, on_virtual_time, settle

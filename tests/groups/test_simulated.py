@@ -17,10 +17,10 @@ from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.groups.records import TOPIC
 from sprawl.groups.requests import JoinRequest, Strategy, SyncRequest
 from sprawl.groups.service import GroupService
+from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.partitions.manager import PartitionManager
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.routing.isolation import Isolation
-from sprawl.routing.keyed_log import KeyedLog
 from sprawl.routing.router import Router
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.errors import ApiError, ErrorCode

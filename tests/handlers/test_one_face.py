@@ -7,12 +7,12 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.handlers.leader_hints import LeaderHints
 from sprawl.quorum.brokers import BrokerRegistration
 from sprawl.quorum.cluster_control import Heartbeat
 from sprawl.quorum.image import ListenerImage
 from sprawl.quorum.topic_changes import WantedTopic
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints
+from sprawl.routing.leader_hints import LeaderHints
 from sprawl.security.access import ANONYMOUS
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.errors import ErrorCode

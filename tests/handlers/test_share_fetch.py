@@ -12,9 +12,9 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.handlers.read_scheduler import ReadScheduler
 from sprawl.handlers.share_fetch import ShareFetchHandlers
 from sprawl.partitions.partition import Partition
+from sprawl.pending.read_scheduler import ReadScheduler
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.share.partition_state import PartitionState, SharePartitionKey

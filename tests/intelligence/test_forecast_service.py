@@ -16,7 +16,7 @@ from sprawl.intelligence.forecast import messages
 from sprawl.intelligence.forecast.forecaster import Forecaster
 from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, Learn
 from sprawl.intelligence.forecast_service import TREES_FILE, Forecasting
-from sprawl.routing.common_topic import CommonTopic
+from sprawl.internal_topics.common_topic import CommonTopic
 from sprawl.runtime import Runtime, Worker
 from sprawl.runtime.pauses import Backoff
 from sprawl.runtime.real import RealRuntime, run

@@ -7,11 +7,11 @@ from collections.abc import Mapping
 import numpy as np
 import pytest
 
+from sprawl.healing.healing_service import NodeDisk
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.balancer.survey import ClusterSurvey, NodeFacts, survey
 from sprawl.quorum.image import BrokerImage, MetadataImage
-from sprawl.routing.healing_service import NodeDisk
 from tests.quorum.placed import TOPIC, at, placed
 from tests.quorum.test_slow_disks import with_slow
 

@@ -9,7 +9,7 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.routing.healing import RingPlacement
+from sprawl.healing.healing import RingPlacement
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.quorum.placed import at, placed
 from tests.quorum.test_slow_disks import with_slow

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 from uuid import UUID
 
-from sprawl.routing.topic_client import Leader
+from sprawl.client.topic_client import Leader
 from sprawl.runtime.real import RealRuntime
 from sprawl.tables.topic_reader import Fetched
 from sprawl.wire.client import ConnectionLostError

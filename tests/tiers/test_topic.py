@@ -11,8 +11,8 @@ from unittest.mock import AsyncMock
 from uuid import UUID
 
 from sprawl.handlers.log_offsets import LogOffsetHandlers
+from sprawl.internal_topics.common_topic import TopicDependencies
 from sprawl.quorum.image import TIER_TOPIC, TopicImage
-from sprawl.routing.common_topic import TopicDependencies
 from sprawl.security.access import AllowAll
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.topic import TierTopic

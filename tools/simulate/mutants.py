@@ -519,7 +519,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "crowded-replicas-stay",
-        "sprawl.routing.healing:Healing._crowded",
+        "sprawl.healing.healing:Healing._crowded",
         "if homes == self._spread_over:",
         "if True:",
         kinds=(FaultKind.MOVE,),
@@ -553,7 +553,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "offsets-read-before-they-are-all-known",
-        "sprawl.routing.keyed_log:KeyedLog.established",
+        "sprawl.internal_topics.keyed_log:KeyedLog.established",
         "await source.until_established()",
         "pass",
     ),

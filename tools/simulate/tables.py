@@ -18,8 +18,8 @@ from uuid import UUID
 import typer
 from pyarrow import parquet
 
+from sprawl.client.topic_client import Leader
 from sprawl.objects.store import ObjectStore, Policy
-from sprawl.routing.topic_client import Leader
 from sprawl.runtime import Runtime
 from sprawl.tables.conversion import TableMode
 from sprawl.tables.converter_process import ConverterProcess

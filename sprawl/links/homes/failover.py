@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from sprawl.client.topic_client import LATEST, BrokerRequests, Leader, offsets_of
 from sprawl.links.changes import promote_topic
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.records import MetadataRecord
 from sprawl.quorum.topic_changes import Ground
-from sprawl.routing.topic_client import LATEST, BrokerRequests, Leader, offsets_of
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 

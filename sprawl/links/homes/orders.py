@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from sprawl.client.topic_client import BrokerRequests
 from sprawl.links.changes import link_settings, linked_topic, mirrors_of, promoted_topics
 from sprawl.links.homes.failover import fail_over, plan_failover
 from sprawl.links.homes.messages import AskLeader, HomeOrder, ListLowProducers, LowProducer, TopicOutcome, parse
@@ -23,7 +24,6 @@ from sprawl.links.source import SourceCluster
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.mirrors import MirrorState
 from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.routing.topic_client import BrokerRequests
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -15,6 +15,7 @@ import logging
 from asyncio.tasks import sleep
 from typing import Final
 
+from sprawl.client.topic_client import LATEST, Leader, error_code, offsets_of
 from sprawl.links.fetcher import MirrorPartition
 from sprawl.links.follower import LinkFollower, RaiseEpochs
 from sprawl.links.homes.messages import NotReady, PreparePartitions, ReadyToPromote
@@ -24,7 +25,6 @@ from sprawl.links.writes.forwarder import WriteForwarder
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.watchers import FetchWait
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.routing.topic_client import LATEST, Leader, error_code, offsets_of
 from sprawl.runtime import Clock
 from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError

@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from sprawl.client.topic_client import LATEST, Leader, check, offsets_of
 from sprawl.links.changes import link_settings, linked_topic, promote_topic
 from sprawl.links.homes.messages import HomeOrder, NotReady, ReadyToPromote
 from sprawl.links.homes.topic_leaders import TopicLeaders
@@ -18,7 +19,6 @@ from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.mirrors import RETENTION
-from sprawl.routing.topic_client import LATEST, Leader, check, offsets_of
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import ListTransactionsRequest, ListTransactionsResponse

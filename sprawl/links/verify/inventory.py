@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
+from sprawl.client.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, Place, check, error_code, offsets_of
 from sprawl.config.delays import PROGRESS_GROUP
 from sprawl.links.acl_follower import ALL_ACLS, read_acls
 from sprawl.links.changes import is_followed, linked_topic
@@ -38,7 +39,6 @@ from sprawl.links.watcher import check_source
 from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
 from sprawl.quorum.mirrors import MirrorState
 from sprawl.quorum.topic_changes import Ground
-from sprawl.routing.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, Place, check, error_code, offsets_of
 from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from sprawl.client.topic_client import BrokerRequests, Place
 from sprawl.links.source import SourceCluster
 from sprawl.links.verify import results
 from sprawl.links.verify.findings import (
@@ -30,7 +31,6 @@ from sprawl.links.verify.topics import PartitionBounds
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.records import MetadataRecord
-from sprawl.routing.topic_client import BrokerRequests, Place
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
+from sprawl.client.topic_client import EARLIEST, BrokerRequests, Leader, Place, check, fetch_of, offsets_of
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
 from sprawl.links.verify.findings import FindingKind, LinkAspect, LinkFinding, unchecked
@@ -16,7 +17,6 @@ from sprawl.links.verify.ranges import LinkSide, RangeComparison, RecordMismatch
 from sprawl.links.verify.results import RecordDifference
 from sprawl.links.verify.topics import promoted_at
 from sprawl.quorum.image import MetadataImage
-from sprawl.routing.topic_client import EARLIEST, BrokerRequests, Leader, Place, check, fetch_of, offsets_of
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from sprawl.client.topic_client import error_code
 from sprawl.config.delays import DELIVER_TO
 from sprawl.config.topics import TopicConfig
 from sprawl.links.changes import is_followed, linked_topic
@@ -19,7 +20,6 @@ from sprawl.links.verify.settings import SettingComparison
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import LinkedTopic, MirrorState, follows_retention
 from sprawl.quorum.topic_changes import Ground
-from sprawl.routing.topic_client import error_code
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import MetadataResponseTopic
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from sprawl.client.topic_client import BrokerRequests
 from sprawl.links.changes import link_settings, mirrors_of, promoted_topics
 from sprawl.links.facts import MirrorGap, gaps_of
 from sprawl.links.secrets import LinkSecrets
@@ -33,7 +34,6 @@ from sprawl.links.verify.results import accepted_of, all_compared_ms, with_accep
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.routing.topic_client import BrokerRequests
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
 from sprawl_protocol.errors import ApiError

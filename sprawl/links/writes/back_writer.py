@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Final
 
+from sprawl.client.topic_client import LATEST, Leader, error_code, fetch_of, offsets_of
 from sprawl.links.fetcher import whole_batches
 from sprawl.links.follower import report_bug
 from sprawl.links.rate import LinkRate
@@ -34,7 +35,6 @@ from sprawl.links.writes.way_back import (
 )
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.routing.topic_client import LATEST, Leader, error_code, fetch_of, offsets_of
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all

@@ -20,6 +20,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from sprawl.client.topic_client import error_code
 from sprawl.links.follower import LinkFollower
 from sprawl.links.source import SourceCluster
 from sprawl.links.writes.forward_queue import NOT_TAKEN, ForwardQueue
@@ -27,7 +28,6 @@ from sprawl.links.writes.mirror_writes import ForwardedBatch, MirrorWrites, Send
 from sprawl.links.writes.source_producer import SourceProducer
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import Appended
-from sprawl.routing.topic_client import error_code
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl.wire.client import ClientError

@@ -10,8 +10,8 @@ from asyncio.tasks import sleep
 from collections.abc import Mapping
 from typing import Final
 
+from sprawl.client.topic_client import Place
 from sprawl.links.source import SourceCluster
-from sprawl.routing.topic_client import Place
 from sprawl.runtime import Clock
 from sprawl.wire.client import KafkaClient, NotConnectedError
 from sprawl_protocol.errors import ErrorCode

@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from sprawl.client.topic_client import LATEST
 from sprawl.collectors.watch import Watch
 from sprawl.groups.health.verdict import Verdict, VerdictKind
 from sprawl.reporting.alerts import Alert
-from sprawl.routing.topic_client import LATEST
 from sprawl.wire.client import ClientError
 from sprawl_protocol import messages as m
 from sprawl_protocol.errors import ErrorCode

@@ -12,12 +12,12 @@ from uuid import UUID
 from crc32c import crc32c
 
 from sprawl.diskless.objects import BadJournalObject, JournalHeader, JournalPart
+from sprawl.events.event_log import event_in
 from sprawl.intelligence.load import report
 from sprawl.intelligence.load.meter import Carried
 from sprawl.objects.errors import StoreError
 from sprawl.objects.probe import Marker
 from sprawl.operations.events import parsed_event
-from sprawl.routing.events import event_in
 from sprawl.storage.producers import ProducerStates
 from sprawl.storage.transactions import TransactionIndexEntry
 from sprawl.tiers.backup import (

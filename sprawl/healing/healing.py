@@ -1,0 +1,363 @@
+"""Decides which replicas move when a node fails, is drained or joins.
+
+Pure: an image and `now` (seconds) in, actions with their reasons out. `healing_service.py` carries them out.
+
+- A node that has been fenced for the grace time counts as gone: its replicas are rebuilt on other nodes.
+- A move to a node that is gone is taken back, because it would never end, and others would wait for it.
+- A node of weight 0 is drained: its replicas are copied to other nodes first, then removed.
+- A node that registers for the first time in a cluster with topics gets its share in steps, while every replica is in
+  sync. The step is a setting of the node (`sprawl.weight.ramp`), so the next controller continues from there.
+- Replicas that share a machine or a rack without need are spread whenever a node joins or returns, and by each new
+  controller. They were placed while other machines were missing, or had stepped aside for a slow disk.
+- Internal topics get as many replicas as there are nodes for, and two of three must be in sync.
+- Topics that lost replicas with most or all machines get them again as nodes join (`quorum/survivors.py`).
+
+Nothing else moves replicas, so manual placements stay until then. Only a few partitions move at a time. The ring
+chooses the target nodes (`placement/dht.py`). If their disks are full or slow, other nodes get the replicas.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import islice
+from uuid import UUID
+
+from sprawl.internal_topics.replication import MIN_IN_SYNC, OWN_REPLICAS, best_homes, fit_replicas, min_in_sync
+from sprawl.placement import dht
+from sprawl.quorum.brokers import FULL, RAMP, RAMP_STEP_PERCENT, setting_of, weight_of
+from sprawl.quorum.elections import Reassignment
+from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage, Move, PartitionImage, TopicImage
+from sprawl.quorum.leadership import all_partitions
+from sprawl.quorum.records import NO_LEADER
+from sprawl.quorum.slow_disks import stepped_aside
+from sprawl.quorum.survivors import former_replicas, recovered_nodes
+from sprawl.quorum.topic_changes import placeable
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+Label = Callable[[BrokerImage], str]
+
+
+@dataclass(frozen=True, slots=True)
+class MovePartition:
+    reassignment: Reassignment
+    before: tuple[int, ...]
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class SetRamp:
+    """Sets the percentage of its share that a node gets; None for the full share."""
+
+    broker_id: int
+    percent: int | None
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class SetMinInSync:
+    """Sets `min.insync.replicas` of a topic; None for the broker's default."""
+
+    topic: str
+    value: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class ForgetFormerReplicas:
+    """Ends the growth of a topic that has as many replicas as before a recovery, or is deleted."""
+
+    topic_id: UUID
+
+
+HealingAction = MovePartition | SetRamp | SetMinInSync | ForgetFormerReplicas
+
+
+class Healing:
+    """The decisions of one controller, during its term."""
+
+    def __init__(
+        self,
+        host_of: Label,
+        *,
+        grace: float,
+        step: float,
+        at_once: int,
+        weight: float = 1.0,
+        own_replicas: Callable[[str], int] = lambda _: OWN_REPLICAS,
+        min_in_sync: int = 1,
+    ) -> None:
+        """`grace` and `step` are seconds, `at_once` is the number of partitions that may move at the same time.
+
+        `weight` is the default for nodes without a setting. `own_replicas` returns the replicas of an internal topic by
+        its name. `min_in_sync` is the default of `min.insync.replicas`.
+        """
+        self._host_of = host_of
+        self._grace = grace
+        self._step = step
+        self._at_once = at_once
+        self._weight = weight
+        self._own_replicas = own_replicas
+        self._min_in_sync = min_in_sync
+        self._away: dict[int, float] = {}
+        """Time since which this controller has seen a node fenced."""
+        self._settled: MetadataImage | None = None
+        """The image in which nothing was left to do, whatever time it is."""
+        self._stepped: dict[int, float] = {}
+        self._spread_over: frozenset[tuple[int, int]] = frozenset()
+        """Id and broker epoch of the nodes that could take replicas when no partition was left to spread."""
+
+    def actions(self, image: MetadataImage, now: float, full: Collection[int] = ()) -> list[HealingAction]:
+        """Returns the actions to take now. Nodes in `full` have no disk space for further replicas."""
+        if image is self._settled:
+            return []
+        self._note_away(image, now)
+        if settings := list(self._own_settings(image)):
+            return list(settings)
+        partitions = {
+            (topic.id, partition.index): partition
+            for topic in image.topics.values()
+            for partition in topic.partitions
+            if partition.replicas
+        }
+        gone = {node_id for node_id, since in self._away.items() if now - since >= self._grace}
+        if hopeless := list(_moves_to_gone_nodes(image, partitions, gone)):
+            return list(hopeless)
+        still = {key: partition for key, partition in partitions.items() if not Move.of(partition).under_way}
+        moving = len(partitions) - len(still)
+        if moving >= self._at_once:
+            return []
+        if own := self._own_topics(image, gone)[: self._at_once - moving]:
+            return list(own)
+        if regrowth := list(islice(self._regrowth(image, gone, full), self._at_once - moving)):
+            return regrowth
+        leaving = gone | {broker for broker in image.brokers if self._weight_in(image, broker) == 0}
+        leaving |= {
+            replica for partition in partitions.values() for replica in partition.replicas
+        } - image.brokers.keys()
+        ramping = {broker for broker in image.brokers if RAMP in image.config(ConfigKind.BROKER, str(broker))} - leaving
+        crowded = self._crowded(image, still, leaving, moving=moving > 0)
+        if not leaving and not ramping and not crowded:
+            if not moving and not self._away and not full:
+                self._settled = image
+            return []
+        whole = all(len(partition.isr) == len(partition.replicas) for partition in still.values())
+        spreading = {key for key in crowded if len(still[key].isr) == len(still[key].replicas)}
+        if not leaving and not ramping and not spreading:
+            return []
+        most = self._at_once - moving
+        slow = stepped_aside(image)
+        moves = self._moves(image, still, gone, leaving, ramping if whole else set(), spreading, {*full, *slow}, most)
+        if moves or moving or not whole:
+            return list(moves)
+        return list(self._next_steps(image, ramping - slow, now))
+
+    def _weight_in(self, image: MetadataImage, broker_id: int) -> float:
+        return weight_of(image, broker_id, self._weight)
+
+    def _note_away(self, image: MetadataImage, now: float) -> None:
+        fenced = {broker.id for broker in image.brokers.values() if broker.fenced}
+        self._away = {node_id: self._away.get(node_id, now) for node_id in fenced}
+
+    def _own_settings(self, image: MetadataImage) -> Iterator[SetMinInSync]:
+        configured = image.config(ConfigKind.BROKER, CLUSTER_WIDE).get(MIN_IN_SYNC)
+        default = self._min_in_sync if configured is None else int(configured)
+        for topic in image.topics.values():
+            if topic.is_own:
+                settings = image.config(ConfigKind.TOPIC, topic.name)
+                wanted = min_in_sync(topic, settings, default)
+                if wanted != settings.get(MIN_IN_SYNC):
+                    yield SetMinInSync(topic.name, wanted)
+
+    def _own_topics(self, image: MetadataImage, gone: set[int]) -> list[MovePartition]:
+        active = {broker.id for broker in image.brokers.values() if broker.active} - stepped_aside(image)
+        own = [topic for topic in image.topics.values() if topic.is_own]
+        return [
+            _move(image, move) for move in fit_replicas(own, self._candidates(image, gone), active, self._own_replicas)
+        ]
+
+    def _regrowth(self, image: MetadataImage, gone: set[int], full: Collection[int]) -> Iterator[HealingAction]:
+        """Adds no second replica to the machine that survived, because that would only fill its disk."""
+        wanted = former_replicas(image)
+        if not wanted:
+            return
+        candidates, recovered = self._candidates(image, gone), recovered_nodes(image)
+        unfit = {*full, *stepped_aside(image)}
+        fit = [
+            node for node in candidates if node.weight > 0 and image.brokers[node.id].active and node.id not in unfit
+        ]
+        newcomers = [node for node in fit if node.id not in recovered]
+        held = Counter(node for _, partition in all_partitions(image) for node in partition.replicas)
+        for topic_id, count in wanted.items():
+            topic = image.topics_by_id.get(topic_id)
+            if topic is None or all(len(Move.of(partition).original) >= count for partition in topic.partitions):
+                yield ForgetFormerReplicas(topic_id)
+                continue
+            for partition in topic.partitions:
+                old = partition.replicas
+                if Move.of(partition).under_way or partition.leader == NO_LEADER:
+                    continue
+                present = [node for node in candidates if node.id in old]
+                if coming := best_homes(
+                    fit if recovered.isdisjoint(old) else newcomers, present, count - len(old), held
+                ):
+                    reason = f"had {count} replicas before the cluster was recovered"
+                    yield MovePartition(Reassignment(topic.name, partition.index, old + coming), old, reason)
+
+    def _crowded(
+        self, image: MetadataImage, still: Mapping[tuple[UUID, int], PartitionImage], leaving: set[int], *, moving: bool
+    ) -> set[tuple[UUID, int]]:
+        """Returns the partitions to spread. Returns none once all were spread, until a node joins or returns."""
+        absent = leaving | stepped_aside(image) | {broker.id for broker in image.brokers.values() if not broker.active}
+        homes = frozenset((broker.id, broker.epoch) for broker in image.brokers.values() if broker.id not in absent)
+        self._spread_over &= homes
+        if homes == self._spread_over:
+            return set()
+        assignments = {key: partition.replicas for key, partition in still.items()}
+        crowded = dht.crowded(assignments, self._candidates(image, absent))
+        if not crowded and not moving:
+            self._spread_over = homes
+        return crowded
+
+    def _moves(
+        self,
+        image: MetadataImage,
+        still: Mapping[tuple[UUID, int], PartitionImage],
+        gone: set[int],
+        leaving: set[int],
+        ramping: set[int],
+        spreading: set[tuple[UUID, int]],
+        unfit: set[int],
+        most: int,
+    ) -> list[MovePartition]:
+        """`still` are the partitions that do not move yet. Nodes in `unfit` get no further replica."""
+        candidates = self._candidates(image, gone)
+        roomy = [
+            candidate
+            for candidate in candidates
+            if candidate.weight > 0 and image.brokers[candidate.id].active and candidate.id not in unfit
+        ]
+        held = Counter(node for partition in still.values() for node in partition.replicas) if unfit else Counter()
+        actions: list[MovePartition] = []
+        for move in dht.rebalance({key: partition.replicas for key, partition in still.items()}, candidates):
+            came, went = set(move.new) - set(move.old), set(move.old) - set(move.new)
+            if came & unfit:
+                move = replace(move, new=_elsewhere(move.old, leaving, candidates, roomy, held))
+                came = set(move.new) - set(move.old)
+            wanted = bool(went & leaving or came & ramping) or (move.topic_id, move.partition) in spreading
+            if not wanted or not came or not all(image.brokers[node_id].active for node_id in came):
+                continue
+            actions.append(_move(image, move))
+            if len(actions) == most:
+                break
+        return actions
+
+    def _candidates(self, image: MetadataImage, gone: set[int]) -> list[dht.Candidate]:
+        present = (broker for broker in image.brokers.values() if broker.id not in gone)
+        return [_candidate(image, broker, self._weight_in(image, broker.id), self._host_of) for broker in present]
+
+    def _next_steps(self, image: MetadataImage, ramping: set[int], now: float) -> Iterable[SetRamp]:
+        """Yields the next step for each node that has all replicas of its present step."""
+        for node_id in sorted(ramping):
+            since = self._stepped.setdefault(node_id, now)
+            if now - since < self._step or not image.brokers[node_id].active:
+                continue
+            self._stepped[node_id] = now
+            percent = int(setting_of(image, node_id, RAMP, FULL)) + RAMP_STEP_PERCENT
+            if percent <= FULL:
+                yield SetRamp(node_id, percent, "caught up with the previous step")
+            else:
+                del self._stepped[node_id]
+                yield SetRamp(node_id, None, "has its full share")
+
+
+def _moves_to_gone_nodes(
+    image: MetadataImage, partitions: Mapping[tuple[UUID, int], PartitionImage], gone: set[int]
+) -> Iterator[MovePartition]:
+    """Yields the ends of moves to nodes that are gone. The former replicas stay, if one of them is in sync."""
+    for (topic_id, index), partition in partitions.items():
+        lost = [node for node in partition.adding_replicas if node in gone or node not in image.brokers]
+        before = Move.of(partition).original
+        if lost and not set(before).isdisjoint(partition.isr):
+            reassignment = Reassignment(image.topics_by_id[topic_id].name, index, before)
+            yield MovePartition(reassignment, partition.replicas, f"node {lost[0]} left before it had a copy")
+
+
+def _elsewhere(
+    old: tuple[int, ...],
+    leaving: set[int],
+    candidates: list[dht.Candidate],
+    roomy: list[dht.Candidate],
+    held: Counter[int],
+) -> tuple[int, ...]:
+    """Replaces only the replicas on `leaving` nodes, by `roomy` nodes. Returns `old` if there are too few."""
+    staying = tuple(replica for replica in old if replica not in leaving)
+    free = [candidate for candidate in roomy if candidate.id not in old]
+    present = [candidate for candidate in candidates if candidate.id in staying]
+    new = staying + best_homes(free, present, len(old) - len(staying), held)
+    return new if len(new) == len(old) else old
+
+
+def _candidate(image: MetadataImage, broker: BrokerImage, weight: float, host_of: Label) -> dht.Candidate:
+    ramp = setting_of(image, broker.id, RAMP, FULL) / FULL
+    return dht.Candidate(id=broker.id, weight=weight, host=host_of(broker), rack=broker.rack or "", ramp=ramp)
+
+
+def _move(image: MetadataImage, move: dht.ReplicaMove) -> MovePartition:
+    topic = image.topics_by_id[move.topic_id]
+    return MovePartition(Reassignment(topic.name, move.partition, move.new), move.old, move.reason)
+
+
+class RingPlacement:
+    """Replica placement for the controller: converts brokers of the image into candidates of `placement/dht.py`.
+
+    The replicas per broker are counted from the image, and updated by the changes since the previous image. A new topic
+    therefore costs the same among 10 topics and among 10,000.
+    """
+
+    def __init__(self, image: Callable[[], MetadataImage], host_of: Label, weight_of: Callable[[int], float]) -> None:
+        """`image` returns the image with all decisions so far. `host_of` returns the label of a broker's machine."""
+        self._image = image
+        self._host_of = host_of
+        self._weight_of = weight_of
+        self._counted: MetadataImage | None = None
+        self._replicas: Counter[int] = Counter()
+        self._leaders: Counter[int] = Counter()
+
+    def propose(
+        self, topic_id: UUID, partitions: range, replication_factor: int, brokers: Sequence[BrokerImage]
+    ) -> list[tuple[int, ...]]:
+        """Raises `ApiError` INVALID_REPLICATION_FACTOR."""
+        weighted = [broker for broker in brokers if self._weight_of(broker.id) > 0]
+        fit = placeable(weighted if len(weighted) >= replication_factor else brokers, replication_factor)
+        active = [broker for broker in fit if broker.active and self._weight_of(broker.id) > 0]
+        image = self._image()
+        slow = stepped_aside(image)
+        well = [broker for broker in active if broker.id not in slow]
+        chosen = next((some for some in (well, active) if len(some) >= replication_factor), fit)
+        candidates = [_candidate(image, broker, self._weight_of(broker.id), self._host_of) for broker in chosen]
+        self._count(image)
+        load = dht.Load(self._replicas, self._leaders)
+        try:
+            return dht.propose(topic_id, partitions, replication_factor, candidates, load)
+        except dht.TooFewNodes as problem:
+            raise ApiError(
+                ErrorCode.INVALID_REPLICATION_FACTOR,
+                f"Unable to replicate the partition {replication_factor} time(s): {problem} that are not drained.",
+            ) from problem
+
+    def _count(self, image: MetadataImage) -> None:
+        before: Mapping[str, TopicImage] = {} if self._counted is None else self._counted.topics
+        for name in image.changed_topics(self._counted):
+            if name in before:
+                self._add(before[name], -1)
+            if name in image.topics:
+                self._add(image.topics[name], 1)
+        self._counted = image
+
+    def _add(self, topic: TopicImage, times: int) -> None:
+        for partition in topic.partitions:
+            for broker in partition.replicas:
+                self._replicas[broker] += times
+            if partition.replicas:
+                self._leaders[partition.replicas[0]] += times
