@@ -19,7 +19,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from sprawl.handlers.forwarder import Forwarder, envelope_of, opened_principal, packed_principal
+from sprawl.calls.envelopes import opened_principal, packed_principal
+from sprawl.handlers.forwarder import Forwarder, envelope_of
 from sprawl.pending.request_timeouts import RequestTimeout, RequestTimeouts
 from sprawl.security.access import ANONYMOUS, Requester
 from sprawl.wire.client import ClientError, ConnectionLostError, KafkaClient, NotConnectedError, TimedOutError

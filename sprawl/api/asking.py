@@ -78,6 +78,7 @@ class ClusterClient:
         """Raises `ConfigError`."""
         self.services = services
         self.runtime = runtime
+        self.calls = services.metadata.calls
         self.authorizer = services.metadata.authorizer
         self.visible = VisibleTopics(services.image, self.authorizer)
         self.readers = RequestReaders(services, runtime)

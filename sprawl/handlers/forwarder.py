@@ -7,14 +7,15 @@ and the answers of these nodes. A request that was passed on already is answered
 from __future__ import annotations
 
 import asyncio
-import json
-import struct
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, Generic, TypeVar
 from uuid import UUID
 
+from sprawl.calls.envelopes import CALL_API_KEY, call_envelope, opened_answer, opened_principal, packed_principal
+from sprawl.calls.node_calls import NodeCalls
+from sprawl.contract.calls import NodeCall
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.handlers.api import ApiHandlers, Callers, api, refused
 from sprawl.handlers.coordinators import Coordinators
@@ -23,7 +24,7 @@ from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.routing.isolation import Isolation
 from sprawl.runtime import Clock
-from sprawl.security.access import Principal, Requester
+from sprawl.security.access import Principal
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext, answer_of
 from sprawl.wire.peers import PeerConnections
@@ -31,7 +32,7 @@ from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.framing import FrameHeader, frame_response, parse_request_header
-from sprawl_protocol.message import Request, Response, Struct, array, boolean, field, string
+from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import REQUESTS, EnvelopeRequest, EnvelopeResponse
 
 _CONTROLLER_TIMEOUT: Final = 30.0
@@ -39,16 +40,10 @@ _ELECTION_SECONDS: Final = 10.0
 """Time after which a client learns that there is no controller. Clients wait longer, and elections are shorter."""
 _LENGTH_BYTES: Final = 4
 _CORRELATION_ID: Final = 0
-_PRINCIPAL_VERSION: Final = bytes(2)
-ERRAND: Final = 0x5350
-"""Far beyond Kafka's own."""
 SCHEMAS: Final = "schemas"
 """Asks the node that leads the registry's topic."""
-_RPC_HEADER: Final = struct.Struct(">hhih")
 _RPC_TIMEOUT: Final = 30.0
 _RPC_SEARCH_TIMEOUT: Final = 10.0
-RpcMethod = Callable[[Requester, Mapping[str, Any]], Awaitable[Any]]
-"""Raises `ApiError`, `ClientError`."""
 P = TypeVar("P")
 A = TypeVar("A")
 NOBODY: Final = -1
@@ -177,12 +172,12 @@ class EnvelopeHandlers(ApiHandlers):
     """
 
     def __init__(
-        self, routes: Mapping[ApiKey, Handler], internal_rpc: InternalRpc, quorum: MetadataQuorum | None = None
+        self, routes: Mapping[ApiKey, Handler], calls: NodeCalls, quorum: MetadataQuorum | None = None
     ) -> None:
         """`quorum`: requests of clients wait until this node has metadata. Without any, it would refuse for good what
         another node, or itself a second later, allows."""
         self._routes = routes
-        self._internal_rpc = internal_rpc
+        self._calls = calls
         self._quorum = quorum
 
     @api(ApiKey.ENVELOPE, callers=Callers.NODES)
@@ -190,8 +185,9 @@ class EnvelopeHandlers(ApiHandlers):
         try:
             frame = memoryview(request.request_data)
             header = parse_request_header(frame)
-            if header.api_key == ERRAND:
-                return await self._internal_rpc.do(self._within(context, request, header), header, frame)
+            if header.api_key == CALL_API_KEY:
+                user = self._within(context, request, header)
+                return await self._calls.answer(user, header.client_id or "", bytes(frame[header.body :]))
             kind = REQUESTS[ApiKey(header.api_key)]
             inner = kind.parse(frame, header.api_version, header.body)
             handler = self._routes[ApiKey(header.api_key)]
@@ -222,32 +218,6 @@ class EnvelopeHandlers(ApiHandlers):
         )
 
 
-class PrincipalWithGroups(Struct, versions="0", flexible="0+"):
-    """Kafka's `DefaultPrincipalData` with a tagged field, which older nodes skip."""
-
-    type: str = field(string, default="")
-    name: str = field(string, default="")
-    token_authenticated: bool = field(boolean, default=False)
-    groups: list[str] = field(array(string), default_factory=list, tag=100, tagged="0+")
-
-
-def packed_principal(principal: Principal) -> bytes:
-    """Returns the principal as Kafka's brokers send it: a version and its data."""
-    data = PrincipalWithGroups(
-        type=principal.kind, name=principal.name, token_authenticated=principal.by_token, groups=list(principal.groups)
-    )
-    return _PRINCIPAL_VERSION + data.encode(0)
-
-
-def opened_principal(packed: bytes) -> Principal:
-    """Parses a principal, also in the form of version 0.1. Raises `ProtocolError`."""
-    if packed.startswith(_PRINCIPAL_VERSION):
-        data = PrincipalWithGroups.parse(packed[len(_PRINCIPAL_VERSION) :], 0)
-        return Principal(data.type, data.name, data.token_authenticated, frozenset(data.groups))
-    kind, _, name = packed.decode(errors="replace").partition(":")
-    return Principal(kind or "User", name or "ANONYMOUS")
-
-
 async def ask_controller(
     controller: ControllerClient, principal: Principal, host: str, name: str, *, lane: str = LANE, **given: Any
 ) -> Any:
@@ -261,72 +231,11 @@ async def ask_controller(
 
 
 def envelope_of(principal: Principal, host: str, name: str, given: Mapping[str, Any]) -> EnvelopeRequest:
-    client = name.encode()
-    return EnvelopeRequest(
-        request_data=_RPC_HEADER.pack(ERRAND, 0, 0, len(client)) + client + json.dumps(given).encode(),
-        request_principal=packed_principal(principal) if principal.groups else str(principal).encode(),
-        client_host_address=host.encode(),
-    )
-
-
-_UNSUPPORTED: Final = "The other node does not support this request: upgrade it."
-_ENVELOPE_REFUSALS: Final = {
-    ErrorCode.INVALID_REQUEST: _UNSUPPORTED,
-    ErrorCode.UNSUPPORTED_VERSION: _UNSUPPORTED,
-    ErrorCode.NOT_CONTROLLER: "The other node is not the controller: try again.",
-    ErrorCode.BROKER_NOT_AVAILABLE: "The other node is starting or stopping, or has no controller: try again.",
-}
+    return call_envelope(NodeCall[Any, Any](name), given, principal, host)
 
 
 def result_of(answer: EnvelopeResponse) -> Any:
-    """Raises `ApiError`."""
-    if answer.error_code:
-        code = ErrorCode(answer.error_code)
-        raise ApiError(code, _ENVELOPE_REFUSALS.get(code, "The other node has refused this request."))
-    result = json.loads(bytes(answer.response_data or b"{}"))
-    if "error" in result:
-        raise ApiError(ErrorCode(result["error"]), result["message"])
-    return result["answer"]
-
-
-class InternalRpc:
-    """Sprawl's own requests between nodes: a name, and JSON in both directions.
-
-    Most go to the active controller; some ask a node for data that only this node has.
-
-    They travel in an envelope (API 58) in place of a client's request. Their header names an API that Kafka does not
-    have, so that a node that does not know them refuses them like any unknown request. The envelope contains the user,
-    and the answering node checks the access.
-    """
-
-    def __init__(self, leading: Callable[[], bool]) -> None:
-        """`leading`: whether this node is the controller."""
-        self._leading = leading
-        self._known: dict[str, RpcMethod] = {}
-        self._any_node: set[str] = set()
-
-    def add(self, name: str, method: RpcMethod, *, any_node: bool = False) -> None:
-        """`any_node`: every node serves the method, not only the controller."""
-        self._known[name] = method
-        if any_node:
-            self._any_node.add(name)
-
-    async def do(self, context: RequestContext, header: FrameHeader, frame: memoryview) -> EnvelopeResponse:
-        """`frame` is the envelope's content, `header` what it begins with."""
-        name = header.client_id or ""
-        method = self._known.get(name)
-        if method is None:
-            return EnvelopeResponse(error_code=int(ErrorCode.INVALID_REQUEST))
-        if name not in self._any_node and not self._leading():
-            return EnvelopeResponse(error_code=int(ErrorCode.NOT_CONTROLLER))
-        try:
-            arguments = json.loads(bytes(frame[header.body :]))
-            result = {"answer": await method(context, arguments)}
-        except ClientError as problem:
-            result = {"error": int(ErrorCode.REQUEST_TIMED_OUT), "message": f"another node does not answer: {problem}"}
-        except ApiError as refusal:
-            result = {"error": int(refusal.code), "message": refusal.message}
-        return EnvelopeResponse(response_data=json.dumps(result).encode())
+    return opened_answer(NodeCall[Any, Any](""), answer)
 
 
 MOVED: Final = frozenset(

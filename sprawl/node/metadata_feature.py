@@ -6,6 +6,7 @@ import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from typing import Any
 
+from sprawl.calls.node_calls import NodeCalls
 from sprawl.config.broker import BrokerConfig
 from sprawl.coordinators.topic import WaitUntilApplied
 from sprawl.events.event_log import Audit, EventLog, EventTopic
@@ -13,7 +14,7 @@ from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.brokers import BrokerHandlers
 from sprawl.handlers.cluster import ClusterHandlers, QuorumHandlers
 from sprawl.handlers.configs import ConfigHandlers
-from sprawl.handlers.forwarder import InternalRpc, ask_controller
+from sprawl.handlers.forwarder import ask_controller
 from sprawl.handlers.metadata import MetadataHandlers
 from sprawl.handlers.reassignments import HANDOVER, LeaderHandover, ReassignmentHandlers
 from sprawl.handlers.topics import GrowthCheck, TopicHandlers
@@ -48,7 +49,7 @@ class MetadataFeature(NodeFeature):
         self.controller = Controller(quorum, node.settings, runtime, placement, step_down=handover.ask)
         self.controller_client = ControllerClient(quorum, node.peers, node.serve_here, runtime.clock)
         self.any_controller = AnyController(quorum, self.controller, self.controller_client)
-        self.internal_rpc = InternalRpc(lambda: quorum.leading)
+        self.calls = self.internal_rpc = NodeCalls(quorum, node.peers, self.controller_client)
         self.internal_rpc.add(HANDOVER, handover.serve, any_node=True)
         self.internal_rpc.add(RESERVE_NODE_IDS, self._reserve_node_ids, any_node=True)
         self.endpoints = Endpoints(

@@ -123,7 +123,7 @@ class Services(NodeParts):
                 any_node_listeners=any_node_listeners,
                 unfinished=self.config.unstable_api_versions_enable,
             ),
-            EnvelopeHandlers(routes, self.metadata.internal_rpc, self.quorum),
+            EnvelopeHandlers(routes, self.metadata.calls, self.quorum),
             *self._handlers,
         )
 

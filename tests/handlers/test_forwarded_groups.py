@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from sprawl.handlers.forwarder import envelope_of, opened_principal
+from sprawl.calls.envelopes import opened_principal
+from sprawl.handlers.forwarder import envelope_of
 from sprawl.security.access import Principal
 from sprawl_protocol.messages import DefaultPrincipalData
 
