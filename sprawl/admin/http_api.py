@@ -17,6 +17,9 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec import ValidationError, convert, to_builtins
+from typing_extensions import TypeVar
+
 from sprawl.admin.target import Target
 from sprawl.config.listeners import is_loopback
 from sprawl.operations.configs import setting_of
@@ -26,6 +29,8 @@ if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
 
+A = TypeVar("A", default=Any)
+UNTYPED: Any = Any
 _LISTENER: Final = "sprawl.http.listener"
 _NO_SUCH_PATH: Final = "no such path;"
 """Tells an unknown operation from an unknown topic or group, which has the same status."""
@@ -38,25 +43,39 @@ class OlderNodeError(ClusterRefusedError):
     """The node has no such operation, and has done nothing."""
 
 
-def request(where: Target, address: str, method: str, path: str, body: Any = None, *, timeout: float) -> Any:
+def request(
+    where: Target,
+    address: str,
+    method: str,
+    path: str,
+    body: object = None,
+    *,
+    answer: type[A] = UNTYPED,
+    timeout: float,
+) -> A:
     """Waits for the answer of a node. Logs in with the user name and password of `where`.
 
     Raises `ClusterRefusedError`.
     """
     try:
-        with _response(where, address, method, path, body, timeout) as answer:
-            told = json.loads(answer.read() or b"null")
+        with _response(where, address, method, path, body, timeout) as response:
+            content = json.loads(response.read() or b"null")
     except (OSError, http.client.HTTPException, ValueError) as problem:
         raise ClusterRefusedError(f"{address} gives no answer: {problem}", UNREACHABLE) from None
-    if answer.status >= 400:
-        detail = told.get("detail", told.get("message", told)) if isinstance(told, dict) else told
-        exit_code = _EXITS.get(answer.status, REFUSED)
-        is_unknown = answer.status == http.client.METHOD_NOT_ALLOWED or f"{detail}".startswith(_NO_SUCH_PATH)
+    if response.status >= 400:
+        detail = content.get("detail", content.get("message", content)) if isinstance(content, dict) else content
+        exit_code = _EXITS.get(response.status, REFUSED)
+        is_unknown = response.status == http.client.METHOD_NOT_ALLOWED or f"{detail}".startswith(_NO_SUCH_PATH)
         if is_unknown and all(path.split("/")[1:]):  # a path with an empty name is unknown to all versions
             message = f"the node at {address} runs an older version, which has no {method} {path}: upgrade it first"
             raise OlderNodeError(message, exit_code)
         raise ClusterRefusedError(f"{detail}", exit_code)
-    return told
+    try:
+        typed: A = convert(content, answer, str_keys=True)
+    except ValidationError as problem:
+        message = f"{address} answers {method} {path} in an unknown form ({problem}): use the node's own sprawl-admin"
+        raise ClusterRefusedError(message) from None
+    return typed
 
 
 @contextmanager
@@ -67,7 +86,9 @@ def _response(
         headers = login_headers(where, connection.host, encrypted=isinstance(connection, http.client.HTTPSConnection))
         if body is not None:
             headers["Content-Type"] = "application/json"
-        connection.request(method, path, b"" if body is None else json.dumps(body).encode(), headers)
+        connection.request(
+            method, path, b"" if body is None else json.dumps(body, default=to_builtins).encode(), headers
+        )
         yield connection.getresponse()
 
 

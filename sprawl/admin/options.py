@@ -18,6 +18,7 @@ from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeR
 
 from sprawl.admin.client_settings import ClientSettings
 from sprawl.admin.errors import fail
+from sprawl.admin.output import Columns, R
 from sprawl.admin.output import Output as Output
 from sprawl.admin.output import chosen as chosen
 from sprawl.admin.output import for_people as for_people
@@ -146,30 +147,41 @@ def numbers_in(text: str, wrong: str) -> list[int]:
 
 def listed(
     where: Target,
-    work: Callable[[Session], Awaitable[list[dict[str, Any]]]],
+    work: Callable[[Session], Awaitable[Sequence[R]]],
     output: Output | None,
     every: float | None = None,
     *,
+    columns: Columns[R] = None,
+    narrow: Columns[R] = None,
     wide: Sequence[str] = (),
 ) -> None:
     """Ask and show rows; with `every`, again after so many seconds, until interrupted."""
-    shown_again(where, work, lambda rows: show_rows(rows, output, wide=wide), every)
+    shown_again(where, work, lambda rows: show_rows(rows, output, columns=columns, narrow=narrow, wide=wide), every)
 
 
 def described(
     where: Target,
-    work: Callable[[Session], Awaitable[dict[str, Any]]],
+    work: Callable[[Session], Awaitable[T]],
     output: Output | None,
-    rows: str,
+    rows: Callable[[T], Sequence[R]] | Sequence[R],
     every: float | None = None,
     *,
+    columns: Columns[R] = None,
+    narrow: Columns[R] = None,
     wide: Sequence[str] = (),
 ) -> None:
     """Ask and show one thing that has rows; with `every` as `listed` does."""
-    shown_again(where, work, lambda found: show(found, output, rows, wide=wide), every)
+    shown_again(
+        where,
+        work,
+        lambda thing: show(
+            thing, output, rows(thing) if callable(rows) else rows, columns=columns, narrow=narrow, wide=wide
+        ),
+        every,
+    )
 
 
-def report(message: str, rows: list[dict[str, Any]], output: Output | None) -> None:
+def report(message: str, rows: Sequence[R], output: Output | None) -> None:
     """Says that a command is done. Programs that asked for their format get rows, and the message beside them."""
     plain = output in (None, Output.TABLE, Output.WIDE)
     if not plain:

@@ -1,4 +1,7 @@
-"""Prints what a command has found, in the format that `--output` names."""
+"""Prints the structs that a command has found, in the format that `--output` names.
+
+Programs get all fields. For tables, a command may choose columns: `columns=lambda topic: {"name": topic.name}`.
+"""
 
 from __future__ import annotations
 
@@ -7,14 +10,20 @@ import io
 import json
 import re
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from os import devnull, environ
 from shutil import get_terminal_size
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
+from msgspec import UNSET, Struct, structs, to_builtins
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
+
+R = TypeVar("R")
+Cells = Mapping[str, object]
+"""The values of a table's row, by the titles of their columns."""
+Columns = Callable[[R], Cells] | None
 
 _FORMULA_START: Final = re.compile(r"(?:^|(?<=;))\s*([=+@-])")
 
@@ -28,42 +37,67 @@ class Output(enum.StrEnum):
     NAME = "name"
 
 
-def show_rows(rows: list[dict[str, Any]], output: Output | None, *, wide: Sequence[str] = ()) -> None:
-    """Prints rows. Ordinary tables leave out the `wide` columns."""
+def show_rows(
+    rows: Sequence[R],
+    output: Output | None,
+    *,
+    columns: Columns[R] = None,
+    narrow: Columns[R] = None,
+    wide: Sequence[str] = (),
+) -> None:
+    """Prints rows. Tables have the `columns`, or all fields. With `narrow`, only `-o wide` has all of these."""
     match chosen(output):
         case Output.JSON:
             print_json(rows)
         case Output.YAML:
             print_yaml(rows)
         case Output.CSV:
-            print_csv(rows)
+            print_csv(list(map(all_cells, rows)))
         case Output.NAME:
-            print_names(rows)
+            print_names(list(map(all_cells, rows)))
         case Output.WIDE:
-            print_table([{key: _joined(value) for key, value in row.items()} for row in rows], wide=True)
+            print_table([_joined((columns or all_cells)(row)) for row in rows], wide=True)
         case _:
-            print_table([{key: _joined(value) for key, value in row.items() if key not in wide} for row in rows])
+            cells = [_joined((narrow or columns or all_cells)(row)) for row in rows]
+            print_table([{key: value for key, value in row.items() if key not in wide} for row in cells])
 
 
-def show(found: dict[str, Any], output: Output | None, rows: str, *, wide: Sequence[str] = ()) -> None:
-    """Prints a thing that has rows. A table gets the other fields above it; CSV and names have the rows alone."""
+def show(
+    thing: Any,
+    output: Output | None,
+    rows: Sequence[R],
+    *,
+    facts: Cells | None = None,
+    columns: Columns[R] = None,
+    narrow: Columns[R] = None,
+    wide: Sequence[str] = (),
+) -> None:
+    """Prints a thing that has rows. A table gets the `facts` above it, or all other fields. CSV has the rows alone."""
     if chosen(output) in (Output.JSON, Output.YAML):
-        show_one(found, output)
+        show_one(thing, output)
         return
+    if isinstance(rows, str):
+        facts, rows = {name: value for name, value in thing.items() if name != rows}, thing[rows]
     if for_people(output):
-        _facts(found, rows)
-    show_rows(found[rows], output, wide=wide)
+        _print_facts(_other_fields(thing, rows) if facts is None else facts)
+    show_rows(rows, output, columns=columns, narrow=narrow, wide=wide)
 
 
-def show_one(found: dict[str, Any], output: Output | None) -> None:
+def show_one(thing: R, output: Output | None, *, columns: Columns[R] = None) -> None:
     """Prints a single thing. JSON and YAML have an object rather than a list of one."""
     match chosen(output):
         case Output.JSON:
-            print_json(found)
+            print_json(thing)
         case Output.YAML:
-            print_yaml(found)
+            print_yaml(thing)
         case _:
-            show_rows([found], output)
+            show_rows([thing], output, columns=columns)
+
+
+def all_cells(row: object) -> Cells:
+    """Returns the fields of a struct, as JSON has them."""
+    cells: Cells = row if isinstance(row, Mapping) else to_builtins(row)
+    return cells
 
 
 def chosen(output: Output | None) -> Output:
@@ -77,21 +111,24 @@ def for_people(output: Output | None) -> bool:
     return chosen(output) in (Output.TABLE, Output.WIDE)
 
 
-def _facts(found: dict[str, Any], rows: str) -> None:
-    for name, value in found.items():
-        if name == rows:
-            continue
+def _other_fields(thing: Struct, rows: object) -> Cells:
+    without_rows = {name: UNSET for name, value in structs.asdict(thing).items() if value is rows}
+    return all_cells(structs.replace(thing, **without_rows))
+
+
+def _print_facts(facts: Cells) -> None:
+    for name, value in facts.items():
         if isinstance(value, dict):
             value = ", ".join(f"{key}={text}" for key, text in value.items()) or "-"
         say(f"{name.replace('_', ' ')}: {visible(value) or '-'}")
     say("")
 
 
-def _joined(value: object) -> object:
-    return ",".join(str(item) for item in value) if isinstance(value, list) else value
+def _joined(cells: Cells) -> Cells:
+    return {title: ",".join(map(str, cell)) if isinstance(cell, _LISTS) else cell for title, cell in cells.items()}
 
 
-Row = Mapping[str, object]
+_LISTS: Final = (list, tuple)
 _GAP: Final = "  "
 _CONTROL: Final = {
     code: ascii(chr(code))[1:-1]
@@ -115,15 +152,15 @@ def say(value: object) -> None:
 
 
 def print_json(value: object) -> None:
-    say(json.dumps(value, indent=2, ensure_ascii=False).translate(_IN_JSON))
+    say(json.dumps(value, indent=2, ensure_ascii=False, default=to_builtins).translate(_IN_JSON))
 
 
 def print_yaml(value: object) -> None:
-    for line in _yaml(value):
+    for line in _yaml(json.loads(json.dumps(value, default=to_builtins))):
         say(line.translate(_IN_JSON))
 
 
-def print_csv(rows: Sequence[Row]) -> None:
+def print_csv(rows: Sequence[Cells]) -> None:
     """The first row's keys head the columns; lists are joined by spaces.
 
     Names from clients may be formulas. An apostrophe before them keeps spreadsheets from calculating them."""
@@ -135,7 +172,7 @@ def print_csv(rows: Sequence[Row]) -> None:
 
 def _csv_cell(cell: object) -> str:
     """Quotes a carriage return too, which begins a row. Spreadsheets in Europe also begin a cell at each semicolon."""
-    text = " ".join(map(str, cell)) if isinstance(cell, list) else "" if cell is None else str(cell)
+    text = " ".join(map(str, cell)) if isinstance(cell, _LISTS) else "" if cell is None else str(cell)
     last_call = max(map(text.rfind, "(|!"))
 
     def guarded(start: re.Match[str]) -> str:
@@ -146,7 +183,7 @@ def _csv_cell(cell: object) -> str:
     return '"' + text.replace('"', '""') + '"' if any(sign in text for sign in ',"\r\n') else text
 
 
-def print_names(rows: Sequence[Row]) -> None:
+def print_names(rows: Sequence[Cells]) -> None:
     """Prints the first value of each row, which identifies it."""
     for row in rows:
         say(next(iter(row.values())))
@@ -169,7 +206,7 @@ def _yaml(value: object) -> Iterator[str]:
         yield json.dumps(value, ensure_ascii=False)
 
 
-def _print_plainly(rows: Sequence[Row]) -> bool:
+def _print_plainly(rows: Sequence[Cells]) -> bool:
     """Prints a table that needs no rich: ASCII that fits the terminal. Returns False for all others."""
     cells = [[name.upper() for name in rows[0]]]
     cells += [[visible(value) for value in row.values()] for row in rows]
@@ -185,7 +222,7 @@ def _print_plainly(rows: Sequence[Row]) -> bool:
     return True
 
 
-def print_table(rows: Sequence[Row], *, wide: bool = False) -> None:
+def print_table(rows: Sequence[Cells], *, wide: bool = False) -> None:
     """Prints a table as wide as the terminal. With `wide`, or into a pipe or file, it is as wide as its content."""
     if not rows:
         say("nothing to show")

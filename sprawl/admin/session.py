@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar
 from urllib.parse import urlencode
 
 from sprawl.admin.errors import fail, fail_by
-from sprawl.admin.http_api import OlderNodeError, address_at, request
+from sprawl.admin.http_api import UNTYPED, A, OlderNodeError, address_at, request
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
 from sprawl.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
@@ -224,8 +224,15 @@ class Session:
         return await is_port_closed(self._runtime.network, host, port)
 
     async def http(
-        self, method: str, path: str, body: Any = None, *, broker: int | None = None, timeout: float | None = None
-    ) -> Any:
+        self,
+        method: str,
+        path: str,
+        body: Any = None,
+        *,
+        answer: type[A] = UNTYPED,
+        broker: int | None = None,
+        timeout: float | None = None,
+    ) -> A:
         """Asks the HTTP API of this broker; of any, if this one serves none. Without a `broker`, asks the others if the
         first one is too old for the operation. Raises `ClusterRefusedError`."""
         address = await self._http_address(broker)
@@ -237,13 +244,15 @@ class Session:
             )
         seconds = timeout or self._timeout
         try:
-            return await asyncio.to_thread(request, self._target, address, method, path, body, timeout=seconds)
+            return await asyncio.to_thread(
+                request, self._target, address, method, path, body, answer=answer, timeout=seconds
+            )
         except OlderNodeError:
             for other in await self.brokers() if broker is None else ():
                 if (newer := await self._http_address(other)) is not None and newer != address:
                     with suppress(OlderNodeError):
                         return await asyncio.to_thread(
-                            request, self._target, newer, method, path, body, timeout=seconds
+                            request, self._target, newer, method, path, body, answer=answer, timeout=seconds
                         )
             raise
 
@@ -384,12 +393,20 @@ async def _connect(runtime: Runtime, target: Target, host: str, port: int) -> Ka
         raise ClusterRefusedError(f"{host}:{port}: {problem}", DENIED) from None
 
 
-def ask(where: Target, method: str, path: str, body: Any = None, least_seconds: float = _LEAST_HTTP_SECONDS) -> Any:
+def ask(
+    where: Target,
+    method: str,
+    path: str,
+    body: Any = None,
+    least_seconds: float = _LEAST_HTTP_SECONDS,
+    *,
+    answer: type[A] = UNTYPED,
+) -> A:
     """Sends a request to the HTTP API. Ends the command if there is no answer, or an error."""
     seconds = max(where.timeout, least_seconds)
     if not where.http:
-        return run(where, lambda session: session.http(method, path, body, timeout=seconds), once=True)
+        return run(where, lambda session: session.http(method, path, body, answer=answer, timeout=seconds), once=True)
     try:
-        return request(where, where.http, method, path, body, timeout=seconds)
+        return request(where, where.http, method, path, body, answer=answer, timeout=seconds)
     except ClusterRefusedError as problem:
         fail_by(problem)

@@ -1,25 +1,37 @@
 """Declares the operations of the API, each beside the method that does the work.
 
-    class AclRoutes(HttpRoutes):
-        @route("GET", "/v1/acls", array(ACL), problems=(501,))
-        async def list_acls(self, call: ApiCall) -> list[dict[str, str]]: ...
+    class TopicRoutes(HttpRoutes):
+        @route("POST", "/v1/topics/{topic}/partitions", problems=(404,))
+        async def add_partitions(self, call: ApiCall, topic: str, body: PartitionCount) -> TopicDetails: ...
 
-`service.py` routes and validates requests by these declarations, and `document.py` converts them to OpenAPI.
+The method's arguments are the parameters of the path, the `body`, and the parameters of the query. `service.py` reads
+requests by their annotations, and `document.py` converts the annotations to OpenAPI.
 """
 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from functools import cached_property, partial
+from inspect import signature
+from types import NoneType
+from typing import TYPE_CHECKING, Annotated, Any, Final, Generic, TypeVar, get_args, get_origin, get_type_hints
 
+from msgspec import to_builtins
+
+from sprawl.api.json_types import JsonType, json_type
 from sprawl.api.shapes import INT32, Schema, boolean, integer, text
+from sprawl.contract.fields import Spec
 from sprawl.security.access import Principal
 
 if TYPE_CHECKING:
     from sprawl.api.asking import ClusterClient
+
+T = TypeVar("T")
+PathNumber = Annotated[int, Spec(0, INT32)]
+"""A broker or a partition in a path."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,15 +65,46 @@ class ApiCall:
 
 
 @dataclass(frozen=True, slots=True)
-class EncodedAnswer:
+class EncodedAnswer(Generic[T]):
     """An answer that is JSON already, because encoding it would hold up the event loop."""
 
     json: bytes
 
     @classmethod
-    def of(cls, answer: Any) -> EncodedAnswer:
+    def of(cls, answer: T) -> EncodedAnswer[T]:
         """Runs in a thread."""
-        return cls(f"{json.dumps(answer)}\n".encode())
+        return cls(f"{json_text(answer)}\n".encode())
+
+
+def json_text(answer: object) -> str:
+    """Encodes an answer. Unlike msgspec's encoder, `json` can write half a surrogate pair, which records may have."""
+    return json.dumps(answer, default=to_builtins)
+
+
+@dataclass(frozen=True, slots=True)
+class RouteTypes:
+    """The types that an operation takes and returns."""
+
+    path: Mapping[str, JsonType]
+    query: Mapping[str, JsonType]
+    defaults: Mapping[str, object]
+    """Values of the query's parameters that a request leaves out."""
+    body: JsonType | None
+    answer: JsonType | None
+    """None for an operation without an answer (status 204)."""
+
+    @classmethod
+    def of(cls, path: str, do: Callable[..., object]) -> RouteTypes:
+        annotations = get_type_hints(do, include_extras=True)
+        _, *parameters = signature(do).parameters.values()
+        types = {parameter.name: json_type(annotations[parameter.name]) for parameter in parameters}
+        in_path = {name: types.pop(name) for name in re.findall(r"{(\w+)}", path) if name in types}
+        body = types.pop("body", None)
+        defaults = {parameter.name: parameter.default for parameter in parameters if parameter.name in types}
+        answer = annotations["return"]
+        if get_origin(answer) is EncodedAnswer:
+            (answer,) = get_args(answer)
+        return cls(in_path, types, defaults, body, None if answer is NoneType else json_type(answer))
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,14 +115,14 @@ class Parameter:
     default: Any = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class HttpOperation:
     method: str
     path: str
     """Path with parameter names in braces: `/v1/topics/{topic}`."""
     id: str
     text: str
-    do: Callable[[ApiCall], Awaitable[Any]]
+    do: Callable[..., Awaitable[object]]
     """Returns the answer, or an `EncodedAnswer`. Raises `Problem`, `ApiError`, `ClientError`."""
     answer: Schema | None = None
     """None for an operation without an answer (status 204)."""
@@ -94,6 +137,10 @@ class HttpOperation:
     """False: the operation itself identifies the caller. Such a path has no parameters."""
     problems: tuple[int, ...] = ()
     """Error statuses of this operation, besides those that every operation may return."""
+
+    @cached_property
+    def types(self) -> RouteTypes:
+        return RouteTypes.of(self.path, self.do)
 
 
 def path_parameter(name: str) -> Schema:

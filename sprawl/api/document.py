@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from sprawl.api.declarations import HttpOperation, path_parameter
+from sprawl.api.json_types import JsonType
 from sprawl.api.problems import CONTENT_TYPE
 from sprawl.api.shapes import array, integer, obj, text
 
@@ -21,6 +24,11 @@ PROBLEM = {
         },
     ),
     "description": "RFC 9457 problem details.",
+}
+_LIMITS = {
+    "string": ("minLength", "maxLength"),
+    "array": ("minItems", "maxItems"),
+    "object": ("minProperties", "maxProperties"),
 }
 _ALWAYS = {
     400: "Invalid request.",
@@ -60,11 +68,12 @@ def document(operations: Iterable[HttpOperation], version: str) -> dict[str, Any
 
 
 def _operation(operation: HttpOperation) -> dict[str, Any]:
+    types = operation.types
     declared: dict[str, Any] = {
         "operationId": operation.id,
         "summary": operation.text,
         "tags": [operation.path.split("/")[2]],
-        "responses": {str(operation.status if operation.answer else 204): _done(operation)},
+        "responses": {str(operation.status if operation.types.answer else 204): _done(operation)},
     }
     for status, words in {**_ALWAYS, **{problem: _SPECIAL[problem] for problem in operation.problems}}.items():
         schema = {"$ref": "#/components/schemas/Problem"}
@@ -80,6 +89,10 @@ def _operation(operation: HttpOperation) -> dict[str, Any]:
         parameters.append(
             {"name": parameter.name, "in": "query", "description": parameter.text, "schema": with_default}
         )
+    parameters += [_parameter(name, kind, types.defaults[name]) for name, kind in types.query.items()]
+    if types.body is not None:
+        content = {"application/json": {"schema": _schema(types.body, in_request=True)}}
+        declared["requestBody"] = {"required": True, "content": content}
     if parameters:
         declared["parameters"] = parameters
     if operation.body is not None:
@@ -88,6 +101,47 @@ def _operation(operation: HttpOperation) -> dict[str, Any]:
 
 
 def _done(operation: HttpOperation) -> dict[str, Any]:
-    if operation.answer is None:
+    if operation.types.answer is None:
         return {"description": "Done."}
-    return {"description": "Done.", "content": {"application/json": {"schema": operation.answer}}}
+    return {
+        "description": "Done.",
+        "content": {"application/json": {"schema": operation.answer or _schema(operation.types.answer)}},
+    }
+
+
+def _parameter(name: str, kind: JsonType, default: object) -> dict[str, Any]:
+    schema = _schema(replace(kind, description="", kinds=kind.kinds[:1]))  # a URL has no null
+    if isinstance(default, bool):
+        schema = {"type": "string", "enum": ["true", "false"], "default": str(default).lower()}
+    elif default is not None:
+        schema["default"] = default
+    return {"name": name, "in": "query", "description": kind.description, "schema": schema}
+
+
+def _schema(kind: JsonType, *, in_request: bool = False) -> dict[str, Any]:
+    """Returns the JSON Schema of a type."""
+    spec = kind.spec
+    inner = partial(_schema, in_request=in_request)
+    keywords = {
+        "type": kind.kinds[0] if len(kind.kinds) == 1 else list(kind.kinds),
+        "description": kind.description,
+        "enum": [*spec.choices, None] if spec.choices and "null" in kind.kinds else list(spec.choices),
+        "pattern": spec.pattern,
+        "format": spec.format,
+        "deprecated": spec.deprecated,
+        "oneOf": [inner(choice) | {"title": choice.title} for choice in kind.alternatives],
+    }
+    schema: dict[str, Any] = {keyword: value for keyword, value in keywords.items() if value}
+    names = next((_LIMITS[name] for name in kind.kinds if name in _LIMITS), ("minimum", "maximum"))
+    schema |= {
+        name: limit for name, limit in zip(names, (spec.minimum, spec.maximum), strict=True) if limit is not None
+    }
+    if kind.items is not None:
+        schema["items" if "array" in kind.kinds else "additionalProperties"] = inner(kind.items)
+    if kind.fields is not None:
+        schema["properties"] = {name: inner(field.type) for name, field in kind.fields.items()}
+        schema["required"] = [
+            name for name, field in kind.fields.items() if not (field.has_default if in_request else field.is_omittable)
+        ]
+        schema["additionalProperties"] = False
+    return schema

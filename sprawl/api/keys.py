@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, Parameter, route
 from sprawl.api.decoded_records import LEFT_OUT
@@ -45,7 +45,7 @@ class KeyRoutes(HttpRoutes):
         query=(_HISTORY, _LIMIT, _ENCODING),
         problems=(404, 413, 429),
     )
-    async def get_key(self, call: ApiCall) -> EncodedAnswer:
+    async def get_key(self, call: ApiCall) -> EncodedAnswer[Any]:
         """Get the newest record of a key, or its history."""
         cluster = self._cluster
         topic = call.path["topic"]

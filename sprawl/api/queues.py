@@ -95,7 +95,7 @@ class QueueRoutes(HttpRoutes):
     @route(
         "POST", "/v1/groups/{group}/receive", RECEIVED, body=RECEIVE, any_content_type=True, problems=(404, 409, 429)
     )
-    async def receive(self, call: ApiCall) -> EncodedAnswer:
+    async def receive(self, call: ApiCall) -> EncodedAnswer[Any]:
         """Receive records of a share group. Each is locked for the caller, and has a receipt."""
         quota = self._cluster.readers.quota(call.caller, call.body.get("wait_ms", 0) / 1000)
         return await self._charged(quota, self._receive(call, quota))
@@ -108,7 +108,7 @@ class QueueRoutes(HttpRoutes):
         finally:
             quota.charge(QuotaKey.REQUEST_TIME, 100 * timed.seconds, REQUEST_TIME_MOST)
 
-    async def _receive(self, call: ApiCall, quota: ReadQuota) -> EncodedAnswer:
+    async def _receive(self, call: ApiCall, quota: ReadQuota) -> EncodedAnswer[Any]:
         group_id = call.path["group"]
         self._cluster.services.shares.partitions.check_served()
         self._readable_topics(call)
@@ -169,7 +169,9 @@ class QueueRoutes(HttpRoutes):
             member.polling.release()
         return locked
 
-    async def _answer(self, caller: Caller, quota: ReadQuota, group_id: str, locked: LockedRecords) -> EncodedAnswer:
+    async def _answer(
+        self, caller: Caller, quota: ReadQuota, group_id: str, locked: LockedRecords
+    ) -> EncodedAnswer[Any]:
         signer = ReceiptSigner(self._secret, group_id)
         texts = DecodedTexts()
         budget = ReadBudget(_MASKED_BYTES)
@@ -236,7 +238,7 @@ def _encoded(
     answer: Mapping[str, Any],
     shown: Sequence[tuple[LockedRecord, Record | LeftOut, dict[str, Any]]],
     signer: ReceiptSigner,
-) -> EncodedAnswer:
+) -> EncodedAnswer[Any]:
     """`shown`: each delivery, its record as the caller may see it, and the parts that schemas have decoded."""
     records, left_out = [], []
     for delivery, record, decoded in shown:

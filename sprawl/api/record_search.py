@@ -271,7 +271,7 @@ def _has_plain_keys(piece: BatchPiece) -> bool:
 
 async def answer_with(
     reader: RecordReader, matches: Sequence[tuple[int, Record | LeftOut]], facts: Mapping[str, Any]
-) -> EncodedAnswer:
+) -> EncodedAnswer[Any]:
     """Returns an answer with `records` and `left_out`. `matches` come with their partitions."""
     records = [(partition, record) for partition, record in matches if isinstance(record, Record)]
     left_out = [left_out_json(partition, record) for partition, record in matches if isinstance(record, LeftOut)]
@@ -279,7 +279,7 @@ async def answer_with(
     if reader.quota is not None:
         reader.quota.charge_answer(sum(size_of(record) for _, record in records))
 
-    def encode() -> EncodedAnswer:
+    def encode() -> EncodedAnswer[Any]:
         shown = [found_json(*match, parts) for match, parts in zip(records, decoded, strict=True)]
         return EncodedAnswer.of({"records": shown, "left_out": left_out, **facts})
 
@@ -365,7 +365,7 @@ class _Search:
 
 class SearchRoutes(HttpRoutes):
     @route("POST", "/v1/topics/{topic}/search", RESULT, body=WANTED, problems=(404, 429))
-    async def search_records(self, call: ApiCall) -> EncodedAnswer:
+    async def search_records(self, call: ApiCall) -> EncodedAnswer[Any]:
         """Search the records of some partitions (default: the first ones). Changes nothing."""
         body = call.body
         order = SearchOrder(body.get("order", SearchOrder.NEWEST))

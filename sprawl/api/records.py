@@ -188,7 +188,7 @@ class RecordRoutes(HttpRoutes):
         query=(_OFFSET, _LIMIT, _WAIT),
         problems=(404, 413, 416, 429),
     )
-    async def consume(self, call: ApiCall) -> EncodedAnswer:
+    async def consume(self, call: ApiCall) -> EncodedAnswer[Any]:
         """Read records from an offset, without a consumer group."""
         topic, partition = call.path["topic"], call.path["partition"]
         leaders, part, begin = self._cluster.leaders(call.caller, topic), (topic, partition), call.query["offset"]

@@ -20,10 +20,12 @@ from sprawl.api.declarations import (
     Caller,
     EncodedAnswer,
     HttpOperation,
+    json_text,
     path_parameter,
 )
 from sprawl.api.document import document
 from sprawl.api.front import SAFE
+from sprawl.api.json_types import read_json, read_parameter
 from sprawl.api.problems import Problem, problem_of, problem_of_refusal
 from sprawl.api.shapes import Schema, validate
 from sprawl.operations.errors import ClusterRefusedError
@@ -133,20 +135,23 @@ class ApiService:
         if path == DOCUMENT and request.method in ("GET", "HEAD"):
             return await _page(200, document(operations, self._version))
         operation, names = self._find(request.method, path)
-        in_path, query = _path_parameters(names), _query(operation, request.query)
+        in_path, query = _path_parameters(names), _query(operation, request.query if operation.query else "")
+        arguments = _arguments(operation, names, "" if operation.query else request.query)
         read = partial(_body, operation, request)
         body = read() if len(request.body) <= _AT_ONCE_BYTES else await self._in_thread(read)
+        if operation.types.body is not None:
+            arguments["body"] = body
         call = ApiCall(caller, in_path, query, body, request.headers, begin_long_poll=request.begin_long_poll)
         if request.method in SAFE:  # a coordinator or leader may be about to answer
-            answer = await patiently(lambda: operation.do(call), _PATIENCE, only_reads=True)
+            answer = await patiently(lambda: operation.do(call, **arguments), _PATIENCE, only_reads=True)
         else:
-            answer = await operation.do(call)
+            answer = await operation.do(call, **arguments)
         if not is_open and (cookie := self._renewal(request.headers)):
             call.answer_headers.append(("Set-Cookie", cookie))
         if call.silent:
             call.answer_headers.append((SILENT_BROKERS, ", ".join(map(str, sorted(call.silent)))))
         headers = tuple(call.answer_headers)
-        if operation.answer is None:
+        if operation.types.answer is None:
             return HttpPage(204 if operation.status == 200 else operation.status, _JSON, b"", headers)
         return await _page(operation.status, answer, headers)
 
@@ -186,6 +191,21 @@ def _path_parameters(names: dict[str, str]) -> dict[str, Any]:
     return {name: _value(path_parameter(name), _name(value), f"{name} in the path") for name, value in names.items()}
 
 
+def _arguments(operation: HttpOperation, in_path: Mapping[str, str], query: str) -> dict[str, object]:
+    """Returns the parameters of the path and of the query, by name. Raises `Problem`."""
+    types = operation.types
+    arguments = {
+        name: read_parameter(expected, _name(in_path[name]), f"{name} in the path")
+        for name, expected in types.path.items()
+    }
+    for name, text in parse_qsl(query, keep_blank_values=True):
+        if name in types.query:
+            arguments[name] = read_parameter(types.query[name], text, f"the parameter {name}")
+        elif not operation.other_query:
+            raise Problem(400, f"unknown parameter {name!r}; available: {', '.join(types.query) or 'none'}")
+    return arguments
+
+
 def _name(encoded: str) -> str:
     name = unquote(encoded)
     return _DOTS.get(name, name)
@@ -217,7 +237,7 @@ def _value(schema: Schema, value: str, position: str) -> Any:
 
 
 def _body(operation: HttpOperation, request: HttpRequest) -> Any:
-    if operation.body is None:
+    if operation.body is None and operation.types.body is None:
         if request.body:
             raise Problem(400, "this operation takes no body")
         return None
@@ -231,7 +251,9 @@ def _body(operation: HttpOperation, request: HttpRequest) -> Any:
         body = json.loads(request.body, parse_float=exact_number, parse_int=_whole_number)
     except (ValueError, RecursionError) as problem:
         raise Problem(400, f"the body is invalid JSON: {problem}") from problem
-    validate(operation.body, body)
+    if operation.types.body is not None:
+        return read_json(operation.types.body, body)
+    validate(operation.body or {}, body)
     return body
 
 
@@ -245,8 +267,8 @@ async def _page(status: int, answer: Any, headers: tuple[tuple[str, str], ...] =
     if isinstance(answer, EncodedAnswer):
         return HttpPage(status, _JSON, answer.json, headers)
     if isinstance(answer, list):
-        parts = [json.dumps(answer[at : at + TURN])[1:-1] async for at in in_turns(range(0, len(answer), TURN), 1)]
+        parts = [json_text(answer[at : at + TURN])[1:-1] async for at in in_turns(range(0, len(answer), TURN), 1)]
         text = f"[{', '.join(parts)}]"
     else:
-        text = json.dumps(answer)
+        text = json_text(answer)
     return HttpPage(status, _JSON, text.encode() + b"\n", headers)

@@ -76,7 +76,7 @@ QUERY = obj(
 
 class SqlRoutes(HttpRoutes):
     @route("POST", "/v1/sql", ROWS, body=QUERY, problems=(422, 429, 501))
-    async def run_sql(self, call: ApiCall) -> EncodedAnswer:
+    async def run_sql(self, call: ApiCall) -> EncodedAnswer[Any]:
         """Run a query on topics. Changes nothing."""
         services = self._cluster.services
         if any(find_spec(library) is None for library in ("duckdb", "pyarrow")):

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
+from sprawl.contract.deleted_topics import DELETED_TOPICS
 from sprawl.operations import drain_obstacles
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import alter_settings, describe_settings
@@ -21,7 +22,6 @@ from sprawl.operations.layout import Placed, layout, led_by, replicas_on
 from sprawl.operations.listings import WEIGHT, list_brokers, registered_brokers
 from sprawl.operations.machines import known_machines
 from sprawl.operations.partitions import row_of
-from sprawl.operations.topics import DELETED_TOPICS
 from sprawl.quorum.brokers import RAMP, RAMP_STEP_PERCENT
 from sprawl_protocol.messages import (
     DescribeClusterBroker,

@@ -9,10 +9,13 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Protocol, TypeVar
 
+import typing_extensions
+
 from sprawl_protocol.message import Request, Response
 
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")
+A = typing_extensions.TypeVar("A", default=Any)
 
 
 class ClusterQueries(Protocol):
@@ -105,5 +108,5 @@ class ClusterQueries(Protocol):
 
 
 class HttpQueries(ClusterQueries, Protocol):
-    async def http(self, method: str, path: str) -> Any:
+    async def http(self, method: str, path: str, *, answer: type[A] = ...) -> A:
         """Asks the HTTP API of any node."""

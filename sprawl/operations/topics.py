@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from sprawl.contract.deleted_topics import DELETED_TOPICS, KeptTopic
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import setting_of, settings_of
 from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
@@ -33,7 +34,6 @@ from sprawl_protocol.messages import (
     DeleteTopicState,
 )
 
-DELETED_TOPICS: Final = "/v1/deleted-topics"
 _PROTECTION: Final = "sprawl.delete.protection"
 _KEPT_MS: Final = "sprawl.deleted.topic.retention.ms"
 
@@ -144,6 +144,10 @@ async def _check_unprotected(cluster: ClusterQueries, names: Sequence[str]) -> N
         if protection is not None and protection.strip().lower() == "true":
             reason = f"the topic is protected from deletion: set {_PROTECTION}=false first"
             raise ClusterRefusedError.of(name, ErrorCode.POLICY_VIOLATION, reason)
+
+
+async def kept_topics(cluster: HttpQueries) -> list[KeptTopic]:
+    return await cluster.http("GET", DELETED_TOPICS, answer=list[KeptTopic])
 
 
 async def plan_purge(cluster: HttpQueries, names: Sequence[str]) -> list[dict[str, Any]]:

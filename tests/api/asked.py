@@ -7,6 +7,7 @@ import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -72,8 +73,12 @@ class Asked:
         assert answer["status"] == 200, answer
         return int(json.loads(answer["body"])["id"])
 
+    @cached_property
+    def _document(self) -> dict[str, Any]:
+        return document(self.operations, __version__)
+
     def _must_be_declared(self, method: str, path: str, status: int, content_type: str, answer: Any) -> None:
-        told = document(self.operations, __version__)
+        told = self._document
         for pattern, operations in told["paths"].items():
             if method.lower() in operations and re.fullmatch(re.sub(r"{\w+}", "[^/]+", pattern), path):
                 responses = operations[method.lower()]["responses"]

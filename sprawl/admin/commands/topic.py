@@ -23,9 +23,11 @@ from sprawl.admin.options import (
     show_one,
     show_rows,
 )
+from sprawl.admin.output import Cells
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import age_text, lasted, utc
+from sprawl.contract.deleted_topics import DELETED_TOPICS, KeptTopic, UndeletedTopic, UndeleteOptions
 from sprawl.operations.dead_letters import LetterSource, plan_redrive, read_letters, redrive
 from sprawl.operations.errors import PARTIAL, USAGE
 from sprawl.operations.listings import list_topics
@@ -33,11 +35,11 @@ from sprawl.operations.partitions import set_replicas
 from sprawl.operations.record_reading import StartPosition
 from sprawl.operations.tiered import describe_with_places
 from sprawl.operations.topics import (
-    DELETED_TOPICS,
     NewTopic,
     add_partitions,
     create_topic,
     delete_topics,
+    kept_topics,
     plan_delete,
     plan_purge,
     purge_topics,
@@ -69,25 +71,21 @@ def topic_list(
 
     Example: `sprawl-admin topic list`
     """
-
-    async def work(session: Session) -> list[dict[str, Any]]:
-        if not deleted:
-            return await list_topics(session, internal=internal)
-        rows: list[dict[str, Any]] = await session.http("GET", DELETED_TOPICS)
-        return [_deleted_for_people(row) for row in rows] if for_people(output) else rows
-
-    listed(where, work, output, watch)
+    if deleted:
+        listed(where, kept_topics, output, watch, columns=_kept_columns)
+    else:
+        listed(where, lambda session: list_topics(session, internal=internal), output, watch)
 
 
-def _deleted_for_people(row: dict[str, Any]) -> dict[str, Any]:
+def _kept_columns(topic: KeptTopic) -> Cells:
     return {
-        "name": row["name"],
-        "id": row["id"],
-        "deleted": utc(row["deleted"]),
-        "left": lasted(row["left_ms"]),
-        "disk_bytes": row["disk_bytes"],
-        "tier_bytes": row["tier_bytes"],
-        "problem": row["problem"] or "-",
+        "name": topic.name,
+        "id": topic.id,
+        "deleted": utc(topic.deleted),
+        "left": lasted(topic.left_ms),
+        "disk_bytes": topic.disk_bytes,
+        "tier_bytes": topic.tier_bytes,
+        "problem": topic.problem or "-",
     }
 
 
@@ -170,17 +168,13 @@ def topic_undelete(
 
     Example: `sprawl-admin topic undelete orders --as orders-old --yes`
     """
-    body = {"plan": not yes, **({"name": new_name} if new_name else {})}
-    if replace:
-        body["replace"] = True
-    topic = ask(where, "POST", f"{DELETED_TOPICS}/{quote(name, safe='')}/undelete", body)
-    warnings = topic["warnings"]
-    if for_people(output):
-        topic = {key: topic[key] for key in ("name", "id", "partitions")} | {"deleted": utc(topic["deleted"])}
-    show_one(topic, output)
-    for warning in warnings:
+    path = f"{DELETED_TOPICS}/{quote(name, safe='')}/undelete"
+    topic = ask(where, "POST", path, UndeleteOptions(new_name, replace, plan=not yes), answer=UndeletedTopic)
+    cells = {"name": topic.name, "id": topic.id, "partitions": topic.partitions, "deleted": utc(topic.deleted)}
+    show_one(topic, output, columns=lambda _: cells)
+    for warning in topic.warnings:
         typer.echo(f"warning: {warning}", err=True)
-    typer.echo(f"{topic['name']} is back" if yes else "nothing was changed; --yes does it", err=True)
+    typer.echo(f"{topic.name} is back" if yes else "nothing was changed; --yes does it", err=True)
 
 
 @app.command("alter")

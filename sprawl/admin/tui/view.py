@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, Final
+from typing import ClassVar, Final
 
+from sprawl.admin.http_api import UNTYPED, A
 from sprawl.admin.session import Session
 from sprawl.admin.tui.listing import Column, Row, Tone, header, text_of
 from sprawl.admin.tui.survey import Survey
@@ -43,11 +44,11 @@ class ClusterAccess:
     async def group_lags(self) -> list[GroupLagSummary]:
         return await self.survey.group_lags(self.session)
 
-    async def get(self, path: str, *, broker: int | None = None) -> Any:
-        return await self.session.http("GET", path, broker=broker)
+    async def get(self, path: str, *, answer: type[A] = UNTYPED, broker: int | None = None) -> A:
+        return await self.session.http("GET", path, answer=answer, broker=broker)
 
-    async def post(self, path: str, body: Any = None) -> Any:
-        return await self.session.http("POST", path, body)
+    async def post(self, path: str, body: object = None, *, answer: type[A] = UNTYPED) -> A:
+        return await self.session.http("POST", path, body, answer=answer)
 
 
 @dataclass(frozen=True, slots=True)

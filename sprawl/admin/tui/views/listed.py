@@ -5,7 +5,7 @@ Uses Kafka's protocol. A view is hidden if the broker does not serve its request
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from shlex import quote, split
 from typing import Any, Final, Self
@@ -29,11 +29,13 @@ class ListedView(View):
     every = 5.0
     rows: Callable[[Session], Awaitable[Sequence[dict[str, Any]]]]
 
+    async def cells(self, session: Session) -> Iterable[Sequence[object]]:
+        """Returns the values of each row, in the order of the columns."""
+        return [[row[column.title.lower()] for column in self.columns] for row in await self.rows(session)]
+
     async def look(self, access: ClusterAccess) -> ViewContent:
-        rows = await self.rows(access.session)
-        names = [column.title.lower() for column in self.columns]
-        cells = [tuple(_cell(row[name]) for name in names) for row in rows]
-        return ViewContent(tuple(Row(" ".join(map(str, each)), each) for each in cells))
+        rows = [tuple(map(_cell, values)) for values in await self.cells(access.session)]
+        return ViewContent(tuple(Row(" ".join(map(str, cells)), cells) for cells in rows))
 
 
 class TransactionsView(ListedView):
