@@ -27,12 +27,15 @@ from typing import Any, Final
 from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, route
 from sprawl.api.decoded_records import LEFT_OUT, DecodedTexts, left_out_json
 from sprawl.api.problems import Problem
-from sprawl.api.records import PAGE_BYTES, QUOTA_SECONDS, RECORD, read_partition, record_json
+from sprawl.api.records import PAGE_BYTES, QUOTA_SECONDS, RECORD, record_json
 from sprawl.api.shapes import INT64, array, boolean, integer, obj, text
-from sprawl.operations.errors import NoAnswerError
+from sprawl.client.topic_client import LED_ELSEWHERE
+from sprawl.operations.errors import NoAnswerError, must_succeed
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition
+from sprawl.operations.record_reading import search_cursor
 from sprawl.reading.batches import BatchPiece, StoredBatches
 from sprawl.reading.budget import ReadBudget, detached, size_of
+from sprawl.reading.cursor import TopicCursor
 from sprawl.reading.field_mask import MaskedRecord
 from sprawl.reading.left_out import LeftOut
 from sprawl.reading.quota import QuotaUsedUp
@@ -61,7 +64,6 @@ _SLICE_BYTES: Final = 4 * 1024 * 1024
 """Decompressed bytes of the matches that a search keeps."""
 _FITS: Final = 0.8
 """Part of `_READ_MOST` that the estimate of the next batches may fill."""
-_MOVED: Final = (ErrorCode.LEADER_NOT_AVAILABLE.name, ErrorCode.NOT_LEADER_OR_FOLLOWER.name)
 _TO_END: Final = 2**53 - 1
 """Offset that stands for the end of a partition. Programs in JavaScript know no larger whole number."""
 
@@ -137,7 +139,6 @@ class SearchedPartition:
     high: int
     """Offset after the last one."""
     end: int
-    leader: int = -1
     reached: int | None = None
     """Timestamp of the last record that the search has looked at; None before the first one."""
     matches: list[Record | LeftOut] = field(default_factory=list)
@@ -354,7 +355,7 @@ def behind(searched: Sequence[SearchedPartition], order: SearchOrder) -> list[Se
 class _Search:
     """One request."""
 
-    call: ApiCall
+    cursor: TopicCursor
     reader: RecordReader
     matcher: RecordMatcher
     partitions: Sequence[SearchedPartition]
@@ -383,7 +384,9 @@ class SearchRoutes(HttpRoutes):
         for each in searched:
             each.span = min(most, max(_ROUND // len(searched), 20))
         room = _ROUND_BYTES // max(len(searched), 1)
-        search = _Search(call, reader, matcher, searched, order, most)
+        search = _Search(
+            search_cursor(self._cluster.of(call.caller), wanted, quota), reader, matcher, searched, order, most
+        )
         records: list[tuple[int, Record | LeftOut]] = []
         while slow := behind(searched, order):
             room = min(max(room, _READ_LEAST), _READ_MOST)
@@ -442,7 +445,7 @@ class SearchRoutes(HttpRoutes):
         ends = await self._cluster.offsets(call.caller, wanted, LATEST, committed=True)
         times = {} if since is None else await self._cluster.offsets(call.caller, wanted, since)
         searched = []
-        for (_, each), leader in wanted.items():
+        for _, each in wanted:
             if each in starts and each in ends:
                 end = ends[each]
                 low, high = starts[each], end
@@ -456,13 +459,12 @@ class SearchRoutes(HttpRoutes):
                 else:
                     low = low if at is None else max(low, at)
                 reached, end = position.get("time"), max(end, at or 0)
-                searched.append(SearchedPartition(each, min(low, high), high, end, leader, reached))
+                searched.append(SearchedPartition(each, min(low, high), high, end, reached))
                 searched[-1].is_held_back = written.get(each, 0) > ends[each]
         return searched
 
     async def _read(self, search: _Search, searched: SearchedPartition, room: int) -> int:
         """Reads up to `room` bytes, and returns the number of records."""
-        call = search.call
         try:
             if search.order is SearchOrder.NEWEST:
                 return await self._read_back(search, searched)
@@ -471,20 +473,13 @@ class SearchRoutes(HttpRoutes):
             searched.stalled = True
         except NoAnswerError:
             searched.silent = True
-        except Problem as problem:
-            if problem.error == ErrorCode.OFFSET_OUT_OF_RANGE.name:  # retention has deleted records meanwhile
-                part = call.path["topic"], searched.partition
-                starts = await self._cluster.offsets(call.caller, {part: searched.leader}, EARLIEST)
-                searched.low = min(max(starts.get(searched.partition, 0), searched.low + 1), searched.high)
-            elif problem.error in _MOVED:
-                searched.silent = True
-            else:
-                raise
         return 0
 
     async def _read_on(self, search: _Search, searched: SearchedPartition, room: int) -> int:
         low = searched.low
         data = await self._batches(search, searched, low, room)
+        if data is None:
+            return 0
         found = await self._slice(search, searched, search.reader.batches(data, low, searched.high))
         if searched.low == low:  # otherwise it has forgotten matches meanwhile
             searched.add(found.matches)
@@ -499,6 +494,8 @@ class SearchRoutes(HttpRoutes):
         while True:
             wanted = max(searched.low, high - max(int(searched.span), 1))
             data = await self._batches(search, searched, wanted, _READ_MOST)
+            if data is None:
+                return 0
             following = search.reader.batches(data, wanted).next_offset
             if following == wanted:
                 searched.stalled = True
@@ -517,12 +514,22 @@ class SearchRoutes(HttpRoutes):
             forget_late_matches(search.partitions, search.order)
         return found.scanned
 
-    async def _batches(self, search: _Search, searched: SearchedPartition, offset: int, room: int) -> PartitionData:
-        """Raises `Problem`, `ClusterRefusedError`, `QuotaUsedUp`."""
-        cluster = self._cluster.of(search.call.caller)
-        return await read_partition(
-            cluster, search.reader, searched.partition, searched.leader, offset, most_bytes=room
-        )
+    async def _batches(
+        self, search: _Search, searched: SearchedPartition, offset: int, room: int
+    ) -> PartitionData | None:
+        """Returns None if retention has deleted the offset, or if the partition has no leader. `searched` notes both.
+
+        Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+        topic = search.reader.topic
+        start, data = await search.cursor.read_partition((topic, searched.partition), offset, partition_bytes=room)
+        if start > offset:
+            searched.low = min(start, searched.high)
+        elif data.error_code in LED_ELSEWHERE or data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            searched.silent = True  # a new leader may have a shorter log, whose end the next search finds
+        else:
+            must_succeed(f"{topic}-{searched.partition} at offset {offset}", data)
+            return data
+        return None
 
     async def _slice(self, search: _Search, searched: SearchedPartition, batches: StoredBatches) -> RecordSlice:
         newest = search.order is SearchOrder.NEWEST

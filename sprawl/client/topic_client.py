@@ -43,7 +43,7 @@ _BY_NAME: Final = 12
 """Last version of Fetch and Produce with names of topics."""
 _BY_ID: Final = 13
 """First version with their ids, which tell a topic from a later one of the same name."""
-_FETCHED_BYTES: Final = 1024 * 1024
+FETCHED_BYTES: Final = 1024 * 1024
 _FULL_PARTITIONS: Final = 4
 """Number of partitions from which one response may have as many bytes as allowed."""
 _WRITE_SECONDS: Final = 10.0
@@ -115,6 +115,16 @@ class TopicClient:
         """Finds the partitions and their leaders."""
         self.id, self.leaders = await self._cluster.leaders(self.name)
 
+    async def refresh(self) -> None:
+        """Finds new partitions and leaders. Raises `ApiError` for a later topic of the same name."""
+        topic_id, leaders = await self._cluster.leaders(self.name)
+        if self.leaders and topic_id != self.id:
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"{self.name} was deleted and created again")
+        self.id, self.leaders = topic_id, leaders
+
+    def leader_of(self, partition: int) -> Leader:
+        return self.leaders.get(partition, _NO_LEADER)
+
     async def offsets(
         self, which: int, partitions: Iterable[int] | None = None, *, committed: bool = False
     ) -> dict[int, int]:
@@ -131,7 +141,7 @@ class TopicClient:
         *,
         committed: bool = True,
         wait_ms: int = 0,
-        partition_bytes: int = _FETCHED_BYTES,
+        partition_bytes: int = FETCHED_BYTES,
     ) -> list[PartitionData]:
         """Reads each partition from its offset on. Returns records or an error for each one; see `fetch_of`."""
         fetched = await fetch_of(
@@ -176,7 +186,7 @@ class TopicClient:
         clock = asyncio.get_running_loop()
         until = clock.time() + patience
         while True:
-            leader = self.leaders.get(partition, _NO_LEADER)
+            leader = self.leader_of(partition)
             response = PartitionProduceResponse(
                 index=partition,
                 error_code=ErrorCode.LEADER_NOT_AVAILABLE,
@@ -202,7 +212,7 @@ class TopicClient:
             await self.find()
 
     def _places(self, partitions: Iterable[int]) -> dict[Place, Leader]:
-        return {(self.name, partition): self.leaders.get(partition, _NO_LEADER) for partition in partitions}
+        return {(self.name, partition): self.leader_of(partition) for partition in partitions}
 
 
 async def offsets_of(
@@ -261,7 +271,7 @@ async def fetch_of(
     *,
     committed: bool = True,
     wait_ms: int = 0,
-    partition_bytes: int = _FETCHED_BYTES,
+    partition_bytes: int = FETCHED_BYTES,
     unless: tuple[type[Exception], ...] = (),
 ) -> dict[Place, PartitionData]:
     """Returns whole batches from these offsets on, or an error, for each partition. The first batch may begin earlier.

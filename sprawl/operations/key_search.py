@@ -21,13 +21,14 @@ from sprawl.client.topic_client import LED_ELSEWHERE
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import ClusterRefusedError, NoAnswerError, must_succeed
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, known_offsets, leaders_of
+from sprawl.operations.record_reading import search_cursor
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import ReadBudget, detached, size_of
 from sprawl.reading.left_out import LeftOut
 from sprawl.reading.quota import QuotaUsedUp
 from sprawl.reading.reader import RecordReader, resting
 from sprawl.reading.wanted_key import WantedKey
-from sprawl_protocol.errors import ErrorCode, ProtocolError
+from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.keys import partition_of
 from sprawl_protocol.records import Record
 
@@ -185,17 +186,13 @@ class KeySearch:
     async def _read(self, part: Partition, leader: int, begin: int, end: int) -> _LastRecords:
         """Returns the key's last records between two offsets.
 
-        Raises `NoAnswerError` if the leader has changed or gives no records, `ClusterRefusedError`, `QuotaUsedUp`."""
+        Raises `NoAnswerError` if no leader gives records, `ClusterRefusedError`, `QuotaUsedUp`."""
         name = f"{part[0]}-{part[1]}"
         last = _LastRecords(self._limit, self._most_bytes)
         empty_answers = 0
+        cursor = search_cursor(self._cluster, {part: leader}, self._reader.quota)
         while begin < end:
-            data = await self._reader.fetch(self._cluster, part[1], leader, begin, wait_ms=_WAIT_MS)
-            if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:  # retention was quicker
-                starts = await known_offsets(self._cluster, {part: leader}, EARLIEST)
-                if starts.get(part, begin) > begin:
-                    begin = starts[part]
-                    continue
+            begin, data = await cursor.read_partition(part, begin, wait_ms=_WAIT_MS)
             if data.error_code in LED_ELSEWHERE or empty_answers == _EMPTY_ANSWERS:
                 raise NoAnswerError(f"{name}: the leader gives no records")
             must_succeed(f"{name} at offset {begin}", data)

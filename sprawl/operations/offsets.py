@@ -9,7 +9,7 @@ from uuid import UUID
 
 from sprawl.client.topic_client import EARLIEST as EARLIEST
 from sprawl.client.topic_client import LATEST as LATEST
-from sprawl.client.topic_client import Leader, Place, offsets_of
+from sprawl.client.topic_client import Leader, Place, TopicClient, offsets_of
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import ClusterRefusedError, must_succeed
 from sprawl_protocol.messages import MetadataRequest, MetadataRequestTopic, MetadataResponse
@@ -72,6 +72,14 @@ def by_topic(parts: Iterable[Partition]) -> dict[str, list[int]]:
     for topic, index in parts:
         indexes[topic].append(index)
     return indexes
+
+
+def topic_clients(cluster: ClusterQueries, leaders: Mapping[Partition, int]) -> list[TopicClient]:
+    """Returns a client for each topic, which begins with these leaders."""
+    return [
+        TopicClient(PatientQueries(cluster), topic, None, {index: Leader(leaders[topic, index]) for index in indexes})
+        for topic, indexes in by_topic(leaders).items()
+    ]
 
 
 class PatientQueries:

@@ -1,4 +1,4 @@
-"""Records on their way out of a topic: from where, up to where, and what of it counts.
+"""Reads the records of topics one by one, from a start position up to the present ends or without an end.
 
 Reads each partition from its leader, and continues after a leader change. Control batches are left out, and, unless
 asked for, so are records of transactions that were aborted or are still open.
@@ -6,33 +6,33 @@ asked for, so are records of transactions that were aborted or are still open.
 
 from __future__ import annotations
 
-import asyncio
-from asyncio.tasks import sleep
 from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-from sprawl.client.topic_client import LED_ELSEWHERE, Leader, fetch_of
+from sprawl.client.topic_client import LED_ELSEWHERE
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, NoAnswerError, must_succeed
-from sprawl.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, offsets_at
+from sprawl.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, offsets_at, topic_clients
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import ANY_SIZE
+from sprawl.reading.cursor import TopicCursor
 from sprawl.reading.left_out import LeftOut, LeftOutCause
+from sprawl.reading.quota import ReadQuota
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.primitives import INT64_MAX
 from sprawl_protocol.records import Record
 
 _WAIT_MS: Final = 500
-_AGAIN_AFTER: Final = 0.2
+_SEARCH_PATIENCE: Final = 0.25
 
 
 @dataclass(frozen=True, slots=True)
 class StartPosition:
-    """One of these, or none of them: the first record there is."""
+    """Says where reading begins. At most one field is set; without any, reading begins at the first record."""
 
     latest: bool = False
     offset: int | None = None
@@ -67,6 +67,11 @@ async def _begins(
     return starts
 
 
+def search_cursor(cluster: ClusterQueries, leaders: Mapping[Partition, int], quota: ReadQuota | None) -> TopicCursor:
+    """Returns a cursor that waits only a moment for a new leader, because a search can name the missing partitions."""
+    return TopicCursor(cluster, topic_clients(cluster, leaders), patience=_SEARCH_PATIENCE, quota=quota)
+
+
 class Reader:
     """Reads partitions from given offsets on. `position` has the next offset of each."""
 
@@ -78,14 +83,13 @@ class Reader:
         self._largest = largest
         self._committed = committed
         self._ends: dict[Partition, int] = {}
-        self._failing_since: float | None = None
         self._stopped = False
         self.position = dict(position)
         self.held_back: dict[Partition, int] = {}
         """Number of offsets that were not read, because they follow the start of an open transaction."""
 
     def stop(self) -> None:
-        """`records` ends within a moment."""
+        """Ends `records` after its present fetch."""
         self._stopped = True
 
     async def records(self, *, follow: bool) -> AsyncGenerator[tuple[Partition, Record], None]:
@@ -93,32 +97,19 @@ class Reader:
         if not follow:
             ends = partial(offsets_at, self._cluster, self.position, LATEST)
             self._ends = await self._cluster.patiently(ends, only_reads=True)
-        leaders = await self._leaders()
-        while wanted := [part for part in self.position if follow or self.position[part] < self._ends[part]]:
+        cluster = self._cluster
+        find_leaders = partial(leaders_of, cluster, {topic for topic, _ in self.position})
+        topics = topic_clients(cluster, await cluster.patiently(find_leaders, only_reads=True))
+        cursor = TopicCursor(
+            cluster, topics, patience=cluster.timeout_ms / 1000, committed=self._committed, unless=(NoAnswerError,)
+        )
+        while wanted := {part: at for part, at in self.position.items() if follow or at < self._ends[part]}:
             if self._stopped:
                 return
-            moved = stuck = False
-            fetched = await fetch_of(
-                self._cluster,
-                {part: Leader(leaders[part]) for part in wanted},
-                self.position,
-                committed=self._committed,
-                wait_ms=_WAIT_MS,
-                unless=(NoAnswerError,),
-            )
-            for part, data in fetched.items():
-                if data.error_code in LED_ELSEWHERE:
-                    stuck = True
-                    continue
+            for part, (start, data) in (await cursor.read(wanted, wait_ms=_WAIT_MS)).items():
+                self.position[part] = start
                 for record in self._taken(part, data):
-                    moved = True
                     yield part, record
-            if stuck:
-                self._check_timeout(moved)
-                await sleep(_AGAIN_AFTER)
-                leaders = await self._leaders()
-            else:
-                self._failing_since = None
 
     async def take(self, most: int) -> list[tuple[Partition, Record]]:
         """Returns the next records, at most up to the present ends."""
@@ -128,23 +119,10 @@ class Reader:
                 taken.append(entry)
         return taken
 
-    async def _leaders(self) -> dict[Partition, int]:
-        """Waits for a broker if none can be reached: the only one may be restarting."""
-        ask = partial(leaders_of, self._cluster, {topic for topic, _ in self.position})
-        return await self._cluster.patiently(ask, only_reads=True)
-
-    def _check_timeout(self, moved: bool) -> None:
-        now = asyncio.get_running_loop().time()
-        if moved or self._failing_since is None:
-            self._failing_since = now
-        elif now - self._failing_since > self._cluster.timeout_ms / 1000:
-            raise ClusterRefusedError("a partition had no leader for too long")
-
     def _taken(self, part: Partition, data: PartitionData) -> Iterator[Record]:
         name = f"{part[0]}-{part[1]}"
-        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and self.position[part] < data.log_start_offset:
-            self.position[part] = data.log_start_offset  # retention was quicker
-            return
+        if data.error_code in LED_ELSEWHERE:
+            raise ClusterRefusedError(f"{name} had no leader for too long; `cluster doctor` says why")
         must_succeed(f"{name} at offset {self.position[part]}", data)
         begun, end = self.position[part], self._ends.get(part, INT64_MAX)
         batches = StoredBatches.fetched(data, begun, end, self._largest)

@@ -13,12 +13,13 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import nullcontext
+from functools import partial
 from typing import Final, TypeVar
 
-from sprawl.client.topic_client import BrokerRequests, Leader, fetch_of
+from sprawl.client.topic_client import FETCHED_BYTES, BrokerRequests, Leader, fetch_of
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import LARGEST_RECORD, ReadBudget, detached, size_of
+from sprawl.reading.cursor import within_quota
 from sprawl.reading.field_mask import MaskedRecord
 from sprawl.reading.left_out import LeftOut, LeftOutCause
 from sprawl.reading.loaded_codecs import LoadedCodecs, SchemaNeeded
@@ -35,7 +36,6 @@ from sprawl_protocol.records import Record
 T = TypeVar("T")
 RecordContents = dict[RecordPart, Decoded | SchemaError]
 
-_FETCH_BYTES: Final = 1024 * 1024
 _REST_RECORDS: Final = 50
 _REST_BYTES: Final = 64 * 1024
 """Records and bytes between two rests of a thread: about a millisecond."""
@@ -76,17 +76,14 @@ class RecordReader:
         offset: int,
         *,
         wait_ms: int = 0,
-        most_bytes: int = _FETCH_BYTES,
+        most_bytes: int = FETCHED_BYTES,
     ) -> PartitionData:
-        """Returns committed batches or an error, as `fetch_of`. Raises `QuotaUsedUp`, and what `cluster` raises."""
+        """Returns the committed batches at exactly this offset, or an error; `TopicCursor` reads onwards.
+
+        Raises `QuotaUsedUp`, and what `cluster` raises."""
         part = self.topic, partition
-        async with nullcontext() if self.quota is None else self.quota.turn():
-            room = self.most_bytes(most_bytes)
-            fetched = await fetch_of(
-                cluster, {part: Leader(leader)}, {part: offset}, wait_ms=wait_ms, partition_bytes=room
-            )
-            if self.quota is not None:
-                self.quota.charge_fetch(len(fetched[part].records or b""))
+        fetch = partial(fetch_of, cluster, {part: Leader(leader)}, {part: offset}, wait_ms=wait_ms)
+        fetched = await within_quota(self.quota, most_bytes, lambda room: fetch(partition_bytes=room))
         return fetched[part]
 
     def most_bytes(self, wanted: int) -> int:

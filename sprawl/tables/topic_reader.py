@@ -10,13 +10,15 @@ from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from math import inf
 from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
 from sprawl.client.topic_client import EARLIEST, LATEST, LED_ELSEWHERE, ClusterRequests, Leader, TopicClient, check
+from sprawl.reading.cursor import TopicCursor
 from sprawl.storage.batches_in_file import BatchesInFile
 from sprawl.tables.table_metadata import Position, Positions
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
@@ -33,9 +35,6 @@ _COMMIT_VERSION: Final = 9
 _PARTITION_BYTES: Final = 2 * 1024 * 1024
 _PARTITIONS_AT_ONCE: Final = 4
 """Number of partitions that are read from files at once."""
-
-
-_NO_LEADER: Final = Leader(-1)
 
 
 class GroupRequests(ClusterRequests, Protocol):
@@ -97,6 +96,7 @@ class TopicReader:
         self._partition_bytes = partition_bytes
         self.topic = topic
         self._client = TopicClient(cluster, topic)
+        self._cursor = TopicCursor(cluster, [self._client], patience=inf)
         self._checked: dict[int, int] = {}
         """Leader epochs for which the positions since `open` were checked. Later ones come from the same leaders."""
 
@@ -112,11 +112,7 @@ class TopicReader:
 
     async def refresh(self) -> None:
         """Finds new partitions and leaders. Raises `ClientError`, and `ApiError` also for a later topic of the name."""
-        found = TopicClient(self._cluster, self.topic)
-        await found.find()
-        if self._client.leaders and self.id != found.id:
-            raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"{self.topic} was deleted and created again")
-        self._client = found
+        await self._client.refresh()
 
     async def starts(self, known: Positions) -> dict[int, Position]:
         """Returns the known positions, and the first offsets of all other partitions."""
@@ -144,24 +140,19 @@ class TopicReader:
         await self.check(positions)
         found, others = self._in_files(positions)
         await sleep(0)  # lets requests of producers go before the work on these records
-        answers = await self._client.fetch(
-            {each: positions[each].offset for each in others}, wait_ms=wait_ms, partition_bytes=self._partition_bytes
-        )
-        moved = False
-        for data in answers:
-            at = positions[data.partition_index].offset
-            if data.error_code in LED_ELSEWHERE:
-                moved = True
-            elif data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-                found.append(await self._after_gap(data.partition_index, positions))
-            else:
-                check(data.error_code, f"{self.topic}-{data.partition_index} at offset {at}")
-                if data.records:
-                    aborted = [(each.first_offset, each.producer_id) for each in data.aborted_transactions or ()]
-                    found.append(Fetched(data.partition_index, at, aborted, data.records))
-        if moved:
-            await sleep(0.1)
-            await self.refresh()
+        offsets = {(self.topic, partition): positions[partition].offset for partition in others}
+        reads = await self._cursor.read(offsets, wait_ms=wait_ms, partition_bytes=self._partition_bytes)
+        for (_, partition), (start, data) in reads.items():
+            if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+                end = (await self._offsets(LATEST, [partition]))[partition]
+                raise LostRecords(
+                    f"{self.topic}-{partition} ends at offset {end}, but its records were read up to {start}",
+                    LogSplit(partition, -1, 0),  # the records before `end` may be others, too
+                )
+            check(data.error_code, f"{self.topic}-{partition} at offset {start}")
+            if data.records or start > positions[partition].offset:
+                aborted = [(aborted.first_offset, aborted.producer_id) for aborted in data.aborted_transactions or ()]
+                found.append(Fetched(partition, start, aborted, data.records or b""))
         return found
 
     def _in_files(self, positions: Positions) -> tuple[list[Fetched], list[int]]:
@@ -183,14 +174,14 @@ class TopicReader:
         return found, others
 
     def note_damage(self, partition: int) -> None:
-        """Its leader must read the file from now on, because it can tell damage from gaps, and repairs it."""
+        """Lets the leader read this partition from now on, because a leader tells damage from gaps, and repairs it."""
         self._damaged.add(partition)
 
     async def check(self, positions: Positions) -> None:
         """Asks new leaders for the records up to the positions. Raises `LostRecords`, `ClientError`, `ApiError`."""
         by_leader: defaultdict[int, list[int]] = defaultdict(list)
         for partition in positions:
-            by_leader[self._client.leaders.get(partition, _NO_LEADER).node].append(partition)
+            by_leader[self._client.leader_of(partition).node].append(partition)
         by_leader.pop(-1, None)
         for broker, partitions in by_leader.items():
             epochs = {each: self._client.leaders[each].epoch for each in partitions}
@@ -238,18 +229,6 @@ class TopicReader:
         )
         for one in answer.topics[0].partitions:
             check(one.error_code, f"group {group}, {self.topic}-{one.partition_index}")
-
-    async def _after_gap(self, partition: int, positions: Positions) -> Fetched:
-        """Continues at the log start if the next records were deleted. Raises `LostRecords`."""
-        at = positions[partition].offset
-        start = (await self._offsets(EARLIEST, [partition]))[partition]
-        if start <= at:
-            end = (await self._offsets(LATEST, [partition]))[partition]
-            raise LostRecords(
-                f"{self.topic}-{partition} ends at offset {end}, but its records were read up to {at}",
-                LogSplit(partition, -1, 0),  # the records before `end` may be others, too
-            )
-        return Fetched(partition, start, [], b"")
 
     async def _offsets(self, which: int, partitions: Iterable[int] | None = None) -> dict[int, int]:
         return await self._client.offsets(which, partitions, committed=True)

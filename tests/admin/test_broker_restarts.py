@@ -12,12 +12,13 @@ import typer
 from sprawl.admin import session
 from sprawl.admin.session import Session, Target
 from sprawl.client import topic_client
-from sprawl.operations import record_reading, retries
+from sprawl.operations import retries
 from sprawl.operations.errors import PARTIAL, USAGE, ClusterRefusedError, NoAnswerError
 from sprawl.operations.record_lines import RecordLine
 from sprawl.operations.record_reading import Reader
 from sprawl.operations.record_writing import Writer
 from sprawl.operations.topics import NewTopic, create_topic
+from sprawl.reading import cursor
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode
@@ -44,8 +45,8 @@ WRITTEN = PartitionProduceResponse(base_offset=7)
 @pytest.fixture(autouse=True)
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(topic_client, "AGAIN_AFTER", 0.001)
-    for module in (retries, record_reading):
-        monkeypatch.setattr(module, "_AGAIN_AFTER", 0.001)
+    monkeypatch.setattr(retries, "_AGAIN_AFTER", 0.001)
+    monkeypatch.setattr(cursor, "_PAUSE", 0.001)
 
 
 class OnlyBroker(Session):

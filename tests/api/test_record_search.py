@@ -9,11 +9,10 @@ from typing import Any
 
 import pytest
 
-from sprawl.api import record_search
 from sprawl.api.asking import ClusterClient
 from sprawl.api.record_search import SearchedPartition, SearchOrder, behind, slice_of, take
-from sprawl.api.records import read_partition
 from sprawl.reading.batches import StoredBatches
+from sprawl.reading.cursor import TopicCursor
 from sprawl.reading.reader import RecordReader
 from sprawl.reading.record_matching import RecordMatcher
 from sprawl_protocol.batches import headers, stamp
@@ -126,12 +125,14 @@ async def test_a_topic_is_searched_page_by_page(tmp_path: Path) -> None:
 async def test_large_batches_are_read_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, order: str) -> None:
     reads: Counter[int] = Counter()
 
-    async def read(*given: Any, **more: Any) -> PartitionData:
-        data = await read_partition(*given, **more)
-        reads[headers(data.records or b"")[0][1].base_offset] += 1
-        return data
+    read_partition = TopicCursor.read_partition
 
-    monkeypatch.setattr(record_search, "read_partition", read)
+    async def read(*given: Any, **more: Any) -> tuple[int, PartitionData]:
+        start, data = await read_partition(*given, **more)
+        reads[headers(data.records or b"")[0][1].base_offset] += 1
+        return start, data
+
+    monkeypatch.setattr(TopicCursor, "read_partition", read)
     async with asked(tmp_path) as api:
         await api.world.create("orders")
         for _ in range(3):
