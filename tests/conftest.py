@@ -77,3 +77,9 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     arguments = {name: pyfuncitem.funcargs[name] for name in pyfuncitem._fixtureinfo.argnames}
     asyncio.run(pyfuncitem.obj(**arguments))
     return True
+
+
+@pytest.fixture(scope="module", params=["direct", "any"])
+def routing(request: pytest.FixtureRequest) -> str:
+    """Runs the tests of a cluster of several nodes with each value of `sprawl.routing`."""
+    return str(request.param)

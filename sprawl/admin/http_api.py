@@ -124,7 +124,7 @@ async def address_at(session: Session, broker: int) -> str | None:
     http_host = address.rpartition("://")[2].rpartition(":")[0].strip("[]")
     if is_loopback(http_host) and not await asyncio.to_thread(_is_this_machine, broker_host):
         return None  # the password would go to whatever has that port here
-    return _reachable(address, broker_host)
+    return _reachable(address, await session.host_of(broker))
 
 
 def _is_this_machine(host: str) -> bool:

@@ -1,8 +1,8 @@
-"""A command's way to the cluster: connect to any of the bootstrap addresses, ask, and turn failures into exit codes.
+"""Connects a command to the cluster, asks its brokers, and turns failures into exit codes.
 
-Questions that only one broker answers (a group's coordinator, a partition's leader) are put to that broker, at the
-address the cluster itself names. What fails because a leader or coordinator is being chosen, or has just died, is tried
-again until the timeout.
+A question for one broker goes to the address that the cluster names for it. If that address fails or leads to another
+node, the question goes through a tunnel (`sprawl/any_node/tunnels.py`). Requests that fail during an election are
+repeated until the timeout.
 """
 
 from __future__ import annotations
@@ -11,16 +11,19 @@ import asyncio
 import struct
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar
 from urllib.parse import urlencode
 
+from sprawl import __version__
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.http_api import UNTYPED, A, OlderNodeError, address_at, request
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
+from sprawl.contract.tunnels import TUNNEL_FEATURE, TUNNEL_SOFTWARE
 from sprawl.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
+from sprawl.operations.listings import registered_brokers
 from sprawl.operations.port_probe import is_port_closed
 from sprawl.operations.retries import patiently, refusal_of
 from sprawl.runtime import Runtime
@@ -37,6 +40,8 @@ from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
     ApiVersionsRequest,
     ApiVersionsResponse,
+    DescribeClusterRequest,
+    DescribeClusterResponse,
     DescribeGroupsRequest,
     DescribeGroupsResponse,
     DescribeTransactionsRequest,
@@ -76,6 +81,10 @@ _TLS_STEPS: Final = (
 """Faults of a TLS handshake, by their text in OpenSSL, and the next steps. The first one that fits counts."""
 _SILENCE: Final = 2.0
 """Seconds after which a broker counts as silent."""
+_DIRECT_SECONDS: Final = 1.0
+"""Time for a connection to a broker's own address. Then a tunnel is tried."""
+_NAMES_BROKER: Final = 5
+"""First version in which ApiVersions names the wanted broker."""
 
 
 class Session:
@@ -92,6 +101,10 @@ class Session:
         """One for each broker, so that a broker that hangs holds up no questions to others."""
         self._reconnecting = asyncio.Lock()
         self._closed = False
+        self._is_greeted = False
+        self._entry_node: int | None = None
+        """The node of the first connection; None if it offers no tunnels."""
+        self._cluster_id: str | None = None
         self._http: dict[int, str | None] = {}
         """HTTP addresses of brokers; None for a broker without HTTP."""
         self.timeout_ms = int(min(timeout * 1000, INT32_MAX))
@@ -119,7 +132,8 @@ class Session:
     async def brokers(self) -> list[int]:
         """Returns the brokers that serve clients. Raises `ClusterRefusedError`."""
         answer = await self.ask(MetadataRequest(topics=[], allow_auto_topic_creation=False), MetadataResponse)
-        self._addresses = {each.node_id: (each.host, each.port) for each in answer.brokers}
+        self._cluster_id = answer.cluster_id
+        self._addresses = {broker.node_id: (broker.host, broker.port) for broker in answer.brokers}
         return sorted(self._addresses)
 
     async def patiently(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
@@ -128,7 +142,7 @@ class Session:
     async def silent(self, brokers: Sequence[int]) -> list[int]:
         async def answers(broker: int) -> bool:
             try:
-                async with asyncio.timeout(_SILENCE):
+                async with asyncio.timeout(_DIRECT_SECONDS + _SILENCE):
                     await self.ask(ApiVersionsRequest(), ApiVersionsResponse, broker, timeout=_SILENCE)
             except (ClusterRefusedError, TimeoutError):
                 return False
@@ -174,12 +188,22 @@ class Session:
         return found.node_id
 
     async def address(self, broker: int) -> tuple[str, int]:
-        """Returns the broker's address in the metadata. Raises `ClusterRefusedError` for an unknown broker."""
-        if broker not in self._addresses:
+        """Returns the address that a broker advertises. Raises `ClusterRefusedError` unless the broker is active."""
+        if broker not in self._addresses or self._cluster_id is None:
             await self.brokers()
-        if broker not in self._addresses:
-            raise ClusterRefusedError(f"there is no active broker {broker}; `broker list` has all", NOT_FOUND)
-        return self._addresses[broker]
+        if broker in self._addresses:
+            return self._addresses[broker]
+        if self.offers(DescribeClusterRequest):  # with `sprawl.routing=any`, an older node's Metadata has one broker
+            for active in (await self.ask(DescribeClusterRequest(), DescribeClusterResponse)).brokers:
+                if active.broker_id == broker:
+                    return active.host, active.port
+        raise ClusterRefusedError(f"there is no active broker {broker}; `broker list` has all", NOT_FOUND)
+
+    async def host_of(self, broker: int) -> str:
+        """Returns the host by which this machine reaches a broker's other ports. Raises `ClusterRefusedError`."""
+        is_connected = broker == self._entry_node and broker in self._others
+        host, _ = self._others[broker].address if is_connected else await self.address(broker)
+        return host
 
     def now_ms(self) -> int:
         return self._runtime.clock.wall_ms()
@@ -221,7 +245,27 @@ class Session:
         return verdicts
 
     async def is_port_closed(self, host: str, port: int) -> bool:
-        return await is_port_closed(self._runtime.network, host, port)
+        """Lets the connected node try too, because a broker's address may lead nowhere from this machine."""
+        is_closed = await is_port_closed(self._runtime.network, host, port)
+        if not is_closed or self._entry_node is None:
+            return is_closed
+        _, brokers = await registered_brokers(self)
+        for broker in brokers:
+            if (broker.host, broker.port) == (host, port):
+                return await self._is_gone(broker.broker_id)
+        return True
+
+    async def _is_gone(self, broker: int) -> bool:
+        """Returns True if a tunnel fails at once. A broker that hangs lets the tunnel wait."""
+        try:
+            async with asyncio.timeout(_SILENCE):
+                client = await self._tunnel(broker, self._client.address, is_own=False)
+        except TimeoutError:
+            return False
+        except ClientError:
+            return True
+        await client.close()
+        return False
 
     async def http(
         self,
@@ -260,7 +304,7 @@ class Session:
         """Returns None if no broker serves HTTP. Raises `ClusterRefusedError`."""
         if self._target.http:
             return self._target.http
-        for broker in sorted(await self.brokers(), key=lambda broker: broker != wanted):
+        for broker in sorted(await self.brokers(), key=lambda broker: (broker != self._entry_node, broker != wanted)):
             if broker not in self._http:
                 self._http[broker] = await address_at(self, broker)
             if address := self._http[broker]:
@@ -313,6 +357,14 @@ class Session:
                 known = (f"{host}:{port}" for host, port in self._addresses.values())
                 addresses = tuple(dict.fromkeys((*self._target.bootstrap, *known)))
                 self._client = await self._kept(_first(self._runtime, replace(self._target, bootstrap=addresses)))
+                self._is_greeted = False
+            if not self._is_greeted:
+                had_tunnels = self._entry_node is not None
+                self._entry_node = await _open_tunnel(self._client)
+                self._is_greeted = True
+                if had_tunnels != (self._entry_node is not None):  # the ids of brokers have another meaning now
+                    for client in self._others.values():
+                        client.abort()
             return self._client
 
     async def _at(self, broker: int) -> KafkaClient:
@@ -320,9 +372,39 @@ class Session:
             if broker in self._others and not self._others[broker].connected:
                 await self._others.pop(broker).close()
             if broker not in self._others:
-                place = await self.address(broker)
-                self._others[broker] = await self._kept(_connect(self._runtime, self._target, *place))
+                self._others[broker] = await self._kept(self._connect_to(broker))
             return self._others[broker]
+
+    async def _connect_to(self, broker: int) -> KafkaClient:
+        """Raises `ClientError`, `ClusterRefusedError`."""
+        address = await self.address(broker)
+        if self._entry_node is None:
+            return await _connect(self._runtime, self._target, *address)
+        try:
+            async with asyncio.timeout(None if address == self._client.address else _DIRECT_SECONDS):
+                return await self._tunnel(broker, address, is_own=True)
+        except TimeoutError:
+            direct_problem = f"{address[0]}:{address[1]}: no answer within {_DIRECT_SECONDS:g} s"
+        except ClientError as problem:
+            direct_problem = str(problem)
+        try:
+            return await self._tunnel(broker, (await self._any()).address, is_own=False)
+        except ClientError as problem:
+            message = f"broker {broker} is not reached directly ({direct_problem}), nor through a node ({problem})"
+            raise NotConnectedError(message) from None
+
+    async def _tunnel(self, broker: int, address: tuple[str, int], *, is_own: bool) -> KafkaClient:
+        """Connects to a broker by an address. At the broker's own address, an older node needs no tunnel.
+
+        Raises `ClientError`, `ClusterRefusedError`.
+        """
+        client = await _connect(self._runtime, self._target, *address)
+        async with AsyncExitStack() as on_failure:
+            on_failure.push_async_callback(client.close)
+            if await _open_tunnel(client, broker, self._cluster_id) is None and not is_own:
+                raise NotConnectedError("that node runs an older version")
+            on_failure.pop_all()
+        return client
 
     async def _kept(self, connecting: Awaitable[KafkaClient]) -> KafkaClient:
         """Closes a connection that opens after the session has ended."""
@@ -379,6 +461,23 @@ async def _first(runtime: Runtime, target: Target) -> KafkaClient:
         (step for fault, step in _TLS_STEPS if fault in told), "Check the address (--bootstrap-server HOST:PORT)"
     )
     raise NotConnectedError(f"no broker could be reached: {told}. {step}")
+
+
+async def _open_tunnel(client: KafkaClient, broker: int = -1, cluster_id: str | None = None) -> int | None:
+    """Returns the id of the connected node; None if it offers no tunnels. Raises `ClientError`."""
+    if client.version_for(ApiVersionsRequest) < _NAMES_BROKER:
+        return None
+    greeting = ApiVersionsRequest(
+        client_software_name=TUNNEL_SOFTWARE, client_software_version=__version__, cluster_id=cluster_id, node_id=broker
+    )
+    answer = await client.request(greeting, expect=ApiVersionsResponse)
+    if answer.error_code and broker >= 0:
+        raise NotConnectedError(f"{client.address[0]}:{client.address[1]} does not lead to this broker")
+    for feature in answer.supported_features:
+        if feature.name.startswith(TUNNEL_FEATURE):
+            client.limit_versions({api.api_key: api.max_version for api in answer.api_keys})
+            return int(feature.name.removeprefix(TUNNEL_FEATURE))
+    return None
 
 
 async def _connect(runtime: Runtime, target: Target, host: str, port: int) -> KafkaClient:

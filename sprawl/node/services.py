@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
+from sprawl.any_node.tunnels import Tunnels
 from sprawl.handlers.api import APIS as APIS  # complete here, because this module imports all handlers
 from sprawl.handlers.api import Api, Callers, audited
 from sprawl.handlers.api_versions import ApiVersionsHandlers
@@ -130,7 +132,8 @@ class Services(NodeParts):
         def wrapped(declared: Api, own: Handler) -> Handler:
             return proven(declared, audited(declared, own, self.metadata.audit), self.groups.coordinators)
 
-        def routes_with(*, any_node: bool) -> dict[ApiKey, Handler]:
+        @cache
+        def routes_with(any_node: bool) -> dict[ApiKey, Handler]:
             forwarder = self.forwarder(any_node=any_node)
             found: dict[ApiKey, Handler] = {}
             for family in families:
@@ -141,10 +144,12 @@ class Services(NodeParts):
             return found
 
         all_are_any = all(endpoint.name in any_node_listeners for endpoint in self.config.endpoints)
-        routes.update(routes_with(any_node=all_are_any))
+        routes.update(routes_with(all_are_any))
         if any_node_listeners and not all_are_any:
-            for key, handler in routes_with(any_node=True).items():
+            for key, handler in routes_with(True).items():
                 routes[key] = _by_listener(any_node_listeners, handler, routes[key])
+        tunnels = Tunnels(self.forwarder(any_node=True), routes_with, any_node_listeners)
+        routes[ApiKey.API_VERSIONS] = partial(tunnels.api_versions, routes[ApiKey.API_VERSIONS])
         missing = APIS.keys() - routes.keys() - {declared.key for _, declared in LoginHandlers.apis()}
         assert not missing, f"no feature has handlers for {missing}"
         return routes

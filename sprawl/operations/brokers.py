@@ -19,7 +19,7 @@ from sprawl.operations.disks import disks_of
 from sprawl.operations.drain_obstacles import is_drained
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.operations.layout import Placed, layout, led_by, replicas_on
-from sprawl.operations.listings import WEIGHT, list_brokers, registered_brokers
+from sprawl.operations.listings import WEIGHT, active_brokers, list_brokers, registered_brokers
 from sprawl.operations.machines import known_machines
 from sprawl.operations.partitions import row_of
 from sprawl.quorum.brokers import RAMP, RAMP_STEP_PERCENT
@@ -120,7 +120,9 @@ async def last_copies(cluster: HttpQueries, leaving: Collection[int]) -> list[st
     if any("copies" not in topic for topic in topics):
         raise ClusterRefusedError("the controller runs an earlier version, which does not tell where they are")
     here = [(topic["name"], copies) for topic in topics for copies in topic["copies"] if set(copies) & set(leaving)]
-    others = {broker for _, copies in here for broker in copies}.intersection(await cluster.brokers()) - set(leaving)
+    others = {broker for _, copies in here for broker in copies}.intersection(await active_brokers(cluster)) - set(
+        leaving
+    )
     staying = {broker for broker in others if not await is_drained(cluster, broker)}
     return sorted({name for name, copies in here if staying.isdisjoint(copies)})
 

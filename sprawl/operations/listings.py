@@ -79,13 +79,18 @@ async def all_groups(cluster: ClusterQueries, without: Container[int] = ()) -> l
 async def groups_by_coordinator(
     cluster: ClusterQueries, *types: str, without: Container[int] = ()
 ) -> AsyncIterator[tuple[int, Sequence[ListedGroup]]]:
-    """Asks each broker for the groups that it coordinates, of these types or of all."""
+    """Asks each broker for the groups that it coordinates, of these types or of all.
+
+    Yields each group once, although an older node with `sprawl.routing=any` answers for all brokers.
+    """
+    seen: set[str] = set()
     for broker in await cluster.brokers():
         if broker in without:
             continue
         answer = await cluster.ask(ListGroupsRequest(types_filter=list(types)), ListGroupsResponse, broker)
         must_succeed(f"broker {broker}", answer)
-        yield broker, answer.groups
+        yield broker, [group for group in answer.groups if group.group_id not in seen]
+        seen.update(group.group_id for group in answer.groups)
 
 
 async def list_brokers(cluster: ClusterQueries, placed: Sequence[Placed] | None = None) -> list[dict[str, Any]]:
@@ -155,6 +160,15 @@ async def registered_brokers(cluster: ClusterQueries) -> tuple[int, list[Describ
     answer = await cluster.ask(DescribeClusterRequest(include_fenced_brokers=True), DescribeClusterResponse)
     must_succeed("cluster", answer)
     return answer.controller_id, sorted(answer.brokers, key=lambda broker: broker.broker_id)
+
+
+async def active_brokers(cluster: ClusterQueries) -> list[int]:
+    """Returns the brokers that are not fenced, also those that an older node hides behind one address."""
+    if not cluster.offers(DescribeClusterRequest):
+        return await cluster.brokers()
+    answer = await cluster.ask(DescribeClusterRequest(), DescribeClusterResponse)
+    must_succeed("cluster", answer)
+    return sorted(broker.broker_id for broker in answer.brokers)
 
 
 async def describe_cluster(cluster: ClusterQueries) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.disks import disks_of
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.layout import Placed, layout
-from sprawl.operations.listings import list_brokers
+from sprawl.operations.listings import active_brokers, list_brokers
 from sprawl.operations.machines import known_machines
 from sprawl.operations.offsets import EARLIEST, LATEST, offsets_at
 from sprawl_protocol.errors import ErrorCode
@@ -102,7 +102,7 @@ async def describe_partition(cluster: ClusterQueries, topic: str, partition: int
         part = (topic, partition)
         start = (await offsets_at(cluster, [part], EARLIEST))[part]
         end = (await offsets_at(cluster, [part], LATEST))[part]
-    alive = await cluster.brokers()
+    alive = await active_brokers(cluster)
     replicas = []
     for broker in place.replicas:
         held = [
@@ -129,7 +129,7 @@ async def describe_partition(cluster: ClusterQueries, topic: str, partition: int
 async def plan_move(cluster: ClusterQueries, topic: str, partition: int, to: Sequence[int]) -> list[dict[str, Any]]:
     """Returns the changes that a move would make."""
     place = await placed_at(cluster, topic, partition)
-    alive = await cluster.brokers()
+    alive = await active_brokers(cluster)
     missing = [broker for broker in to if broker not in alive]
     if missing:
         raise ClusterRefusedError(f"there is no active broker {', '.join(map(str, missing))}", NOT_FOUND)

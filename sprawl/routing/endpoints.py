@@ -74,7 +74,8 @@ class Endpoints:
     def routes(self, client: RequestContext) -> Routes:
         """Returns the brokers that the client needs in order to reach partitions and groups."""
         reachable = self.reachable(client)
-        if client.listener not in self._any_node_listeners or not reachable:
+        sees_all = client.connection is not None and client.connection.sees_all_brokers
+        if client.listener not in self._any_node_listeners or sees_all or not reachable:
             return Routes(reachable, reachable, None)
         representative = min(self._image().brokers)
         return Routes(reachable, {representative: next(iter(reachable.values()))}, representative)

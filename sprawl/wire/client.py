@@ -140,6 +140,7 @@ class KafkaClient:
         self._queued = 0
         """Number of requests that wait to be sent."""
         self._protocol: _ClientProtocol | None = None
+        self.address = ("", 0)
         self._peer = ""
         self._next_id = 0
         self._chosen: dict[type[Request], int] = {}
@@ -159,6 +160,7 @@ class KafkaClient:
         self, host: str, port: int, authenticate: Callable[[], Awaitable[object]] | None = None
     ) -> KafkaClient:
         """Connect, prove who this is if there is something to prove, and settle versions. Raises `ClientError`."""
+        self.address = host, port
         self._peer = f"{host}:{port}"
         try:
             async with asyncio.timeout(self._timeout):
@@ -208,6 +210,15 @@ class KafkaClient:
         """Closes at once, without sending the rest."""
         if self._protocol is not None:
             self._protocol.abort()
+
+    def limit_versions(self, highest: Mapping[int, int]) -> None:
+        """Keeps to the APIs and versions of another broker, to which this one passes requests on."""
+        self.versions = {
+            key: VersionRange(own.lowest, min(own.highest, highest[key]))
+            for key, own in self.versions.items()
+            if key in highest
+        }
+        self._chosen.clear()
 
     def version_for(self, request: type[Request]) -> int:
         """The newest version that both sides know. Raises `UnsupportedError`."""

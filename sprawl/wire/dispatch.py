@@ -93,6 +93,10 @@ class RequestContext:
     """Relays only (`any_node/relay.py`): returns the circumstances of a request by its version and client id."""
     relayed_as: str = ""
     """The client id under which the request travels through a relay; empty until it is needed."""
+    tunnel: Mapping[ApiKey, Handler] | None = None
+    """Connections only: routes that replace the node's, and lead to another broker (`any_node/tunnels.py`)."""
+    sees_all_brokers: bool = False
+    """Connections only: True if the client can open tunnels, so that no broker needs to represent the others."""
 
     @property
     def is_from_a_node(self) -> bool:
@@ -305,6 +309,8 @@ class Dispatcher:
             if self._opened is not None and context.peer is None and api_key not in self._unauthenticated:
                 return Pending(request, version, correlation_id, self._once_open(self._opened, context, request))
             handler = self._routes.get(api_key) or self.handler_of(api_key)
+            if connection.tunnel is not None:
+                handler = connection.tunnel.get(api_key, handler)
             if self._throttle is None or connection.peer is not None:
                 result = handler(context, request)
             else:

@@ -120,7 +120,7 @@ class Connection:
     connected = True
 
     def version_for(self, _: object) -> int:
-        return 12
+        return 4
 
     async def close(self) -> None: ...
 

@@ -24,8 +24,8 @@ HOSTS = {"sprawl.weight.ramp.step.ms": "1"}
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Cluster]:
-    with Cluster(4, HOSTS, in_memory=True) as running:
+def cluster(routing: str) -> Iterator[Cluster]:
+    with Cluster(4, HOSTS, in_memory=True, sprawl_routing=routing) as running:
         yield running
 
 
@@ -50,13 +50,11 @@ def test_brokers_are_listed_with_what_they_lead_and_hold(cluster: Cluster) -> No
 
 
 def test_a_broker_that_stops_while_it_is_listed_is_fenced(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def without_the_last(session: Session) -> list[int]:
-        found = await active(session)
-        del session._addresses[found.pop()]
-        return found
+    async def without_the_last(session: Session, broker: int) -> tuple[str, int]:
+        return await address(session, 9 if broker == 4 else broker)
 
-    active = Session.brokers
-    monkeypatch.setattr(Session, "brokers", without_the_last)
+    address = Session.address
+    monkeypatch.setattr(Session, "address", without_the_last)
     assert [(row["state"], bool(row["version"])) for row in brokers(cluster).values()] == [
         *[("active", True)] * 3,
         ("fenced", False),

@@ -95,8 +95,8 @@ def test_a_missing_key_names_its_other_forms(cluster: Cluster) -> None:
     assert "same spaces" in ask(cluster, "get", "counts", '{"id":1}').stderr
 
 
-def test_a_key_without_one_of_its_partitions_ends_with_8() -> None:
-    with Cluster(3, in_memory=True) as three:
+def test_a_key_without_one_of_its_partitions_ends_with_8(routing: str) -> None:
+    with Cluster(3, in_memory=True, sprawl_routing=routing) as three:
         three.create_topic("orders", partitions=3, replication_factor=1)
         for partition in "012":
             ask(three, "produce", "orders", "--partition", partition, "--key", "k", "--value", "v")

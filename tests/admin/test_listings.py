@@ -16,8 +16,8 @@ from sprawl.testing import Cluster
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Cluster]:
-    with Cluster(2, in_memory=True) as running:
+def cluster(routing: str) -> Iterator[Cluster]:
+    with Cluster(2, in_memory=True, sprawl_routing=routing) as running:
         running.create_topic("orders", partitions=2, replication_factor=1)
         yield running
 

@@ -39,6 +39,7 @@ class KnownNodes(Session):
         self._http = dict(enumerate(addresses))
         self._target = SimpleNamespace(http=None, credentials=None)
         self._timeout = 60
+        self._entry_node = None
 
     async def brokers(self) -> list[int]:
         return list(self._http)

@@ -32,7 +32,7 @@ CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"
 
 
 @asynccontextmanager
-async def two(directory: Path) -> AsyncIterator[Asked]:
+async def two(directory: Path, routing: str = "direct") -> AsyncIterator[Asked]:
     """The API of the first of two nodes."""
     for number in (1, 2):
         prepare(
@@ -40,17 +40,17 @@ async def two(directory: Path) -> AsyncIterator[Asked]:
             CLUSTER_ID,
             SECRET,
         )
-    async with watched(directory / "1", node_id="1") as first:
+    async with watched(directory / "1", node_id="1", sprawl_routing=routing) as first:
         seeds = f"127.0.0.1:{first.node.addresses[0][2]}"
-        async with watched(directory / "2", node_id="2", sprawl_seeds=seeds):
+        async with watched(directory / "2", node_id="2", sprawl_seeds=seeds, sprawl_routing=routing):
             service = ApiService(__version__)
             operations = list(operations_of(*first.built, first.runtime))
             service.set_operations(operations)
             yield Asked(HttpFront(service, local=True), operations, first)
 
 
-async def test_any_node_answers_for_the_others(tmp_path: Path) -> None:
-    async with two(tmp_path) as api:
+async def test_any_node_answers_for_the_others(tmp_path: Path, routing: str) -> None:
+    async with two(tmp_path, routing) as api:
         async with asyncio.timeout(60):
             while sum(not each["fenced"] for each in await api.get("/v1/brokers")) < 2:
                 await asyncio.sleep(0.05)
