@@ -16,12 +16,10 @@ from dataclasses import replace
 from typing import Any, Final, TypeVar
 from urllib.parse import urlencode
 
-from sprawl import __version__
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.http_api import UNTYPED, A, OlderNodeError, address_at, request
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
-from sprawl.contract.tunnels import TUNNEL_FEATURE, TUNNEL_SOFTWARE
 from sprawl.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
 from sprawl.operations.listings import registered_brokers
 from sprawl.operations.port_probe import is_port_closed
@@ -35,6 +33,7 @@ from sprawl.wire.client import (
     VersionRange,
 )
 from sprawl.wire.sasl import SaslError, prove
+from sprawl.wire.tunnels import open_tunnel
 from sprawl_protocol.layout import UnsupportedField
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
@@ -83,8 +82,6 @@ _SILENCE: Final = 2.0
 """Seconds after which a broker counts as silent."""
 _DIRECT_SECONDS: Final = 1.0
 """Time for a connection to a broker's own address. Then a tunnel is tried."""
-_NAMES_BROKER: Final = 5
-"""First version in which ApiVersions names the wanted broker."""
 
 
 class Session:
@@ -360,7 +357,7 @@ class Session:
                 self._is_greeted = False
             if not self._is_greeted:
                 had_tunnels = self._entry_node is not None
-                self._entry_node = await _open_tunnel(self._client)
+                self._entry_node = await open_tunnel(self._client)
                 self._is_greeted = True
                 if had_tunnels != (self._entry_node is not None):  # the ids of brokers have another meaning now
                     for client in self._others.values():
@@ -401,7 +398,7 @@ class Session:
         client = await _connect(self._runtime, self._target, *address)
         async with AsyncExitStack() as on_failure:
             on_failure.push_async_callback(client.close)
-            if await _open_tunnel(client, broker, self._cluster_id) is None and not is_own:
+            if await open_tunnel(client, broker, self._cluster_id) is None and not is_own:
                 raise NotConnectedError("that node runs an older version")
             on_failure.pop_all()
         return client
@@ -461,23 +458,6 @@ async def _first(runtime: Runtime, target: Target) -> KafkaClient:
         (step for fault, step in _TLS_STEPS if fault in told), "Check the address (--bootstrap-server HOST:PORT)"
     )
     raise NotConnectedError(f"no broker could be reached: {told}. {step}")
-
-
-async def _open_tunnel(client: KafkaClient, broker: int = -1, cluster_id: str | None = None) -> int | None:
-    """Returns the id of the connected node; None if it offers no tunnels. Raises `ClientError`."""
-    if client.version_for(ApiVersionsRequest) < _NAMES_BROKER:
-        return None
-    greeting = ApiVersionsRequest(
-        client_software_name=TUNNEL_SOFTWARE, client_software_version=__version__, cluster_id=cluster_id, node_id=broker
-    )
-    answer = await client.request(greeting, expect=ApiVersionsResponse)
-    if answer.error_code and broker >= 0:
-        raise NotConnectedError(f"{client.address[0]}:{client.address[1]} does not lead to this broker")
-    for feature in answer.supported_features:
-        if feature.name.startswith(TUNNEL_FEATURE):
-            client.limit_versions({api.api_key: api.max_version for api in answer.api_keys})
-            return int(feature.name.removeprefix(TUNNEL_FEATURE))
-    return None
 
 
 async def _connect(runtime: Runtime, target: Target, host: str, port: int) -> KafkaClient:

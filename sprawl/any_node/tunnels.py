@@ -18,11 +18,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from sprawl.contract.tunnels import TUNNEL_FEATURE, TUNNEL_SOFTWARE
 from sprawl.handlers.forwarder import Forwarder
 from sprawl.security.logins import LoginPhase
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, Hangup, Outcome, RequestContext, answer_of
+from sprawl.wire.tunnels import TUNNEL_FEATURE, TUNNEL_SOFTWARE
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request, Response

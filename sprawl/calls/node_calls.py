@@ -39,6 +39,7 @@ _DENIALS: Final = (
 class CallUser:
     principal: Principal
     client_host: str = ""
+    listener: str = ""
 
 
 class NodeCalls:

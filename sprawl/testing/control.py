@@ -14,6 +14,7 @@ from sprawl.quorum.image import METADATA_TOPIC
 from sprawl.runtime import Runtime
 from sprawl.testing.faults import CONTROL
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError
+from sprawl.wire.tunnels import open_tunnel
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
@@ -85,6 +86,7 @@ class Control:
         await self._client.close()
 
     async def view(self) -> ClusterView:
+        await open_tunnel(self._client)  # shows all brokers, also with `sprawl.routing=any`
         answer = await self._client.request(MetadataRequest(topics=None), _METADATA, expect=MetadataResponse)
         return ClusterView(
             frozenset(broker.node_id for broker in answer.brokers),

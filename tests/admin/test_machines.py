@@ -138,7 +138,7 @@ def test_machines_of_one_name_in_two_racks_are_told_apart() -> None:
 
 
 @pytest.fixture(scope="module")
-def cluster(routing: str) -> Iterator[Cluster]:
+def cluster() -> Iterator[Cluster]:
     """Brokers 1 and 4 are on machine m1, 2 and 5 on m2, and 3 on m0."""
 
     def on_machines(*arguments: Any) -> list[BrokerConfig]:
@@ -147,7 +147,7 @@ def cluster(routing: str) -> Iterator[Cluster]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("sprawl.testing.cluster.members", on_machines)
         settings = {"sprawl.weight.ramp.step.ms": "1", "min.insync.replicas": "2"}
-        with Cluster(5, settings, in_memory=True, timeout=180, sprawl_routing=routing) as running:
+        with Cluster(5, settings, in_memory=True, timeout=180) as running:
             running.create_topic("orders", partitions=5, replication_factor=3)
             yield running
 
